@@ -56,14 +56,15 @@ if TYPE_CHECKING:
     from tessera.service.asgi import AsgiApp
     from tessera.service.endpoints.prometheus import GaugeSource
     from tessera.service.running import ServiceParts
-    from tessera.storage.port import AsyncEngine, Engine, Insertion, LoopWrites, Verb
+    from tessera.storage.app_connections import AppInbox
+    from tessera.storage.port import AsyncEngine, Engine, LoopWrites, Verb
     from tessera.storage.transfer_tables import Source, Target
 
 POLL_SECONDS = 0.1  # polling interval of an operation that waits
 D1_POLL_SECONDS = 1  # longer on D1, where every poll is a billed request
 NO_INBOX = (
     "connection: this option needs a store that is opened with a postgresql:// URL. With any other store, "
-    "use an outbox table, as docs/guides/transactions.md shows"
+    "use an outbox table, as docs/guides/transactions.md shows. In a test, use tessera.testing.capture_tasks"
 )
 
 
@@ -155,13 +156,17 @@ def serve(
     lifecycle.serve(parts, started, tls, insecure, show_link, port_fallback)
 
 
-def asgi_app(store: Where | None = None, *, runtime: Runtime | None = None, **given: Any) -> AsgiApp:
+def asgi_app(
+    store: Where | None = None, *, public_status: bool = True, runtime: Runtime | None = None, **given: Any
+) -> AsgiApp:
     """Create an ASGI application that serves a store's HTTP API, MCP endpoint and web UI.
 
     Requests need API keys, as with `tessera serve`. The store is opened when the lifespan starts.
 
     Args:
         store: The store's file or database. Defaults to the same store as `tessera.open`.
+        public_status: Show the queues' names and counts to anyone, at `/board` and `/v1/health`. If False,
+            the board redirects to the overview, and `/v1/health` needs an API key.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.
         **given: Settings that override the environment, such as `alerts` for `TESSERA_ALERTS`.
 
@@ -176,6 +181,8 @@ def asgi_app(store: Where | None = None, *, runtime: Runtime | None = None, **gi
         api = FastAPI(lifespan=service.lifespan)
         api.mount("/tessera", service)
     """
+    from msgspec.structs import replace
+
     from tessera.core.settings import Settings, from_environ
     from tessera.service.asgi import AsgiApp
 
@@ -183,7 +190,12 @@ def asgi_app(store: Where | None = None, *, runtime: Runtime | None = None, **gi
     if unknown := given.keys() - known:
         raise InvalidRequest(f"asgi_app has no setting {min(unknown)!r}; use {', '.join(sorted(known))}")
     settings = from_environ(os.environ, store=resolve_store_url(store), **given)
-    return AsgiApp(lambda: _service_parts(settings, runtime or real_runtime(), owns_loop=False))
+
+    def create_parts() -> ServiceParts:
+        parts = _service_parts(settings, runtime or real_runtime(), owns_loop=False)
+        return replace(parts, public_status=public_status)
+
+    return AsgiApp(create_parts)
 
 
 def restore(
@@ -413,17 +425,19 @@ class LocalTransport:
             self._runtime.sleep(min(left, self._poll_seconds))
             caller = self.caller()
 
-    def prepare_insertion(self, batch: bytes) -> tuple[list[str], Insertion]:
-        """Validate a request for `enqueue_batch`. Return its ids, and a statement for the caller to run."""
-        from tessera.features.inbox.entries import entries
+    def app_inbox(self) -> AppInbox:
+        """Return the inbox for applications' transactions. Raise `InvalidRequest` if the store has none."""
+        return app_inbox(self._engine.url if isinstance(self._engine, HasInbox) else None)
 
-        if not isinstance(self._engine, HasInbox):
-            raise InvalidRequest(NO_INBOX)
-        caller = self.caller()
-        SURFACE["enqueue_batch"].authorize(caller)
-        _, request = decode_operation("enqueue_batch", batch)
-        checked = self._engine.read(entries, caller, request)
-        return checked.task_ids, self._engine.insertion(checked.rows, checked.queues)
+    @property
+    def engine(self) -> Engine:
+        """The storage engine, which checks no permissions."""
+        return self._engine
+
+    @property
+    def key_sha256(self) -> str | None:
+        """The hash of the API key with which this transport authenticates, or None."""
+        return self._secret_sha256
 
     def as_key(self, secret: str) -> LocalTransport:
         """Return a transport to the same store that authenticates with the given API key."""
@@ -505,6 +519,16 @@ class LocalTransport:
         return structs.replace(caller, is_agent=True) if self._owner.is_agent else caller
 
 
+def app_inbox(url: str | None) -> AppInbox:
+    """Return the inbox of the store at `url`, without opening it. Raise `InvalidRequest` if it has none."""
+    if url is None or not is_database(url):
+        raise InvalidRequest(NO_INBOX)
+    _require_psycopg()
+    from tessera.storage.postgres.inbox_insertion import PostgresInbox
+
+    return PostgresInbox(url)
+
+
 def decode_operation(verb: str, ask: bytes) -> tuple[Verb, Model]:
     """Return the function and the validated request for the operation named `verb`.
 
@@ -523,15 +547,19 @@ def _transport(url: str, runtime: Runtime, *, defers_upgrade: bool = False) -> L
     try:
         if is_database(url):
             return _postgres_transport(url, runtime, defers_upgrade)
-        return _d1_transport(url, runtime) if is_d1(url) else _sqlite_transport(url, runtime)
+        return _d1_transport(url, runtime) if is_d1(url) else sqlite_transport(url, runtime)
     except Unavailable as error:  # engines have subclasses for a store that is unreachable or busy
         error.permanent |= error.definite and type(error) is Unavailable
         raise
 
 
-def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
+def sqlite_transport(
+    url: str, runtime: Runtime | None, kind: type[LocalTransport] = LocalTransport
+) -> LocalTransport:
+    """Open a SQLite store, and return a transport of the class `kind`."""
     from tessera.storage.sqlite.thread_engine import DirectEngine
 
+    runtime = runtime or real_runtime()
     path = path_of(url)
     engine = DirectEngine(path, runtime)
     log = lazy_log(runtime)
@@ -542,7 +570,7 @@ def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
 
         return FileKeeper(path, engine, runtime, log)
 
-    return LocalTransport(engine, runtime, keeper, log=log)
+    return kind(engine, runtime, keeper, log=log)
 
 
 def _postgres_transport(url: str, runtime: Runtime, defers_upgrade: bool) -> LocalTransport:

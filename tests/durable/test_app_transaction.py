@@ -214,10 +214,11 @@ def test_known_problems_raise_and_leave_the_transaction_usable(echo, db):
         task.options(task_id="taken").enqueue("other")
     with pytest.raises(InvalidRequest):
         task.enqueue_many(["small", "x" * 3_000_000])
-    assert task.options(unique_key="k").enqueue("duplicate").task_id == first.task_id
+    duplicate = task.options(unique_key="k").enqueue("duplicate")
     task.enqueue("last")
     db.commit()
     assert sorted(outputs(echo)) == ["first", "last"]
+    assert duplicate.result(timeout=0) == first.result(timeout=0)
 
 
 def test_rejected_tasks_are_visible_and_block_no_other(echo, store, db, caplog):
@@ -226,7 +227,8 @@ def test_rejected_tasks_are_visible_and_block_no_other(echo, store, db, caplog):
     task.options(task_id="raced").enqueue("loser")
     echo.options(task_id="raced").enqueue("winner")
     task.options(task_id="twice").enqueue("once")
-    task.options(task_id="twice", labels={"tenant": "other"}).enqueue("once")
+    task.options(task_id="relabelled", labels={"tenant": "other"}).enqueue("once")
+    db.execute("update inbox set task_id = 'twice' where task_id = 'relabelled'")
     holder, duplicate = (task.options(unique_key="k").enqueue("unique") for _ in range(2))
     newer = task.options(task_id="newer").enqueue("newer")
     db.execute("""update inbox set payload = '{"novelty":1,' || substr(payload, 2) where task_id = 'newer'""")
@@ -235,7 +237,8 @@ def test_rejected_tasks_are_visible_and_block_no_other(echo, store, db, caplog):
     db.commit()
 
     assert sorted(outputs(echo)) == ["last", "once", "unique", "winner"]
-    for handle, reason in ((orphan, "does not exist"), (duplicate, holder.task_id), (newer, "novelty")):
+    assert duplicate.result(timeout=0) == holder.result(timeout=0)
+    for handle, reason in ((orphan, "does not exist"), (newer, "novelty")):
         with pytest.raises(TaskFailed, match=reason):
             handle.result(timeout=0)
     assert db.execute("select task_id from inbox").fetchall() == [("garbage",)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast
@@ -22,13 +22,15 @@ from tessera.durable.costs.usage import idempotency_key
 from tessera.durable.declaring import options
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.declaring.options import CallOptions
-from tessera.durable.deploying.app_transaction import AppTransaction
 from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.stored import results
 from tessera.durable.validation import values
 from tessera.features.queue.state import titles
 from tessera.features.triage.full_pages import full_page
 from tessera.library import Tessera
+
+if TYPE_CHECKING:
+    from tessera.durable.deploying.app_transaction import AppTransaction
 
 P = ParamSpec("P")
 R = TypeVar("R", covariant=True)
@@ -76,6 +78,7 @@ class BaseTask(Generic[P, R]):
         self._app = app
         self._declaration = declaration
         self._options = given or {}
+        self._connection = self._options.get("connection")
         self._fields = declaration.fields | options.spec_fields(self._options)
         self.__doc__ = declaration.function.__doc__
 
@@ -160,6 +163,7 @@ class BaseTask(Generic[P, R]):
 
         Returns:
             A handle for the new task, or for the existing one with the same `task_id` or unique key.
+            With `connection`, a duplicate has its own id, which leads to the existing task.
 
         Raises:
             InvalidValue: An argument does not match its annotation, or would be altered by storing it as
@@ -168,7 +172,8 @@ class BaseTask(Generic[P, R]):
             IdempotencyConflict: The `task_id` is taken by a task with a different function or arguments.
             TesseraError: The store rejected the task, for example because the arguments exceed 1 MiB.
         """
-        return self._sending(partial(self._send_one, self._spec_of_call(args, kwargs)))
+        spec = self._spec_of_call(args, kwargs)
+        return self._send_one(spec) if self._connection is None else self._insert([spec])[0]
 
     async def enqueue_async(self, /, *args: P.args, **kwargs: P.kwargs) -> Handle[R]:
         """Validate the arguments and add the task to its queue, without blocking the event loop.
@@ -185,7 +190,10 @@ class BaseTask(Generic[P, R]):
                 JSON.
             IdempotencyConflict: The `task_id` is taken by a task with a different function or arguments.
         """
-        return await self._sending_async(partial(self._send_one, self._spec_of_call(args, kwargs)))
+        spec = self._spec_of_call(args, kwargs)
+        if self._connection is None:
+            return await asyncio.to_thread(self._send_one, spec)
+        return (await self._insert_async([spec]))[0]
 
     def enqueue_many(self: OneArgumentTask[Item, Result], items: Iterable[Item]) -> list[Handle[Result]]:
         """Add one task for each item. All items are validated first.
@@ -203,7 +211,8 @@ class BaseTask(Generic[P, R]):
             ValueError: `.options()` set a `task_id` or `unique_key`, which several tasks cannot share.
         """
         task = cast("BaseTask[..., Result]", self)
-        return task._sending(partial(task._send_many, items))
+        specs = task._specs_of_items(items)
+        return task._send(specs) if task._connection is None else task._insert(specs)
 
     async def enqueue_many_async(
         self: OneArgumentTask[Item, Result], items: Iterable[Item]
@@ -220,7 +229,10 @@ class BaseTask(Generic[P, R]):
             InvalidValue: An item does not match the annotation. No task is added.
         """
         task = cast("BaseTask[..., Result]", self)
-        return await task._sending_async(partial(task._send_many, items))
+        specs = await asyncio.to_thread(task._specs_of_items, items)
+        if task._connection is None:
+            return await asyncio.to_thread(task._send, specs)
+        return await task._insert_async(specs)
 
     def handle(self, task_id: str) -> Handle[R]:
         """Return a handle for a task that was enqueued earlier, for example by another process.
@@ -331,7 +343,7 @@ class BaseTask(Generic[P, R]):
         Running the returned function again creates no duplicate: unless a `task_id` was given, the id comes
         from the running step's idempotency key. `inherited` has the caller's labels.
         """
-        if self._options.get("connection") is not None:
+        if self._connection is not None:
             raise InvalidValue("open the transaction in a step, and call enqueue there").inside("connection")
         spec = self._spec_of_call(args, kwargs, inherited)
 
@@ -351,59 +363,55 @@ class BaseTask(Generic[P, R]):
             task = task.options(labels=label_text.extended(inherited, task._fields.get("labels", {})))
         return task._spec(args, {name: value for name, value in kwargs.items() if name not in names})
 
-    def _sending(self, send: Callable[[AppTransaction | None], Result]) -> Result:
-        """Call `send`, in the application's transaction if there is a `connection`."""
-        connection = self._options.get("connection")
-        if connection is None:
-            return send(None)
-        transaction = AppTransaction(connection)
-        handles = send(transaction)
-        transaction.insert()
-        return handles
+    def _insert(self, specs: list[dict[str, Any]]) -> list[Handle[R]]:
+        task_ids = self._transaction(specs).enqueue(self._connection)
+        return [self.handle(task_id) for task_id in task_ids]
 
-    async def _sending_async(self, send: Callable[[AppTransaction | None], Result]) -> Result:
-        connection = self._options.get("connection")
-        if connection is None:
-            return await asyncio.to_thread(send, None)
-        transaction = AppTransaction(connection)
-        handles = await asyncio.to_thread(send, transaction)
-        await transaction.insert_async()
-        return handles
+    async def _insert_async(self, specs: list[dict[str, Any]]) -> list[Handle[R]]:
+        transaction = await asyncio.to_thread(self._transaction, specs)
+        return [self.handle(task_id) for task_id in await transaction.enqueue_async(self._connection)]
 
-    def _send_one(self, spec: dict[str, Any], transaction: AppTransaction | None = None) -> Handle[R]:
-        (handle,) = self._send([spec], transaction)
-        is_own_id = handle.task_id == spec.get("task_id")
-        if is_own_id and (difference := self._difference(handle.task_id, spec["brief"], spec.get("labels"))):
-            raise IdempotencyConflict(
-                f"task {handle.task_id} already exists {difference}, so nothing was enqueued. Use a new "
-                "task_id for this call, or omit task_id to start a new task each time"
-            )
+    def _transaction(self, specs: list[dict[str, Any]]) -> AppTransaction:
+        from tessera.durable.deploying.app_transaction import AppTransaction  # only `connection` needs it
+
+        self._refuse_in_task()
+        return AppTransaction(self._app, self._declaration, specs, self._require_same)
+
+    def _send_one(self, spec: dict[str, Any]) -> Handle[R]:
+        (handle,) = self._send([spec])
+        if handle.task_id == spec.get("task_id"):
+            with suppress(NotFound, Forbidden, ScopeDenied):
+                view = self._app.store.task(handle.task_id)
+                self._require_same(spec, view.kind, view.labels or {}, self._briefs(view))
         return handle
 
-    def _difference(
-        self, task_id: str, brief: Mapping[str, Any], labels: Mapping[str, str] | None
-    ) -> str | None:
-        """Describe how the stored task `task_id` differs from the task that is being enqueued.
+    def _briefs(self, view: models.TaskView) -> Iterator[Any]:
+        """Yield a task's input, and then its original input, because an operator may have edited it."""
+        yield view.brief
+        yield self._app.store.task(view.task_id, original=True).brief
 
-        `brief` holds the new task's arguments. Return None if the two match, or if the stored task cannot be
-        read.
+    def _require_same(
+        self, spec: Mapping[str, Any], kind: str, labels: Mapping[str, str], briefs: Iterable[Any]
+    ) -> None:
+        """Raise `IdempotencyConflict` unless the task that has the spec's id is the same call.
+
+        The other arguments describe that task. One of its `briefs` must match, or be None for unreadable.
         """
-        store = self._app.store
         parameters = self._declaration.parameters
-        with suppress(NotFound, Forbidden, ScopeDenied):
-            view = store.task(task_id)
-            if view.kind != self.name:
-                return f"as a call of {view.kind}, not {self.name}"
-            if (view.labels or {}) != (labels or {}):
-                return "with other labels"
-            if view.brief is None or parameters.are_same(view.brief, brief):
-                return None
-            original = store.task(task_id, original=True).brief  # an operator may have edited the task
-            if original is not None and not parameters.are_same(original, brief):
-                return "with other arguments"
-        return None
+        if kind != self.name:
+            difference = f"as a call of {kind}, not {self.name}"
+        elif labels != (spec.get("labels") or {}):
+            difference = "with other labels"
+        elif any(brief is None or parameters.are_same(brief, spec["brief"]) for brief in briefs):
+            return
+        else:
+            difference = "with other arguments"
+        raise IdempotencyConflict(
+            f"task {spec['task_id']} already exists {difference}, so nothing was enqueued. Use a new "
+            "task_id for this call, or omit task_id to start a new task each time"
+        )
 
-    def _send_many(self, items: Iterable[Any], transaction: AppTransaction | None) -> list[Handle[R]]:
+    def _specs_of_items(self, items: Iterable[Any]) -> list[dict[str, Any]]:
         if shared := self._options.keys() & {"task_id", "unique_key"}:
             raise ValueError(
                 f"task {self.name}: enqueue_many cannot give every task the same `{min(shared)}`; call "
@@ -415,7 +423,7 @@ class BaseTask(Generic[P, R]):
                 specs.append(self._spec((item,), {}))
             except InvalidValue as error:
                 raise error.inside(len(specs)).inside("items") from None
-        return self._send(specs, transaction)
+        return specs
 
     def _spec(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         brief = self._declaration.parameters.brief(args, kwargs)
@@ -441,28 +449,27 @@ class BaseTask(Generic[P, R]):
             raise InvalidValue(f"{kind} cannot be part of a unique key").inside("unique")
         return f"{self.name}#{digest}"
 
-    def _send(
-        self, specs: list[dict[str, Any]], transaction: AppTransaction | None = None
-    ) -> list[Handle[R]]:
+    def _refuse_in_task(self) -> None:
         refuse_in_task(
             f"use context.enqueue({self.name}, ...), or context.call to wait for the result: "
             f"{self.name}.enqueue() in a task would add the task again on every replay"
         )
+
+    def _send(self, specs: list[dict[str, Any]]) -> list[Handle[R]]:
+        self._refuse_in_task()
         self._app._signature(self._declaration).publish(is_worker=False)
         task_ids: list[str] = []
         for batch in options.batches(specs):
             try:
-                task_ids += self._enqueue(batch, transaction)
+                task_ids += self._enqueue(batch)
             except NotFound:
-                self._create_queue(self._app.store)
-                task_ids += self._enqueue(batch, transaction)
+                self._app._store_setup().create_queue(batch[0]["queue"])
+                task_ids += self._enqueue(batch)
         return [self.handle(task_id) for task_id in task_ids]
 
     def _create_queue(self, store: Tessera) -> None:
         self._app._store_setup(store).create_queue(self._fields["queue"])
 
-    def _enqueue(self, batch: list[dict[str, Any]], transaction: AppTransaction | None) -> list[str]:
+    def _enqueue(self, batch: list[dict[str, Any]]) -> list[str]:
         store = self._app.store
-        if transaction is not None:
-            return transaction.add(store, batch)
         return [store.enqueue(batch[0])] if len(batch) == 1 else store.enqueue_batch(batch)

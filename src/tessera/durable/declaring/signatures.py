@@ -47,6 +47,23 @@ class Version(msgspec.Struct, frozen=True):
     since_us: int
 
 
+def version_of(task: Declaration, since_us: int) -> Version:
+    """Return the version of a task function's parameters."""
+    parts = sorted(_parts(task.parameters.schema()))
+    names = [text for _, keyword, text in parts if keyword == "name"]
+    return Version(Inputs.of_data(parts).digest, names, since_us)
+
+
+def is_listed(version: Version, record: str | None) -> bool:
+    """Return True if the JSON of a function's record has this version."""
+    try:
+        return any(
+            each.digest == version.digest for each in msgspec.json.decode(record or "[]", type=list[Version])
+        )
+    except msgspec.ValidationError:
+        return False
+
+
 class Signature:
     """This process's version of a task function's parameters, in one store."""
 
@@ -54,9 +71,9 @@ class Signature:
         self._task = task
         self.store = store
         self._runtime = runtime
-        parts = sorted(_parts(task.parameters.schema()))
-        self._digest = Inputs.of_data(parts).digest
-        self._names = [text for _, keyword, text in parts if keyword == "name"]
+        version = version_of(task, 0)
+        self._digest = version.digest
+        self._names = version.names
         self._is_published = False
         self._extra: set[str] = set()  # fields for which no newer worker came
         self._warned: set[str] = set()

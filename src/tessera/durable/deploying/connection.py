@@ -6,11 +6,15 @@ import threading
 import weakref
 from urllib.parse import urlsplit
 
+from tessera.app import LocalTransport, app_inbox
 from tessera.app import open as open_store
 from tessera.core.locations.store_urls import Where, is_database, path_of, resolve_store_url
 from tessera.core.runtime import Runtime, runtime_of
 from tessera.core.system.fork_detection import after_fork, notice_fork
+from tessera.durable.deploying.side_calls import SideCalls
+from tessera.features.access.key_lookup import digest
 from tessera.library import Tessera
+from tessera.storage.app_connections import AppInbox
 from tessera.storage.postgres.redacted import shown
 
 
@@ -29,6 +33,9 @@ class Connection:
         self._lock = threading.Lock()
         self._opened: Tessera | None = None
         self._closer: weakref.finalize[[], Tessera] | None = None
+        self._inbox: AppInbox | None = None
+        self.side_calls = SideCalls()
+        self.prepared: set[object] = set()  # the functions and queues that are set up for the inbox
         _connections.add(self)
 
     @property
@@ -44,6 +51,29 @@ class Connection:
                 # A caller may keep the store for longer than its app.
                 self._closer = weakref.finalize(self._opened, self._opened._transport.close)
             return self._opened
+
+    @property
+    def inbox(self) -> AppInbox:
+        """The store's inbox, which is available without opening the store."""
+        notice_fork()
+        if self._inbox is not None:
+            return self._inbox
+        if not isinstance(self.given, Tessera):
+            self._url = self._url or _absolute(self.given)
+        transport = self._local_transport()
+        self._inbox = transport.app_inbox() if transport else app_inbox(self._url)
+        return self._inbox
+
+    @property
+    def key_sha256(self) -> str | None:
+        """The hash of the API key for a store in a file or database, or None if there is no key."""
+        if transport := self._local_transport():
+            return transport.key_sha256
+        return None if self.key is None else digest(self.key)
+
+    def _local_transport(self) -> LocalTransport | None:
+        store = self._opened or self.given
+        return store.door if isinstance(store, Tessera) and isinstance(store.door, LocalTransport) else None
 
     @property
     def location(self) -> str:
@@ -70,13 +100,15 @@ class Connection:
         with self._lock:
             if self._closer is not None:
                 self._closer()
-            self._url = self._opened = self._closer = None
+            self._url = self._opened = self._closer = self._inbox = None
+            self.prepared = set()
 
     def forget(self) -> None:
         """In a forked child process, drop the inherited store without closing it."""
         if self._closer is not None:
             self._closer.detach()
         self._lock = threading.Lock()
+        self.side_calls = SideCalls()
         self._opened = None
         self._closer = None
 

@@ -257,6 +257,12 @@ class StoreSetup:
         return remaining
 
 
+def new_queue(name: str, settings: Mapping[str, Any]) -> models.DefineQueue:
+    """Return the definition of a missing queue, for an app with these queue settings."""
+    fields: dict[str, Any] = {**NEW_QUEUE, "max_crashes": MAX_CRASHES, **settings}
+    return models.DefineQueue(name=name, **fields)
+
+
 def _is_overridden(target: SettingName, current: Settings | None, recorded: list[Declared]) -> bool:
     """Return True if `target` is a limit whose `current` settings no app has declared."""
     declared = [entry.settings for entry in recorded if entry.target == target]

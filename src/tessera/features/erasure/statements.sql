@@ -115,7 +115,7 @@ update events set data = :data where seq = :seq and data = :before;
 -- Find the tasks, schedules and undelivered inbox rows of a queue.
 select (select ready + leased + waiting + done + dead + cancelled from counts where queue = :queue) as tasks,
   (select min(name) from schedules where queue = :queue) as schedule,
-  (select count(*) from inbox where action is not null and payload ->> 'queue' = :name) as inbox;
+  (select count(*) from inbox where (action is not null or problem like 'needs %') and payload ->> 'queue' = :name) as inbox;
 
 -- name: count_dead_ends_of_queue
 -- row: Scalar

@@ -26,7 +26,7 @@ delete from object_heads where (bucket, key) in (select cast(:bucket as bigint),
 -- Find the tasks, schedules and undelivered inbox rows of a queue.
 select (select ready + leased + waiting + done + dead + cancelled from counts where queue = :queue) as tasks,
   (select min(name) from schedules where queue = :queue) as schedule,
-  (select count(*) from inbox where action is not null and replace(payload, '\u0000', '\u0020')::json ->> 'queue' = :name) as inbox;
+  (select count(*) from inbox where (action is not null or problem like 'needs %') and replace(payload, '\u0000', '\u0020')::json ->> 'queue' = :name) as inbox;
 
 -- name: exclude_other_transactions
 -- Wait for the transactions that may have read a queue's row, and hold back new ones until the commit. Each reads

@@ -21,7 +21,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.core.states import READY
 from tessera.features.access.grants import OWNER
-from tessera.features.inbox import review
+from tessera.features.inbox import prerequisites, review
 from tessera.features.inbox.review import CANCEL, ENQUEUE
 from tessera.features.inbox.rows import InboxRow
 from tessera.features.queue.creating import enqueue
@@ -32,7 +32,7 @@ from tessera.storage.port import Overdue, Transaction
 log = get_logger("tessera.storage")
 
 _PAGE_ROWS: Final = 250
-_TREATMENT: Final = attrgetter("action", "problem", "key_id")
+_TREATMENT: Final = attrgetter("action", "key_id")
 
 
 def deliver(tx: Transaction, runtime: Runtime, last: int) -> None:
@@ -47,10 +47,10 @@ def _deliver_page(tx: Transaction, runtime: Runtime) -> int:
     rows = list(takewhile(lambda row: _TREATMENT(row) == _TREATMENT(page[0]), page))
     if not rows:  # another process was faster
         return 0
-    if rows[0].action == ENQUEUE:
-        _enqueue(tx, runtime, rows)
-    else:
+    if rows[0].action != ENQUEUE:
         _end_substitutes(tx, runtime, rows)
+    elif not prerequisites.create_next(tx, runtime, rows):
+        _enqueue(tx, runtime, rows)
     runtime.reach("settle.written")
     return len(rows)
 
@@ -72,13 +72,13 @@ def _end_substitutes(tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]
     named = tasks.named(tx, (row.task_id for row in rows))
     held = tasks.numbered(tx, (task.serial for task in named.values() if task.state == READY))
     substitutes = [replace(task, not_before=None) for task in held.values()]
-    problem = str(rows[0].problem)
+    problems = {row.task_id: str(row.problem) for row in rows}
     if rows[0].action == CANCEL:
         cancellation = cancel.plan_cancellation(tx, substitutes)
         runtime.reach("settle.read")
-        cancel.write_cancellation(tx, cancellation, problem, rows[0].key_id)
+        cancel.write_cancellation(tx, replace(cancellation, reasons=problems), "", rows[0].key_id)
     else:
-        failed = [failures.unreadable(tx, task, problem) for task in substitutes]
+        failed = [failures.unreadable(tx, task, problems[task.task_id]) for task in substitutes]
         ended = endings.plan(tx, [failure.after for failure in failed])
         runtime.reach("settle.read")
         for failure in failed:

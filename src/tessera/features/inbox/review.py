@@ -1,7 +1,7 @@
 """Decide which rows of the inbox become tasks, and which get a substitute.
 
-Each task was valid when the application inserted it. Since then, another one may have taken its id or its
-unique key. Its dependencies are checked only now.
+Each task was valid when the application inserted it. Since then, another one may have taken its id. Its
+unique key and its dependencies are checked only now.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tessera.features.queue.creating import enqueue
 from tessera.features.queue.creating.enqueue import NewTasks
 from tessera.features.queue.models import TaskSpec
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.state import removed_tasks, tasks
+from tessera.features.queue.state import duplicates, removed_tasks, tasks
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -33,7 +33,7 @@ FAIL: Final = "fail"
 CANCEL: Final = "cancel"
 
 
-class _KnownFields(TaskSpec, frozen=True, forbid_unknown_fields=False):
+class KnownFields(TaskSpec, frozen=True, forbid_unknown_fields=False):
     """A task without the fields that only a newer version knows."""
 
 
@@ -61,7 +61,7 @@ def plan(tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]) -> tuple[N
         if index in errors:
             rejected.append(_failed(row, errors[index]))
         elif planned.task_ids[index] != row.task_id:
-            problem = f"a duplicate of task {planned.task_ids[index]}, which has the same unique key"
+            problem = duplicates.reason(planned.task_ids[index])
             rejected.append(replace(row, action=CANCEL, problem=problem))
         elif index in planned.other_briefs or calls.get(row.task_id, call) != call:
             rejected.append(
@@ -100,7 +100,7 @@ def _with_substitutes(
     specs: list[TaskSpec] = []
     for row in rejected:
         with suppress(msgspec.MsgspecError):
-            spec = msgspec.json.decode(row.payload, type=_KnownFields)
+            spec = msgspec.json.decode(row.payload, type=KnownFields)
             spec = replace(spec, depends_on=[], unique_key=None, unique_until=None, unique_seconds=0)
             specs.append(
                 replace(spec, task_id=row.task_id, delay_seconds=DELAY_SECONDS_MAX, cancel_after_seconds=0)

@@ -13,8 +13,9 @@ from msgspec import DecodeError, Struct, json
 from tessera.core.canonical_json import json_text
 from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import CANCELLED, DEAD, ENDED
+from tessera.features.queue.state import duplicates
 from tessera.features.queue.state.lineages import Lineages
-from tessera.features.queue.state.tasks import named
+from tessera.features.queue.state.tasks import named, numbered
 from tessera.features.queue.waits.cleanup import id_for
 from tessera.features.retention import earlier_rounds, sweeps
 from tessera.features.retention.rows import EndedTask, WaiterRow
@@ -68,6 +69,8 @@ class NeededTasks:
             return set()
         needed = self.outputs(tasks)
         needed |= earlier_rounds.continued(self._tx, [task for task in tasks if task.queue in self._swarms])
+        cancelled = numbered(self._tx, (task.serial for task in tasks if task.state == CANCELLED))
+        needed.update(duplicates.survivors(self._tx, cancelled.values()))  # their ids still lead somewhere
         serials = json_text([task.serial for task in tasks])
         referenced = {
             row.value for row in self._tx.all("tasks_referenced", serials=serials, now=self._tx.now)

@@ -54,6 +54,11 @@ def streams(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStre
     rows = tasks.tasks_by_id(tx, sorted({*named, *(cursor.task_id for cursor in cursors)}))
     allowed: set[int] = set()
     first = [_readable(tx, caller, task_id, rows, allowed) for task_id in named]
+    for index, task in enumerate(first):
+        first[index] = survivor = tasks.readable_survivor(tx, caller, task)
+        rows[survivor.task_id] = survivor
+        if survivor is not task and cursors[index].task_id == task.task_id:
+            cursors[index] = Cursor(survivor.task_id)
     lineages = Lineages(tx, (task.serial for task in first if task.state in FAILED))
     readers = []
     for wanted, task, cursor in zip(request.streams, first, cursors, strict=True):

@@ -10,6 +10,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
+from tessera.core.times.request_times import parse_time
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.jobs.token_counts import tokens_in
@@ -17,7 +18,6 @@ from tessera.features.queue.limits import budgets
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import removed_tasks, tasks
 from tessera.features.queue.state.lineages import Lineages
-from tessera.features.triage.filters import parse_time
 from tessera.features.triage.models import AskCosts, Cost, Costs, WorkflowCost, WorkflowRef
 from tessera.features.triage.rows import DailyCost, JobCost, ModelUsage, RunCost
 from tessera.features.triage.search import titles
@@ -75,17 +75,18 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
 
 def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: WorkflowRef) -> WorkflowCost:
     """Add up the cost of a task, its retries and their children, in the queues that the caller can read."""
-    task = tasks.readable_task(tx, caller, request.task_id)
+    task = tasks.readable_survivor(tx, caller, tasks.readable_task(tx, caller, request.task_id))
     queues = {row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
     found: list[ModelUsage] = tx.all("workflow_usage", serial=Lineages(tx, [task.serial]).origin(task.serial))
     rows = [row for row in found if row.queue in queues]
     budget = budgets.of_task(tx, task)
-    usages = (usage for row in rows for usage in msgspec.json.decode(row.usages, type=list[msgspec.Raw]))
+    usages = [usage for row in rows for usage in msgspec.json.decode(row.usages, type=list[msgspec.Raw])]
     return WorkflowCost(
         usd=sum(row.cost_usd for row in rows),
         tokens=sum(tokens_in(bytes(usage).decode()) for usage in usages),
         unpriced_models=sorted({row.model for row in rows if row.unpriced}),
         budget=budget.to_model() if budget else None,
+        calls=len(usages),
     )
 
 

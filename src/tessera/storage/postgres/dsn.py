@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
+import socket
+from itertools import cycle
 from typing import Any, Final
 
 import psycopg
@@ -12,9 +15,15 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import CONNECT_SECONDS_MAX
 from tessera.storage.postgres.redacted import shown
 
-# Hosting providers add these to their URLs for other drivers. None of them affects security.
-_IGNORED: Final = "supa|workaround|pgbouncer|connection_limit|pool_timeout"
+# Hosting providers and applications add these for other drivers. None of them affects security.
+_IGNORED: Final = (
+    "supa|workaround|pgbouncer|connection_limit|pool_timeout|prepared_statement_cache_size|"
+    "statement_cache_size|prepare_threshold|command_timeout|async_fallback"
+)
+# asyncpg's name for `sslmode`. libpq itself accepts only `ssl=true`.
+_SSL: Final = re.compile(r"(?<=[?&])ssl=(disable|allow|prefer|require|verify[-_](?:ca|full))(?=&|$)")
 _OWN_PARAMETER: Final = re.compile(rf"(?<=[?&])(schema|pool_mode|pool_size|{_IGNORED})=([^&]*)&?")
+DEFAULT_PORT: Final = 5432
 _DRIVER: Final = re.compile(r"^(\w+)\+\w+")  # as in SQLAlchemy's postgresql+psycopg://
 _SEARCH_PATH: Final = re.compile(r"(?<!\S)(?:-c\s*|--)search[_-]path=((?:\\.|\S)+)", re.IGNORECASE)
 
@@ -36,6 +45,8 @@ class Dsn:
             raise InvalidRequest("invalid PostgreSQL URL: pool_mode must be session or transaction")
         self.pool_size = _pool_size(own["pool_size"]) if "pool_size" in own else None
         url = _DRIVER.sub(r"\1", _OWN_PARAMETER.sub("", url))
+        if "sslmode=" not in url:  # two settings are rejected, because one could weaken the other
+            url = _SSL.sub(lambda found: f"sslmode={found[1].replace('_', '-')}", url)
         try:
             args = conninfo_to_dict(url)
         except psycopg.Error:
@@ -76,11 +87,35 @@ class Dsn:
         paths = _SEARCH_PATH.findall(self._options or default_options)
         return re.sub(r"\\(.)", r"\1", paths[-1]) if paths else None
 
+    def leads_to(self, host: str, port: int, database: str) -> bool:
+        """Return True if the URL names this database, on this server or pooler."""
+        defaults = psycopg.pq.Conninfo.get_defaults()
+        args = {each.keyword.decode(): each.val.decode() for each in defaults if each.val}
+        args |= {name: str(value) for name, value in conninfo_to_dict(self.conninfo).items()}
+        if "service" in args or database != args.get("dbname", args.get("user")):
+            return False
+        hosts = args.get("host", args.get("hostaddr", "")).split(",")
+        ports = [int(each or DEFAULT_PORT) for each in args.get("port", "").split(",")]
+        return any(number == port and _is_same_host(name, host) for name, number in zip(hosts, cycle(ports)))
+
     def cleaned(self, text: str) -> str:
         """Return `text` with the URL's passwords redacted."""
         for secret in self._secrets:
             text = text.replace(secret, "***")
         return text
+
+
+def _is_same_host(first: str, second: str) -> bool:
+    return first == second or not _addresses(first).isdisjoint(_addresses(second))
+
+
+def _addresses(host: str) -> set[object]:
+    if host.startswith("/"):  # a socket's directory
+        return {os.path.realpath(host)}
+    try:
+        return {address[0] for *_, address in socket.getaddrinfo(host, None)}
+    except (OSError, UnicodeError):
+        return set()
 
 
 def _pool_size(text: str) -> int:

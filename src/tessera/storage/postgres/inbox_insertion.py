@@ -1,118 +1,182 @@
-"""Inserts rows into the store's inbox on an application's own connection.
+"""Finds the store, reads it and inserts into its inbox, all on an application's own connection.
+
+A failed statement would abort the application's transaction, so the catalog is asked first what will work.
 
 Why: docs/decisions/postgres.md#applications-enqueue-through-an-inbox
 """
 
 from __future__ import annotations
 
-import inspect
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+import os
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-import psycopg
+import msgspec
+from msgspec import Struct
 
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
+from tessera.storage.app_connections import Endpoint, Exchange, Query, Reply, Visibility
 from tessera.storage.port import CommitSummary
+from tessera.storage.postgres import app_connection
+from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.notifications import encoded
 from tessera.storage.postgres.rows import InboxAddress
+from tessera.storage.sqlite.migrate import newest_version
 
-# It has one text parameter, because drivers differ in how they pass other types. It returns a row only in
-# the right store. A copy of the database has the same store id, so the database's name is compared too.
+READ_TABLES: Final = (
+    "briefs", "inbox", "keys", "lanes", "migrations", "queues", "record_heads", "records", "removed_tasks",
+    "task_edits", "tasks",
+)  # fmt: skip
+_GIVEN: Final = f"cast(cast({app_connection.PARAMETER} as text) as json)"
+_NOW: Final = "cast(extract(epoch from clock_timestamp()) * 1000000 as bigint)"
+
+# The channel is that of the statement `session`.
+_STORES: Final = """
+select cast(coalesce(json_agg(s), '[]') as text) from (
+  select current_database() as database, n.nspname as name, quote_ident(n.nspname) as schema,
+    n.nspname in ('public', coalesce(current_schema(), '')) as is_default,
+    concat('tessera', (select hashtext(n.nspname) & 2147483647 from pg_type t
+      where t.typname = 'own_locks' and t.typnamespace = n.oid and n.nspname <> 'public')) as channel,
+    (select count(*) from pg_class t where t.relnamespace = n.oid and has_table_privilege(t.oid, 'select')
+      and t.relname = any (array(select cast(json_array_elements_text({given}) as name)))) as readable,
+    current_setting('transaction_isolation') = 'read committed' as is_current
+  from pg_class c join pg_namespace n on n.oid = c.relnamespace
+  where c.relname = 'count_slots'
+    and exists (select from pg_class t where t.relname = 'inbox' and t.relnamespace = n.oid)) s"""
+
+# It returns no row for a store that could not be opened.
+_STORE_ID: Final = """
+select words from json_to_record({given}) g (newest int), {schema}.meta
+where name = 'store_id' and not exists (select from {schema}.meta where name = 'moving')"""
+_UNLESS_NEWER: Final = " and not exists (select from {schema}.migrations where version > g.newest)"
+
+# One snapshot shows a task either in the inbox or in its queue. Serializable transactions must not read the
+# inbox, because they all write to it and would abort each other. No serializable one writes the other tables.
+_FACTS: Final = """
+with g as materialized (select * from json_to_record({given})
+  g (queue text, task_id text, packed_ids json, key_sha256 text, signatures json))
+select cast(json_build_object(
+  'now', {now},
+  'queue', (select to_json(q) from {schema}.queues q where q.name = g.queue),
+  'key', (select to_json(k) from (select *, cast(key_sha256 <> g.key_sha256 as int) as is_view
+    from {schema}.keys where key_sha256 in (g.key_sha256, g.key_sha256 || '.view')) k),
+  'signatures', (select r.value from {schema}.record_heads h
+    join {schema}.records r using (store, key, version)
+    where h.store = g.signatures ->> 0 and h.key = g.signatures ->> 1),
+  'undelivered', case when g.task_id is not null
+    and current_setting('transaction_isolation') <> 'serializable'
+    then (select i.payload from {schema}.inbox i where i.task_id = g.task_id
+      and (i.action is not null or i.problem like 'needs %') order by i.number limit 1) end,
+  'tasks', {tasks}) as text) from g"""
+_TASKS: Final = """(
+  select coalesce(json_object_agg(j.key, found.task), '{{}}') from json_each_text(g.packed_ids) j, lateral (
+    select json_build_object(
+      'queue', to_json(q), 'kind', l.kind, 'labels', t.labels, 'cancel_reason', t.cancel_reason,
+      'was_in_queue', (select count(*) > 0 from {schema}.task_edits e join {schema}.queues w using (queue)
+        where e.serial = t.serial and w.name = g.queue),
+      'brief', (select b.brief from {schema}.briefs b where b.serial = t.serial and j.key = g.task_id),
+      'original_brief', (select e.brief from {schema}.task_edits e
+        where e.serial = t.serial and j.key = g.task_id and e.brief is not null
+        order by e.edit limit 1)) as task
+    from {schema}.tasks t join {schema}.lanes l using (lane) join {schema}.queues q on q.queue = t.queue
+    where t.task_id = j.key
+    union all
+    select json_build_object('queue', to_json(q))
+    from {schema}.removed_tasks r join {schema}.lanes l using (lane) join {schema}.queues q using (queue)
+    where r.task = decode(j.value, 'hex')
+    limit 1) found)"""
+
+# It returns a row only in the right store. A copy of the database has the same store id, so the database's
+# name is compared too. The id is invisible if this call created the store after the transaction's snapshot.
 _INSERT: Final = """
 with given as (
-  select g.* from json_to_record(cast(cast({parameter} as text) as json))
+  select g.* from json_to_record({given})
     g (database text, store_id text, channel text, notice text, entries json)
   where g.database = current_database()
-    and g.store_id = (select words from {schema}.meta where name = 'store_id')),
+    and not exists (select from {schema}.meta where name = 'store_id' and words <> g.store_id)),
 inserted as (
-  insert into {schema}.inbox (task_id, payload, key_id, created_at)
-  select e.* from given,
-    json_to_recordset(given.entries) e (task_id text, payload text, key_id text, created_at bigint))
+  insert into {schema}.inbox (task_id, payload, key_id, created_at, action, problem)
+  select e.task_id, e.payload, e.key_id, coalesce(e.created_at, {now}), e.action, e.problem
+  from given, json_to_recordset(given.entries)
+    e (task_id text, payload text, key_id text, created_at bigint, action text, problem text))
 select cast(pg_notify(channel, notice) as text) from given"""
-_ACCEPTED: Final = (
-    "connection: expected a psycopg connection, a SQLAlchemy session or connection, or django.db.connection"
-)
 
 
-class InboxInsertion:
-    """A statement that adds tasks to the inbox, and notifies workers if its transaction commits."""
+class _Store(Struct, frozen=True):
+    """A store that the catalog lists. `schema` is its `name`, quoted for SQL."""
 
-    def __init__(
-        self, address: InboxAddress, channel: str, rows: Sequence[Mapping[str, Any]], queues: frozenset[str]
-    ) -> None:
-        self._address = address
-        notice = encoded(CommitSummary(ready=queues), node="")
-        store = dict(database=address.database, store_id=address.store_id)
-        self._given = json_text(dict(store, channel=channel, notice=notice, entries=rows))
+    database: str
+    name: str
+    schema: str
+    is_default: bool
+    channel: str
+    readable: int
+    is_current: bool
 
-    def run(self, connection: Any) -> None:
-        """Run the statement on a synchronous connection, without committing."""
-        if _is_async(connection):
-            raise TypeError("connection: it is asynchronous, so use enqueue_async or enqueue_many_async")
-        with self._explaining():
-            if _is_sqlalchemy(connection):
-                row = connection.execute(self._for_sqlalchemy()).first()
-            else:
-                is_psycopg = isinstance(connection, psycopg.Connection)  # its own cursors may expect `$1`
-                with psycopg.Cursor(connection) if is_psycopg else connection.cursor() as cursor:
-                    cursor.execute(self._for_cursors(), [self._given])
-                    row = cursor.fetchone()
-        self._check(row)
+    @property
+    def may_read(self) -> bool:
+        return self.readable == len(READ_TABLES)
 
-    async def run_async(self, connection: Any) -> None:
-        """Run the statement on an asynchronous connection, without committing."""
-        if not _is_async(connection):
-            raise TypeError("connection: it is synchronous, so call enqueue or enqueue_many in its thread")
-        with self._explaining():
-            if _is_sqlalchemy(connection):
-                result = await connection.execute(self._for_sqlalchemy())
-                row = result.first()
-            else:
-                async with psycopg.AsyncCursor(connection) as cursor:
-                    await cursor.execute(self._for_cursors(), [self._given])
-                    row = await cursor.fetchone()
-        self._check(row)
 
-    def _for_cursors(self) -> str:
-        return _INSERT.format(schema=self._address.schema.replace("%", "%%"), parameter="%s")
+class PostgresInbox:
+    """The `AppInbox` of the store at a URL. It remembers the store's address."""
 
-    def _for_sqlalchemy(self) -> Any:
-        from sqlalchemy import text
+    run = staticmethod(app_connection.run)
+    run_async = staticmethod(app_connection.run_async)
 
-        sql = _INSERT.format(schema=self._address.schema.replace(":", r"\:"), parameter=":given")
-        return text(sql).bindparams(given=self._given)
+    def __init__(self, url: str) -> None:
+        self._dsn = Dsn(url)
+        self._address: InboxAddress | None = None
 
-    @contextmanager
-    def _explaining(self) -> Iterator[None]:
-        """Add advice to a driver's error. Its type stays, because applications retry by type."""
-        try:
-            yield
-        except Exception as error:
-            database = self._address.database
-            schema = self._address.schema
-            error.add_note(
-                f"To enqueue a task, `connection` must be in the PostgreSQL database {database}, "
-                f"with a role that may insert into {schema}.inbox and read {schema}.meta."
-            )
-            raise
+    def locate(self, opened: Callable[[], Any]) -> Exchange[Visibility]:
+        """Find the store. Call `opened` for its engine only if the connection cannot identify it."""
+        reply: Reply = yield self._query(_STORES, READ_TABLES, "")
+        stores = msgspec.json.decode(str(reply.value), type=list[_Store])
+        address = self._address or (yield from self._identify(stores, reply.endpoint))
+        self._address = address = address or opened().inbox_address()
+        for store in stores:
+            if (store.database, store.schema) == (address.database, address.schema):
+                return Visibility(store.may_read, store.is_current)
+        return Visibility()
 
-    def _check(self, row: object) -> None:
-        if row is None:
+    def facts(self, wanted: Any) -> Exchange[str]:
+        """Return the JSON of the `Facts` in `features/inbox`."""
+        assert self._address is not None
+        sql = _FACTS.replace("{tasks}", _TASKS if wanted.packed_ids else "json_build_object()")
+        reply = yield self._query(sql, wanted, self._address.schema)
+        return str(reply.value)
+
+    def insert(self, entries: Sequence[Any], queue: str) -> Exchange[None]:
+        """Add rows to the inbox, and wake the queue's workers if the transaction commits."""
+        assert self._address is not None
+        notice = encoded(CommitSummary(ready=frozenset([queue]), tasks=len(entries)), node="")
+        given = dict(msgspec.structs.asdict(self._address), notice=notice, entries=entries)
+        reply = yield self._query(_INSERT, given, self._address.schema)
+        if reply.value is None:
             raise InvalidRequest(
                 f"connection: it does not see the app's store, which is in the database "
-                f"{self._address.database}: use that database, and call app.setup() before the transaction"
+                f"{self._address.database}: use that database"
             )
 
+    def _identify(self, stores: list[_Store], endpoint: Endpoint | None) -> Exchange[InboxAddress | None]:
+        """Return the address of the store that the URL names, or None if only opening it can show that."""
+        if path := self._dsn.search_path(os.environ.get("PGOPTIONS", "")):
+            first = path.split(",")[0].strip()
+            named = [store for store in stores if first in (store.schema, f'"{store.name}"')]
+        else:
+            named = [store for store in stores if store.is_default and len(stores) == 1]
+        if not (named and endpoint and self._dsn.leads_to(*endpoint)):
+            return None
+        (store,) = named
+        sql = _STORE_ID + _UNLESS_NEWER if store.may_read else _STORE_ID
+        reply = yield self._query(sql, {"newest": newest_version()}, store.schema)
+        return InboxAddress(store.database, store.schema, reply.value, store.channel) if reply.value else None
 
-def _is_sqlalchemy(connection: object) -> bool:
-    return any(each.__module__.startswith("sqlalchemy.") for each in type(connection).__mro__)
-
-
-def _is_async(connection: Any) -> bool:
-    """Return True for an asynchronous connection. Raise `TypeError` for a pool or anything else."""
-    method = "execute" if _is_sqlalchemy(connection) else "cursor"
-    if not (hasattr(connection, method) and hasattr(connection, "commit")):
-        raise TypeError(f"{_ACCEPTED}, not {type(connection).__name__}")
-    return inspect.iscoroutinefunction(connection.commit)
+    def _query(self, sql: str, given: object, schema: str) -> Query:
+        advice = (
+            f"To enqueue a task, `connection` must be in the PostgreSQL database of {self._dsn.shown}, "
+            "with a role that may insert into the store's table `inbox` and read `meta`. In a test, use "
+            "tessera.testing.capture_tasks."
+        )
+        text = sql.format(schema=schema, given=_GIVEN, now=_NOW)
+        return Query(text, msgspec.json.encode(given).decode(), advice)

@@ -163,7 +163,7 @@ class Pool:
         while loan in self._waiting:
             if loan.waited_seconds >= seconds:
                 raise self.outage or Busy(
-                    "all database connections are busy; try again, or raise pool_size in the store's URL",
+                    f"all database connections are busy; try again, or {self._remedy()}",
                     definite=True,
                 )
             grants = self._grants
@@ -173,6 +173,11 @@ class Pool:
                 self._dispatch()
         if loan.error is not None:
             raise loan.error
+
+    def _remedy(self) -> str:
+        if self.database.is_pooled:
+            return "check whether long transactions hold all of the connection pooler's server connections"
+        return "raise pool_size in the store's URL"
 
     def _release(self, loan: Loan) -> None:
         with self._lock:

@@ -59,3 +59,4 @@ class InboxAddress(Row, frozen=True):
     database: str
     schema: str
     store_id: str
+    channel: str

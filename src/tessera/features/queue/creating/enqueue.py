@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -33,6 +34,9 @@ from tessera.features.queue.rows import KeyHolder, NamedTask, QueueRow
 from tessera.features.queue.state import briefs, removed_tasks, tasks, titles
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
+
+ID_IN_USE: Final = "the task id is already in use: choose a different id"
+HIDDEN_DEPENDENCY: Final = "depends_on: the API key cannot access the queue of one of the dependencies"
 
 
 def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskSpec) -> Enqueued:
@@ -211,14 +215,29 @@ def add(tx: Transaction, caller: Caller, planned: NewTasks) -> None:
 def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
     """Return the spec's queue, or raise an error if the caller may not enqueue this task there."""
     queue = tasks.get_queue(tx, caller, spec.queue)
+    authorize(caller, spec, queue.workspace_id)
+    return queue
+
+
+def authorize(caller: Caller, spec: TaskSpec, workspace_id: str | None) -> None:
+    """Raise an error if the caller may not enqueue this task. `workspace_id` is that of its queue."""
     grants.require_task_access(caller, spec.queue, spec.kind)
-    if queue.workspace_id is not None:
+    if workspace_id is not None:
         raise Forbidden(
             "cannot enqueue in a queue that belongs to a workspace (a tenant): add the task with "
             "`tessera lite task define` (or `define_lite_task` in the API), using an admin key"
         )
     grants.may_start(caller, EFFECT_RANK[spec.effect_class])
-    return queue
+
+
+def validate(spec: TaskSpec) -> None:
+    """Make the checks of `plan` that need no store."""
+    titles.of_task(spec.title, briefs.accepted(spec.brief, "brief"))
+    unique_tasks.validate_uniqueness(spec)
+    resources.encode(spec.uses, spec.alone)
+    label_text.encode(labels_of(spec))
+    if spec.cancel_after_seconds:
+        _cancel_at(0, spec)
 
 
 def labels_of(spec: TaskSpec) -> dict[str, str]:
@@ -245,7 +264,7 @@ def _planned(
         if existing.queue != queue.queue and not tx.one(
             "was_in_queue", serial=existing.serial, queue=queue.queue
         ):
-            raise IdempotencyConflict("the task id is already in use: choose a different id")
+            raise IdempotencyConflict(ID_IN_USE)
         return existing
     holder: KeyHolder | None = None
     if spec.unique_key is not None:
@@ -272,7 +291,7 @@ def _planned(
         pending_deps=pending_deps,
         not_before=tx.now + int(spec.delay_seconds * SECOND_US) if spec.delay_seconds else None,
         traceparent=spec.traceparent and well_formed(spec.traceparent),
-        cancel_at=_cancel_at(tx, spec) if spec.cancel_after_seconds else None,
+        cancel_at=_cancel_at(tx.now, spec) if spec.cancel_after_seconds else None,
         uses=turns.uses_in(tx, queue, uses, labels),
         budget=runtime.new_id("b_") if spec.budget_usd or spec.budget_tokens else None,
         budget_usd=spec.budget_usd,
@@ -300,7 +319,7 @@ def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[t
         if (task := known.dependency(task_id)) and task.workspace_id is None
     }
     if not all(grants.sees_queue(caller, task.queue_name) for task in found.values()):
-        raise Forbidden("depends_on: the API key cannot access the queue of one of the dependencies")
+        raise Forbidden(HIDDEN_DEPENDENCY)
     for index, task_id in enumerate(named):
         if task_id in known.removed:
             raise NotFound(
@@ -312,11 +331,11 @@ def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[t
     return tuple(waited_for), sum(state not in ENDED for state in waited_for.values())
 
 
-def _cancel_at(tx: Transaction, spec: TaskSpec) -> int:
+def _cancel_at(now: int, spec: TaskSpec) -> int:
     """Return the time at which the task will be cancelled automatically.
 
     Raise `InvalidRequest` unless that time is after the end of the task's start delay.
     """
     if spec.cancel_after_seconds <= spec.delay_seconds:
         raise InvalidRequest("cancel_after_seconds: must be greater than delay_seconds")
-    return tx.now + int(spec.cancel_after_seconds * SECOND_US)
+    return now + int(spec.cancel_after_seconds * SECOND_US)

@@ -39,6 +39,7 @@ class Cancellation(Struct, frozen=True):
     waiters: list[Waiter]
     running: dict[int, int]  # number of running model jobs by task serial
     cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
+    reasons: dict[str, str] = {}  # by id, for roots that have their own
 
 
 def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
@@ -95,7 +96,8 @@ def write_cancellation(
 ) -> None:
     """Cancel the tasks in `planned`, and unblock the tasks that were waiting for them."""
     for row in planned.roots:
-        tasks.move(tx, row, transitions.cancelled(row, tx.now, reason), "cancelled", key_id, **data)
+        cancelled = transitions.cancelled(row, tx.now, planned.reasons.get(row.task_id, reason))
+        tasks.move(tx, row, cancelled, "cancelled", key_id, **data)
         if planned.under[row.serial]:
             cancel_under(tx, key_id, planned.under[row.serial], reason, root=row.task_id)
     serials = [row.serial for row in planned.roots]

@@ -52,9 +52,16 @@ from tessera.features.queue.rows import (
     StoredResultRow,
     TaskRow,
 )
-from tessera.features.queue.state import briefs, label_index, lineages, removed_endings, stored_results
+from tessera.features.queue.state import (
+    briefs,
+    duplicates,
+    label_index,
+    lineages,
+    removed_endings,
+    stored_results,
+)
 from tessera.features.queue.state import tasks as task_rows
-from tessera.features.queue.state.removed_tasks import was_removed
+from tessera.features.queue.state.removed_tasks import reject_not_found, was_removed
 from tessera.features.queue.waits.reasons import wait_reasons
 from tessera.storage.port import Transaction
 
@@ -89,7 +96,9 @@ def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) ->
             error.extra[removed_endings.FIELD] = to_builtins(ending)
         raise
     if request.follow:
-        row = lineages.current(tx, row)
+        row = lineages.current(tx, task_rows.readable_survivor(tx, caller, row))
+        if survivor_id := duplicates.survivor_id(row.cancel_reason):
+            reject_not_found(tx, caller, survivor_id)
         grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
     reasons = wait_reasons(tx, [row])
     view = replace(task_rows.view(tx, caller, row), wait_reason=reasons.get(row.serial))

@@ -14,6 +14,7 @@ from typing import TypeVar
 from tessera.core.canonical_json import json_text
 from tessera.core.states import CANCELLED, DONE, ENDED, FAILED
 from tessera.features.queue.rows import ListedTask, Member, NamedTask, OutcomeRow, TaskRow
+from tessera.features.queue.state import duplicates
 from tessera.storage.port import Transaction
 
 
@@ -129,10 +130,17 @@ def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int
     return {serial: later.task_id for serial in failed if (later := lineages.successor(serial))}
 
 
+def surviving(tx: Transaction, task: TaskRow) -> TaskRow:
+    """Return the task that runs in place of a duplicate, unless that was requeued. Else return `task`."""
+    survivor = duplicates.survivors(tx, [task]).get(task.serial)
+    return task if survivor is None or successors(tx, [task]) else survivor
+
+
 def current(tx: Transaction, task: TaskRow) -> TaskRow:
-    """Return the current replacement of a requeued task, or `task` itself if it was never requeued."""
+    """Return the current replacement of a requeued task or a duplicate, or else `task` itself."""
     if task.state not in ENDED:
         return task
+    task = surviving(tx, task)
     serial = Lineages(tx, [task.serial]).current(task.serial)
     return task if serial == task.serial else tx.one("task_numbered", serial=serial)
 

@@ -16,7 +16,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
-from tessera.core.states import ENDED, INPUT, LEASED, NEW, READY, WAITING
+from tessera.core.states import CANCELLED, ENDED, INPUT, LEASED, NEW, READY, WAITING
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.access import grants
@@ -24,7 +24,15 @@ from tessera.features.access.grants import Caller
 from tessera.features.queue.limits import recipients, reservations, task_groups
 from tessera.features.queue.models import TaskView
 from tessera.features.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskRow
-from tessera.features.queue.state import briefs, event_log, label_index, lineages, removed_tasks, sent_lists
+from tessera.features.queue.state import (
+    briefs,
+    duplicates,
+    event_log,
+    label_index,
+    lineages,
+    removed_tasks,
+    sent_lists,
+)
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -50,6 +58,12 @@ def readable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
     task = get_task(tx, caller, task_id)
     grants.require_queue_access(caller, queue_of(tx, task).name)
     return task
+
+
+def readable_survivor(tx: Transaction, caller: Caller, task: TaskRow) -> TaskRow:
+    """Return the task that runs in place of a duplicate, or else `task`. The caller must have access."""
+    survivor = lineages.surviving(tx, task)
+    return task if survivor is task else readable_task(tx, caller, survivor.task_id)
 
 
 def writable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
@@ -95,12 +109,15 @@ def named(tx: Transaction, task_ids: Iterable[str | None]) -> dict[str, NamedTas
 
 
 def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str, NamedTask]:
-    """Map the id of each requeued task in `dependencies` to the task that has replaced it.
+    """Map the id of each requeued task or duplicate in `dependencies` to the task that has replaced it.
 
     A task that depends on a failed task can then wait for the replacement instead.
     """
     old = {task.serial: task for task in dependencies}
     later = lineages.successors(tx, old.values())
+    cancelled = numbered(tx, (serial for serial in old.keys() - later if old[serial].state == CANCELLED))
+    for serial, survivor in duplicates.survivors(tx, cancelled.values()).items():
+        later[serial] = lineages.current(tx, survivor).task_id
     rows = named(tx, later.values())
     return {old[serial].task_id: rows[task_id] for serial, task_id in later.items()}
 

@@ -1,0 +1,5 @@
+"""Tessera inside Django and SQLAlchemy applications."""
+
+import pytest
+
+pytestmark = pytest.mark.external
