@@ -13,7 +13,15 @@ from tessera import durable, testing, worker
 from tessera.surface import SURFACE
 
 _SOURCE = tessera.__path__[0]
-_TESTING = ("run_task", "run_task_async", "run_handler", "run_handler_async", "TaskRun")
+_TESTING = (
+    "run_task",
+    "run_task_async",
+    "run_handler",
+    "run_handler_async",
+    "TaskRun",
+    "capture_tasks",
+    "CapturedTasks",
+)
 _TESTING += ("temporary_store", "World", "serving", "Service", "open_on_loop", "die_at")
 _DURABLE = ("App", "Task", "Handle", "TaskContext", "SyncTaskContext", "TaskFailed")
 # Users never call these constructors.

@@ -6,7 +6,7 @@ Why: docs/decisions/service.md#the-asgi-application-is-a-guest
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from tessera.core.errors import Unavailable
@@ -69,6 +69,35 @@ class AsgiApp:
                 self._service = None
                 service.stop()
                 await self._finish_requests()
+
+    def beside(
+        self, app: Callable[..., Awaitable[None]], path: str = "/tessera"
+    ) -> Callable[..., Awaitable[None]]:
+        """Combine the service with an ASGI application that has no mounts and no lifespan, such as Django's.
+
+        Args:
+            app: The application, which gets all requests outside `path`.
+            path: The path below which the service responds.
+
+        Returns:
+            The combined ASGI application.
+
+        Example:
+            application = tessera.asgi_app().beside(get_asgi_application())
+        """
+        mount = f"/{path.strip('/')}"
+
+        async def combined(scope: Scope, receive: Receive, send: Send) -> None:
+            root_path = scope.get("root_path", "").rstrip("/")
+            if scope["type"] == "lifespan":
+                await self(scope, receive, send)
+            elif f"{scope['path']}/".startswith((f"{root_path}{mount}/", f"{mount}/")):
+                scope.update(root_path=root_path + mount, app_root_path=root_path)
+                await self(scope, receive, send)
+            else:
+                await app(scope, receive, send)
+
+        return combined
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle a request, or the server's startup and shutdown. WebSocket connections are refused."""

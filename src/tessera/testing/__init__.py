@@ -20,17 +20,22 @@ from tessera.testing.world import World, temporary_store
 
 if TYPE_CHECKING:
     from tessera.testing.answers import TIMEOUT
+    from tessera.testing.capture import CapturedTasks, capture_tasks
     from tessera.testing.runs import run_handler, run_handler_async, run_task, run_task_async
     from tessera.testing.simulation import TaskRun
 
 __all__ = [
-    "DEATH", "TIMEOUT", "LoopThread", "Service", "TaskRun", "World", "die_at", "open_on_loop", "run_handler",
-    "run_handler_async", "run_task", "run_task_async", "serving", "temporary_store",
+    "DEATH", "TIMEOUT", "CapturedTasks", "LoopThread", "Service", "TaskRun", "World", "capture_tasks",
+    "die_at", "open_on_loop", "run_handler", "run_handler_async", "run_task", "run_task_async", "serving",
+    "temporary_store",
 ]  # fmt: skip
 
-_MODULE_OF = {"TIMEOUT": "answers", "TaskRun": "simulation"} | dict.fromkeys(
-    ("run_task", "run_task_async", "run_handler", "run_handler_async"), "runs"
-)
+_MODULE_OF = {
+    "TIMEOUT": "answers",
+    "TaskRun": "simulation",
+    "CapturedTasks": "capture",
+    "capture_tasks": "capture",
+} | dict.fromkeys(("run_task", "run_task_async", "run_handler", "run_handler_async"), "runs")
 
 
 def __getattr__(name: str) -> Any:

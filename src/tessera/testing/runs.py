@@ -14,6 +14,7 @@ from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.runtime import runtime_of
 from tessera.durable.app import App, Task
 from tessera.library import Tessera
+from tessera.testing import django_connections
 from tessera.testing.answers import Approvals
 from tessera.testing.fake_agents import FakeAgents
 from tessera.testing.functions import Functions, ReplayCheck
@@ -90,7 +91,7 @@ def run_task(
         "fake_check": fake_check,
         "store": store,
     }
-    return _run("run_task", run_task_async(task, *args, approvals=approvals, **(kwargs | options)))
+    return run_to_end("run_task", run_task_async(task, *args, approvals=approvals, **(kwargs | options)))
 
 
 async def run_task_async(
@@ -134,6 +135,8 @@ async def run_task_async(
         if not isinstance(given, Task) or given.app is not task.app:
             raise TypeError(f"{given!r} is not a task of the app under test; decorate it with @app.task")
     fakes = {child.name: fake for child, fake in (fake_tasks or {}).items()}
+    if task._connection is not None:
+        task = task.options(connection=None)
     prepared = store if isinstance(store, Tessera) else None
     if prepared is None and store is not ...:
         kwargs["store"] = store
@@ -181,7 +184,7 @@ def run_handler(
     Example:
         assert run_handler(count, {"text": "one two"}).result == {"words": 2}
     """
-    return _run("run_handler", run_handler_async(handler, brief, kind=kind, approvals=approvals))
+    return run_to_end("run_handler", run_handler_async(handler, brief, kind=kind, approvals=approvals))
 
 
 async def run_handler_async(
@@ -217,7 +220,8 @@ async def run_handler_async(
         )
 
 
-def _run(name: str, test: Coroutine[Any, Any, TaskRun[R]]) -> TaskRun[R]:
+def run_to_end(name: str, test: Coroutine[Any, Any, TaskRun[R]]) -> TaskRun[R]:
+    """Run the async form of the function `name` for a synchronous test."""
     try:
         asyncio.get_running_loop()
     except RuntimeError:
@@ -227,7 +231,8 @@ def _run(name: str, test: Coroutine[Any, Any, TaskRun[R]]) -> TaskRun[R]:
         raise RuntimeError(
             f"{name}() cannot be called in a running event loop; use `await {name}_async(...)`"
         )
-    return asyncio.run(test)
+    with django_connections.shared(django_connections.in_transaction()):
+        return asyncio.run(test)
 
 
 @contextmanager

@@ -17,8 +17,10 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.running.interception import interceptor
 from tessera.library import Tessera
+from tessera.testing import django_connections
 from tessera.testing.answers import Answers, Approvals
 from tessera.testing.functions import Functions
+from tessera.testing.transport import deliver_pending
 from tessera.testing.world import World
 from tessera.worker import Report, Worker, reports
 
@@ -88,19 +90,22 @@ class Simulation:
         self._earlier_tasks = {task.task_id for task in self._tasks(None)}  # of a prepared store
         self._queues: Collection[str] = ()
 
-    async def run(self, worker: Worker, task_id: str, follow_up_rounds: int = 0) -> TaskRun[Any]:
-        """Run `worker` until the task `task_id` has ended, and return what happened.
+    async def run(
+        self, worker: Worker, task_id: str, follow_up_rounds: int = 0, beside: Collection[str] = ()
+    ) -> TaskRun[Any]:
+        """Run `worker` until the task `task_id` and those `beside` it have ended, and return what happened.
 
         If the task succeeds, the tasks that it enqueued run too, then those that they enqueued, for up to
         `follow_up_rounds` generations. Create the worker with `listener=` set to this simulation.
         """
-        self._awaited = [task_id]
+        self._awaited = [task_id, *beside]
         rounds = iter(range(follow_up_rounds))
         self._queues = worker._settings.queues
         earlier_costs = self._store.costs()
         start_us = self._world.elapsed_us
 
         async def before_claim() -> float:
+            deliver_pending(self._store)
             if await self._advance():
                 if self._store.task(task_id).state == "done" and next(rounds, None) is not None:
                     others = self._enqueued(task_id)
@@ -113,12 +118,13 @@ class Simulation:
         worker.ask_before_claims(before_claim)
         token = interceptor.set(self._functions)
         try:
-            await worker.serve()
+            with django_connections.shared(await django_connections.in_transaction_async()):
+                await worker.serve()
         finally:
             interceptor.reset(token)
         enqueued = self._enqueued(task_id)
         unused = self._functions.unused_fakes()
-        for ended in (task_id, *(task.task_id for task in enqueued if task.state == "dead")):
+        for ended in (task_id, *beside, *(task.task_id for task in enqueued if task.state == "dead")):
             error = self._last_errors.get(ended)
             if error is not None:
                 if unused is not None:

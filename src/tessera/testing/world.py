@@ -9,10 +9,11 @@ from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
-from tessera.app import open
+from tessera.app import sqlite_transport
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
+from tessera.testing.transport import TemporaryTransport
 
 
 @dataclass
@@ -81,6 +82,7 @@ def temporary_store(world: World | None = None) -> Iterator[Tessera]:
     """
     with tempfile.TemporaryDirectory(prefix="tessera-") as directory:
         path = str(Path(directory) / "store.db")
-        with open(path, runtime=world.runtime() if world else None) as store:
+        runtime = world.runtime() if world else None
+        with Tessera(sqlite_transport(path, runtime, TemporaryTransport)) as store:
             yield store
             assert store.counts(recount=True).agree, "the store's counters differ from a recount"

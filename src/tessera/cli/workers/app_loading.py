@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import difflib
-import importlib
 import os
 import sys
 import traceback
@@ -14,6 +13,7 @@ from typing import Any
 import click
 
 from tessera.cli.common.options import Terminated
+from tessera.cli.workers import django_setup
 from tessera.durable import App, Task
 from tessera.durable.handle import is_loading_app
 
@@ -78,7 +78,7 @@ def _import(name: str, *directories: str) -> ModuleType:
     is_imported = name in sys.modules
     token = is_loading_app.set(True)
     try:
-        module = importlib.import_module(name)
+        module = django_setup.import_module(name, [*directories, os.getcwd()])
     except Terminated:
         raise
     except (Exception, SystemExit) as error:
@@ -102,6 +102,7 @@ def _import_failure(name: str, error: BaseException) -> str:
     """Describe an error in the user's module, with its traceback but without the import machinery."""
     report = traceback.TracebackException.from_exception(error)
     frames = [frame for frame in report.stack[1:] if "importlib" not in frame.filename]
+    frames = [frame for frame in frames if frame.filename != django_setup.__file__]
     report.stack = traceback.StackSummary.from_list(frames)
     text = f"could not import {name}:\n{''.join(report.format()).rstrip()}"
     if isinstance(error, ModuleNotFoundError):
