@@ -18,6 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
+_UNSET: Final = object()
 _SECRET_MASK: Final = "*" * 10  # how Pydantic serializes a `SecretStr`
 
 
@@ -92,8 +93,9 @@ def fields_of(value: Any) -> dict[str, Any] | None:
     names = _field_names(kind)
     if names is None:
         return None
-    fields = {name: getattr(value, name) for name in names if hasattr(value, name)}
-    return fields | (getattr(value, "__pydantic_extra__", None) or {})
+    fields = {name: item for name in names if (item := getattr(value, name, _UNSET)) is not _UNSET}
+    extra = getattr(value, "__pydantic_extra__", None)
+    return fields | extra if extra else fields
 
 
 @lru_cache(maxsize=1024)
@@ -160,11 +162,7 @@ def _array(items: Iterable[object], aliases: bool) -> list[Any]:
 def _object(items: Iterable[tuple[object, object]], aliases: bool) -> dict[str, Any]:
     members: dict[str, Any] = {}
     for key, item in items:
-        name = key if type(key) is str else _plain(key, aliases)
-        if type(name) is int or type(name) is float:
-            name = str(name)
-        if type(name) is not str:
-            raise InvalidValue(f"{type(key).__name__} cannot be the key of a JSON object")
+        name = key if type(key) is str else _name(key, aliases)
         try:
             if name in members:
                 raise InvalidValue('two dict keys become the same JSON key, as 1 and "1" would')
@@ -172,6 +170,13 @@ def _object(items: Iterable[tuple[object, object]], aliases: bool) -> dict[str, 
         except InvalidValue as error:
             raise error.inside(name) from None
     return members
+
+
+def _name(key: object, aliases: bool) -> str:
+    name = _plain(key, aliases)
+    if type(name) not in (str, int, float):
+        raise InvalidValue(f"{type(key).__name__} cannot be the key of a JSON object")
+    return str(name)
 
 
 def _struct(value: msgspec.Struct, aliases: bool) -> Any:

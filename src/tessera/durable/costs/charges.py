@@ -26,6 +26,7 @@ from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.worker import reports
 from tessera.worker.batches import TRANSIENT_ERRORS
+from tessera.worker.context import Context
 from tessera.worker.held_lease import RETRY_SECONDS
 
 _paying_kinds: Final[set[str]] = set()  # the task functions whose steps have called a model in this process
@@ -60,7 +61,7 @@ class Meter:
         if self._ended is None:
             self._ended = Future()
             self.is_open = True
-            _start(self._execution, self._follow(self._ended))
+            _start(self._execution.worker, self._follow(self._ended))
 
     def abandon(self) -> None:
         """Charge what a running function has reported so far. The rest is charged when it ends."""
@@ -131,6 +132,7 @@ class Meter:
 
     def _rows(self) -> list[Row]:
         if rows := self.usage.take_rows():
+            self._execution.has_recorded_cost = True
             _paying_kinds.add(self._execution.held.lease.kind)
             warn_of_unpriced(self._execution, rows)
         return rows
@@ -167,25 +169,32 @@ def warn_of_unpriced(execution: Execution, rows: Sequence[Row]) -> None:
 def charge(execution: Execution, rows: Sequence[Row]) -> None:
     """Send amounts that the history cannot record, in the background. Safe in any thread."""
     if rows and not execution.policy.is_dry_run:
-        costs = [{"key": execution.journal.new_key()} | row for row in rows]
-        if not _start(execution, _send(execution, costs)):
-            _report_loss(execution, costs, "the worker has stopped")
+        _charge_keyed(execution.worker, [{"key": execution.journal.new_key()} | row for row in rows])
 
 
-def _start(execution: Execution, work: Coroutine[Any, Any, None]) -> bool:
-    background = execution.held.link.background
+def charge_unrecorded(execution: Execution) -> None:
+    """Charge for the rows that an ended run has not written, and for any that are added later."""
+    if not execution.policy.is_dry_run:
+        execution.journal.close(partial(_charge_keyed, execution.worker))  # no reference back to the run
+
+
+def _charge_keyed(worker: Context, costs: list[Row]) -> None:
+    if costs and not _start(worker, _send(worker, costs)):
+        _report_loss(worker, costs, "the worker has stopped")
+
+
+def _start(worker: Context, work: Coroutine[Any, Any, None]) -> bool:
+    background = worker.held_lease.link.background
     if not background.is_closed:
         with suppress(RuntimeError):  # the loop is closed
-            return bool(
-                execution.worker.loop.call_soon_threadsafe(background.start, work, context=unobserved())
-            )
+            return bool(worker.loop.call_soon_threadsafe(background.start, work, context=unobserved()))
     work.close()
     return False
 
 
-async def _send(execution: Execution, costs: list[Row]) -> None:
-    lease = execution.held.lease
-    store = execution.held.link.store
+async def _send(worker: Context, costs: list[Row]) -> None:
+    lease = worker.lease
+    store = worker.held_lease.link.store
     try:
         while batch := costs[:STEPS_PER_RECORD_MAX]:
             try:
@@ -194,11 +203,11 @@ async def _send(execution: Execution, costs: list[Row]) -> None:
             except TRANSIENT_ERRORS as error:
                 await asyncio.sleep(error.retry_after or RETRY_SECONDS)
     except (TesseraError, asyncio.CancelledError) as error:
-        _report_loss(execution, costs, str(error) or "the worker has stopped")
+        _report_loss(worker, costs, str(error) or "the worker has stopped")
 
 
-def _report_loss(execution: Execution, costs: Sequence[Row], why: str) -> None:
-    reports.log.warning("%s: could not record these costs (%s): %s", execution.held.lease.task_id, why, costs)
+def _report_loss(worker: Context, costs: Sequence[Row], why: str) -> None:
+    reports.log.warning("%s: could not record these costs (%s): %s", worker.lease.task_id, why, costs)
 
 
 def _is_interruption(error: BaseException) -> bool:

@@ -11,7 +11,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from itertools import chain
 from typing import Any, Final
 
@@ -22,6 +22,7 @@ from tessera.durable.costs.usage_formats import find
 from tessera.durable.history.entries import Entry, Outcome, digest
 from tessera.durable.inputs.objects import SCALARS
 from tessera.durable.inputs.snapshot import Snapshot
+from tessera.durable.stored.objects import flat_fields
 
 _GEMINI_ID: Final = ("response_id", "responseId")
 _ID: Final = ("id", *_GEMINI_ID, "provider_response_id")
@@ -103,8 +104,10 @@ def responses_in(
     return list(distinct.values())
 
 
-def _is_ordinary_data(value: object) -> bool:
-    """Return True for lists and dicts that cannot hold a response, without a Python call for each item."""
+def _is_ordinary_data(value: Any) -> bool:
+    """Return True for simple data that cannot hold a response, without a Python call for each item."""
+    if (fields := flat_fields(value)) is not None:
+        return RESPONSE_FIELDS.isdisjoint(fields) and not _may_compute_usage(value.__class__)
     level: list[Any] = [value]
     for _ in range(_SKIMMED_LEVELS_MAX):
         kinds = set(map(type, level))
@@ -118,6 +121,12 @@ def _is_ordinary_data(value: object) -> bool:
             return False
         level = gc.get_referents(*containers)
     return False
+
+
+@lru_cache(maxsize=1024)
+def _may_compute_usage(kind: Any) -> bool:
+    """Return True if a class without base classes may provide a response's fields, as by a property."""
+    return not vars(kind).keys().isdisjoint({*RESPONSE_FIELDS, "__getattr__", "__getattribute__"})
 
 
 def _nested(result: object, model: str | None, provider: str | None, is_paid: bool) -> Iterator[Response]:

@@ -101,12 +101,13 @@ class Parameters:
     def call(self, arguments: Mapping[str, Any], context: object) -> Any:
         """Call the function with decoded arguments, and with the context if it takes one."""
         named = dict(arguments) if self._context is None else {**arguments, self._context: context}
-        positional = [
-            named.pop(each.name, each.default)
-            for each in self._full.parameters.values()
-            if each.kind is not Parameter.KEYWORD_ONLY
-        ]
+        positional = [named.pop(name, default) for name, default in self._positional_defaults.items()]
         return self._function(*positional, **named)
+
+    @cached_property
+    def _positional_defaults(self) -> dict[str, Any]:
+        parameters = self._full.parameters.values()
+        return {each.name: each.default for each in parameters if each.kind is not Parameter.KEYWORD_ONLY}
 
     @cached_property
     def result_type(self) -> tuple[Any, Shape]:

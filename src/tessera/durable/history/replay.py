@@ -111,6 +111,11 @@ class Replay:
             ]
         return self._claim_first(call, (each for each in placed if self._fits(call, each)))
 
+    @property
+    def is_empty(self) -> bool:
+        """True if there are no records that a call could match or replace, as in a first run."""
+        return not (self.unclaimed or self._index or self._unindexed or self._reused)
+
     def search(self, call: Call, is_excused: Excuse = lambda record: False) -> bool:
         """Give a call a record from another place that has the same name and inputs."""
         if not (self._index or self._unindexed):

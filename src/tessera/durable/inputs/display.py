@@ -24,6 +24,7 @@ from tessera.core.limits import STEP_INPUT_CHARS_MAX
 
 # The characters of each text and the items of each container to keep. Each is tried until the whole fits.
 _SIZES: Final = ((STEP_INPUT_CHARS_MAX, 200), (4_000, 40), (1_000, 12), (200, 6), (40, 2))
+_COLLECTIONS: Final = (list, tuple, set, frozenset)
 _DEPTH_MAX: Final = 8
 _VALUE_CHARS: Final = 80  # of a value in an error message
 AS_TEXT: Final = (date, time, timedelta, Decimal, UUID, PurePath, Enum)  # all are immutable
@@ -104,11 +105,11 @@ class _Shortener:
         self._room -= 2 + (min(len(value), self._chars) if isinstance(value, str) else 0)
         if self._room < 0:
             raise _TooLarge
-        if isinstance(value, (str, *AS_TEXT)):
-            return partial(self._text, value if type(value) is str else str(value))
         if value is None or type(value) in (bool, int, float):
             return value
-        if depth < _DEPTH_MAX and isinstance(value, list | tuple | set | frozenset):
+        if isinstance(value, (str, *AS_TEXT)):
+            return partial(self._text, value if type(value) is str else str(value))
+        if depth < _DEPTH_MAX and isinstance(value, _COLLECTIONS):
             items = value if isinstance(value, list | tuple) else list(value)
             half = self._items // 2
             if len(items) > self._items:  # the first and the last of a conversation matter most
@@ -142,11 +143,10 @@ def _fields_of(value: Any) -> Mapping[Any, Any] | None:
         return value if isinstance(value, dict) else None
     if isinstance(value, msgspec.Struct):
         return msgspec.structs.asdict(value)
-    if dataclasses.is_dataclass(value):
-        return {
-            field.name: getattr(value, field.name, None) for field in dataclasses.fields(value) if field.repr
-        }
-    declared = getattr(type(value), "__pydantic_fields__", None)
+    kind: Any = type(value)
+    if hasattr(kind, "__dataclass_fields__"):
+        return {name: getattr(value, name, None) for name in _visible_fields(kind)}
+    declared = getattr(kind, "__pydantic_fields__", None)
     if declared is not None:
         return {
             name: each
@@ -154,6 +154,11 @@ def _fields_of(value: Any) -> Mapping[Any, Any] | None:
             if each is not None and getattr(declared.get(name), "repr", True)
         }
     return None
+
+
+@lru_cache(maxsize=1024)
+def _visible_fields(kind: Any) -> list[str]:
+    return [field.name for field in dataclasses.fields(kind) if field.repr]
 
 
 @lru_cache(maxsize=1024)

@@ -343,7 +343,8 @@ class Dispatcher:
             is_known = call.record is not None or replay.match(call)
             if outer is not None and not is_known:  # the code inside a step is free to change
                 replay.search(call)
-        if outer is None and not is_known:
+            may_be_changed = not (is_known or replay.is_empty)
+        if outer is None and may_be_changed:
             yield from self._wait_for_threads(call)
             self._match_changed(call)
         if call.end is not None:

@@ -129,7 +129,7 @@ class Execution:
     replay: Replay
     probe: Probe | None = None
     mismatch: tuple[Record, str | None] | None = None
-    awaits_limit = False
+    awaits_limit = has_recorded_cost = False
     crash: Crash | None = None
     result: Any = None
     error: BaseException | None = None

@@ -35,7 +35,7 @@ class StepWrites:
     @staticmethod
     def of(execution: Execution, step: Call, *, is_async: bool) -> StepWrites | None:
         """Return the watcher for a step that is about to run, or None if it has no connection to watch."""
-        if not (step.inputs.watched or django_db.is_in_use()):
+        if not (any(each.objects for each in step.inputs.watched.values()) or django_db.is_in_use()):
             return None
         watches = _watches_of(execution, step, is_async)
         return StepWrites(execution, step, watches) if watches else None

@@ -110,8 +110,9 @@ def state_of(value: Any) -> dict[str, Any]:
 def flat_fields(value: Any) -> dict[str, Any] | None:
     """Return the fields of a dataclass that holds only integers, ASCII text and the like, or else None."""
     kind: Any = type(value)
-    state = getattr(value, "__dict__", None) if _is_plain_dataclass(kind) else None
-    if state is None or list(state) != list(declared(kind) or ()):
+    names = _plain_dataclass_fields(kind)
+    state = None if names is None else getattr(value, "__dict__", None)
+    if state is None or list(state) != names:
         return None
     for item in state.values():
         kind = type(item)
@@ -123,9 +124,9 @@ def flat_fields(value: Any) -> dict[str, Any] | None:
 
 
 @lru_cache(maxsize=1024)
-def _is_plain_dataclass(kind: Any) -> bool:
+def _plain_dataclass_fields(kind: Any) -> list[str] | None:
     is_dataclass = dataclasses.is_dataclass(kind) and not hasattr(kind, "__pydantic_fields__")
-    return is_dataclass and kind.__bases__ == (object,)
+    return list(declared(kind) or ()) if is_dataclass and kind.__bases__ == (object,) else None
 
 
 def within(value: Any) -> Iterator[Any]:

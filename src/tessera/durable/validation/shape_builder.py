@@ -297,6 +297,8 @@ def _constant(constant: Any) -> Shape:
 
 
 def _build_dataclass(kind: Any, later: set[str], fields: dict[str, Any]) -> Any:
+    if not later:
+        return kind(**fields)
     value = kind(**{name: item for name, item in fields.items() if name not in later})
     for name in later & fields.keys():
         object.__setattr__(value, name, fields[name])

@@ -42,6 +42,7 @@ __all__ = [
     "schema_of",
 ]
 
+_SCALARS: Final = (str, int, float)
 _SEQUENCES: Final = (list, tuple, deque)
 _JSON_TYPES: Final = {dict, list, str, int, float, bool, type(None)}
 _SUBSCHEMAS: Final = ("items", "prefixItems", "anyOf", "oneOf", "additionalProperties")
@@ -164,7 +165,7 @@ def _compare(value: Any, copy: Any) -> None:
     """Raise `InvalidValue` at the first place where a copy differs from the original."""
     if value is copy:
         return
-    if _family(value) is not _family(copy):
+    if type(value) is not type(copy) and _family(value) is not _family(copy):
         raise InvalidValue(
             f"{type(value).__name__} would come back as {type(copy).__name__} after being stored as JSON. "
             "Use the exact class in the type annotation. If the annotation is a union, add a Literal field "
@@ -219,7 +220,7 @@ def _family(value: object) -> type:
 
 
 def _members(value: Any) -> Mapping[Any, Any] | None:
-    if isinstance(value, str | int | float):
+    if isinstance(value, _SCALARS):
         return None
     if isinstance(value, _SEQUENCES):
         return dict(enumerate(value))
