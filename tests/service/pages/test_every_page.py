@@ -59,7 +59,7 @@ def test_every_page_renders_and_markup_stays_text(
 
 
 def test_every_link_stays_under_a_proxys_base_path(service, values, ui_client):
-    client = ui_client(service.admin)
+    client = ui_client()
     client.http.headers["x-forwarded-prefix"] = "/tools/tessera/"
     form = client.get("/work", status=401).form("/tools/tessera/work/sign-in")
     client.post("/work/sign-in", {**form, "key": service.admin})
