@@ -12,7 +12,8 @@ import pytest
 import tessera
 from tessera.core.models import decode
 from tessera.features.access.grants import OWNER
-from tessera.features.inbox.entries import entries
+from tessera.features.inbox.entries import entry
+from tessera.features.inbox.facts import Facts
 from tessera.models import TaskBatch
 from tessera.swarm.supervisor.drain import Drain
 from tessera.testing_postgres import database
@@ -130,11 +131,11 @@ def test_unset_fields_are_not_sent(store, monkeypatch):
 def test_the_inbox_stores_only_the_addresses_that_are_set(url, live):
     tasks = [{**TASK, "sender": None}, {**TASK, "sender": "lead", "recipient": "codex"}]
     batch = decode(json.dumps({"tasks": tasks}).encode(), TaskBatch)
-    plain, addressed = live.door._engine.read(entries, OWNER, batch).rows
-    assert json.loads(plain["payload"]).keys().isdisjoint({"sender", "recipient"})
+    plain, addressed = (entry(Facts(), live.door.runtime, OWNER, spec) for spec in batch.tasks)
+    assert json.loads(plain.payload).keys().isdisjoint({"sender", "recipient"})
     with psycopg.connect(url) as application:
         insert = "insert into inbox (task_id, payload, created_at) values ('t', %s, 0)"
-        application.execute(insert, (addressed["payload"],))
+        application.execute(insert, (addressed.payload,))
 
     assert live.claim("q", "w", addresses=["codex"], wait_seconds=30).task_id == "t"
     assert live.count_tasks() == len(live.sent_tasks("lead").tasks) == 1
