@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from tessera.service.asgi import AsgiApp
     from tessera.service.endpoints.prometheus import GaugeSource
     from tessera.service.running import ServiceParts
-    from tessera.storage.app_connections import AppInbox
+    from tessera.storage.app_connections import AppInbox, InboxForTests
     from tessera.storage.port import AsyncEngine, Engine, LoopWrites, Verb
     from tessera.storage.transfer_tables import Source, Target
 
@@ -386,6 +386,7 @@ class LocalTransport:
         self._keeper = keeper
         self._secret_sha256 = secret_sha256
         self._key_file = ""
+        self.test_inbox: InboxForTests | None = None  # set for a temporary store
         self._owner = structs.replace(OWNER, is_agent=is_agents_process())
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
@@ -395,6 +396,8 @@ class LocalTransport:
         the time is up. Polling is necessary because there is no notification when another process changes the
         store.
         """
+        if self.test_inbox is not None:
+            self.test_inbox.before_request(ask)
         row = SURFACE[verb]
         # authenticate before validating, so that a bad key learns nothing
         caller = self.caller()
@@ -427,7 +430,7 @@ class LocalTransport:
 
     def app_inbox(self) -> AppInbox:
         """Return the inbox for applications' transactions. Raise `InvalidRequest` if the store has none."""
-        return app_inbox(self._engine.url if isinstance(self._engine, HasInbox) else None)
+        return self.test_inbox or app_inbox(self._engine.url if isinstance(self._engine, HasInbox) else None)
 
     @property
     def engine(self) -> Engine:
@@ -444,6 +447,7 @@ class LocalTransport:
         other = LocalTransport(
             self._engine, self._runtime, self._keeper, digest(secret), self._log, self._poll_seconds
         )
+        other.test_inbox = self.test_inbox
         other._key_file = secret.path if isinstance(secret, key_files.FileKey) else ""
         return other
 
@@ -547,19 +551,15 @@ def _transport(url: str, runtime: Runtime, *, defers_upgrade: bool = False) -> L
     try:
         if is_database(url):
             return _postgres_transport(url, runtime, defers_upgrade)
-        return _d1_transport(url, runtime) if is_d1(url) else sqlite_transport(url, runtime)
+        return _d1_transport(url, runtime) if is_d1(url) else _sqlite_transport(url, runtime)
     except Unavailable as error:  # engines have subclasses for a store that is unreachable or busy
         error.permanent |= error.definite and type(error) is Unavailable
         raise
 
 
-def sqlite_transport(
-    url: str, runtime: Runtime | None, kind: type[LocalTransport] = LocalTransport
-) -> LocalTransport:
-    """Open a SQLite store, and return a transport of the class `kind`."""
+def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
     from tessera.storage.sqlite.thread_engine import DirectEngine
 
-    runtime = runtime or real_runtime()
     path = path_of(url)
     engine = DirectEngine(path, runtime)
     log = lazy_log(runtime)
@@ -570,7 +570,7 @@ def sqlite_transport(
 
         return FileKeeper(path, engine, runtime, log)
 
-    return kind(engine, runtime, keeper, log=log)
+    return LocalTransport(engine, runtime, keeper, log=log)
 
 
 def _postgres_transport(url: str, runtime: Runtime, defers_upgrade: bool) -> LocalTransport:

@@ -66,6 +66,13 @@ class AppInbox(Protocol):
         """Add rows to the inbox, and wake the queue's workers if the transaction commits."""
 
 
+class InboxForTests(AppInbox, Protocol):
+    """The inbox of a temporary store, for transactions that may never commit."""
+
+    def before_request(self, request: bytes) -> None:
+        """Deliver the pending tasks if a request's JSON names one, which must then count as committed."""
+
+
 def is_sqlalchemy(connection: object) -> bool:
     """Return True for one of SQLAlchemy's objects, without importing it."""
     return any(each.__module__.startswith("sqlalchemy.") for each in type(connection).__mro__)

@@ -15,9 +15,9 @@ from tessera.durable.app import App, Task
 from tessera.library import Tessera
 from tessera.testing.answers import Approvals
 from tessera.testing.functions import Functions, ReplayCheck
+from tessera.testing.inbox import deliver_pending
 from tessera.testing.runs import run_to_end
 from tessera.testing.simulation import FOLLOW_UP_ROUNDS, WORKER_SETTINGS, Simulation, TaskRun
-from tessera.testing.transport import deliver_pending
 from tessera.testing.world import World, temporary_store
 
 

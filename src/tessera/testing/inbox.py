@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from tessera.core.runtime import Runtime
 from tessera.features.inbox import delivery, facts
 from tessera.features.inbox.entries import Entry
+from tessera.library import Tessera
 from tessera.storage.app_connections import Exchange, Visibility, is_sqlalchemy
 from tessera.storage.port import Engine, Transaction
 from tessera.testing.transactions import watch
@@ -67,18 +68,20 @@ class TemporaryInbox:
         """Keep rows until their transaction commits, or the test asks for them."""
         yield _Insertion(entries)
 
-    def is_named_in(self, request: bytes) -> bool:
-        """Return True if a request's JSON has the id of a pending task."""
-        return any(
-            f'"{entry.task_id}"'.encode() in request for each in self._pending() for entry in each.entries
-        )
+    def before_request(self, request: bytes) -> None:
+        """Deliver the pending tasks if a request's JSON names one."""
+        if not self._insertions:
+            return
+        entries = (entry for each in self._pending() for entry in each.entries)
+        if any(f'"{entry.task_id}"'.encode() in request for entry in entries):
+            self.deliver_pending()
 
     def deliver_pending(self) -> None:
         """Enqueue all tasks that have not been rolled back."""
         for insertion in self._pending():
             self._deliver(insertion)
 
-    def discard(self) -> None:
+    def close(self) -> None:
         """Forget all tasks, because their transactions may outlast the store."""
         with self._lock:
             self._insertions.clear()
@@ -93,6 +96,13 @@ class TemporaryInbox:
                 self._insertions.remove(insertion)
                 self._engine.submit(_insert, insertion.entries).result()
                 self._engine.submit(_deliver_all).result()
+
+
+def deliver_pending(store: Tessera) -> None:
+    """Enqueue the tasks that a temporary store has got with `connection=`, unless they were rolled back."""
+    inbox = getattr(store.door, "test_inbox", None)
+    if inbox is not None:
+        inbox.deliver_pending()
 
 
 def _insert(tx: Transaction, runtime: Runtime, entries: Sequence[Entry]) -> None:

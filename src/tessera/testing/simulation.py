@@ -20,7 +20,7 @@ from tessera.library import Tessera
 from tessera.testing import django_connections
 from tessera.testing.answers import Answers, Approvals
 from tessera.testing.functions import Functions
-from tessera.testing.transport import deliver_pending
+from tessera.testing.inbox import deliver_pending
 from tessera.testing.world import World
 from tessera.worker import Report, Worker, reports
 

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
-from tessera.app import sqlite_transport
+from tessera.app import LocalTransport, open
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.testing.transport import TemporaryTransport
 
 
 @dataclass
@@ -80,9 +79,13 @@ def temporary_store(world: World | None = None) -> Iterator[Tessera]:
             store.enqueue(queue="mail", kind="send", brief={})
             assert store.backlog("mail").ready == 1
     """
+    from tessera.testing.inbox import TemporaryInbox  # imported lazily: it loads the queue's operations
+
     with tempfile.TemporaryDirectory(prefix="tessera-") as directory:
         path = str(Path(directory) / "store.db")
-        runtime = world.runtime() if world else None
-        with Tessera(sqlite_transport(path, runtime, TemporaryTransport)) as store:
-            yield store
+        with open(path, runtime=world.runtime() if world else None) as store:
+            assert isinstance(store.door, LocalTransport)
+            with closing(TemporaryInbox(store.door.engine)) as inbox:
+                store.door.test_inbox = inbox
+                yield store
             assert store.counts(recount=True).agree, "the store's counters differ from a recount"
