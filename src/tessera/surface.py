@@ -439,6 +439,15 @@ _ROWS: tuple[Row, ...] = (
         shows_steps=True,
     ),
     Row("steps.doubts.doubts", "ListDoubts", "Doubts", "/v1/tasks/{task_id}/doubts", _QUEUE, "steps", "GET"),
+    Row("steps.open_doubts.doubt_groups", "Nothing", "DoubtGroups", "/v1/doubts", _ANY, "status", "GET"),
+    Row(
+        "steps.open_doubts.doubted_tasks", "ListDoubtedTasks", "DoubtedTasks", "/v1/doubts/tasks", _ANY,
+        "tasks doubts", "GET",
+    ),
+    Row(
+        "steps.open_doubts.dismiss_doubts", "DismissDoubts", "DismissedDoubts", "/v1/doubts/dismiss", "admin",
+        "tasks doubts", idempotent=True,
+    ),
     Row(
         "steps.blobs.put_step_blob", "PutStepBlob", "Blob", "/v1/tasks/{task_id}/steps/blobs", _HOLDER,
         "work", status=201, body="bytes", idempotent=True,

@@ -153,6 +153,8 @@ def test_every_list_is_paged_by_the_same_options() -> None:
             continue  # their commands read all pages
         if row.name == "sent_tasks":
             continue  # `status` summarises the first page, and `tasks unread` reads all
+        if row.name == "doubted_tasks":
+            continue  # `tasks doubts` reads all pages
         if row.name == "task_messages":
             continue  # `tasks show` prints the newest page
         options = {

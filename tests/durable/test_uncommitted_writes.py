@@ -245,6 +245,18 @@ def test_a_commit_inside_the_step_is_safe(pipeline, db):
     assert run_task(pipeline.deploy(flow), check_replay="every_step").doubts == []
 
 
+@on(("postgres", atomic), ("sqlite", atomic))
+def test_the_transaction_of_a_test_case_is_not_the_tasks(pipeline, db):
+    def flow(context):
+        context.step("save", transaction.atomic(execute), None, INSERT)
+        context.sleep(1)
+
+    with transaction.atomic():
+        assert run_task(pipeline.deploy(flow), check_replay="every_step").doubts == []
+        with pytest.raises(AssertionError, match="commit inside the step"):
+            run_task(pipeline.deploy(flow_of(db)), check_replay="every_step")
+
+
 class Orders:
     def __init__(self, held):
         self.held = held

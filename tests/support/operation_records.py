@@ -193,6 +193,14 @@ RECORDS = {
     "workflow_waits": Record({"task_id": "t"}, _LOOKUP),
     "record_steps": Record({**LEASE, "steps": [{"key": "a", "name": "a"}]}, _LEASED, in_cli_script=False),
     "steps": Record({"task_id": "t"}, _LOOKUP, in_cli_script=False),
+    "doubt_groups": Record({}, set(), in_cli_script=False),
+    "doubted_tasks": Record({}, {"invalid_request"}, in_cli_script=False),
+    "dismiss_doubts": Record(
+        {"task_ids": ["t"]},
+        {"invalid_request", "scope_denied"},
+        not_modelled="it changes no task; tests/features/steps checks it on each engine",
+        in_cli_script=False,
+    ),
     "doubts": Record({"task_id": "t"}, _LOOKUP, in_cli_script=False),
     "put_step_blob": Record(LEASE, _LEASED, in_cli_script=False),
     "step_blob": Record(

@@ -12,6 +12,7 @@ from tessera import models
 from tessera.core import limits, old_markers
 from tessera.core.canonical_json import ordered_json, request_json, strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
+from tessera.core.limits import PAGE_DEFAULT
 from tessera.core.loggers import logger
 from tessera.core.names import DEFAULT_MAILBOX, OCTETS
 from tessera.core.operations.progress import ProgressCallback, ignore_progress
@@ -1986,6 +1987,47 @@ class AsyncVerbs:
             Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
         """
         return await self._call("doubts", task_id=task_id)
+
+    async def doubt_groups(self) -> models.DoubtGroups:
+        """Count the tasks with doubts that have not been dismissed, grouped by cause.
+
+        Returns:
+            The `groups`, largest first, and the `count` of tasks.
+        """
+        return await self._call("doubt_groups")
+
+    async def doubted_tasks(
+        self, cause: str | None = None, limit: int = PAGE_DEFAULT, after: int | None = None
+    ) -> models.DoubtedTasks:
+        """List the tasks with doubts that have not been dismissed, newest first.
+
+        Args:
+            cause: Only the doubts of this group. A page may then be empty although another follows.
+            limit: The maximum number of tasks.
+            after: The previous page's `next`.
+
+        Returns:
+            A page of `tasks`, and the cursor `next` if another follows.
+        """
+        return await self._call("doubted_tasks", cause=cause, limit=limit, after=after)
+
+    async def dismiss_doubts(
+        self, task_ids: Sequence[str], *, cause: str | None = None, until: str | None = None
+    ) -> list[str]:
+        """Mark the doubts of some tasks as needing no attention. `doubts` still lists them.
+
+        Args:
+            task_ids: The ids of up to 1,000 tasks.
+            cause: Only the doubts of this group.
+            until: Only the doubts that were recorded up to this RFC 3339 time.
+
+        Returns:
+            The ids of the tasks that had such doubts.
+
+        Raises:
+            ScopeDenied: The API key is not an admin key.
+        """
+        return (await self._call("dismiss_doubts", task_ids=task_ids, cause=cause, until=until)).task_ids
 
     async def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
         """Upload one chunk of a large step output.

@@ -175,7 +175,8 @@ class App(BaseApp):
                 retries: How often a failed or crashed attempt is retried, from 0 to 19. By default, the
                     queue's `max_attempts` decides. A new queue allows two retries. The count starts again
                     when an attempt finishes a new step before it fails.
-                no_retry: Exception classes that fail the task immediately.
+                no_retry: Exception classes that fail the task without another attempt. A step with its own
+                    `retries` uses them first, unless it has its own `no_retry`.
                 uses: Limits from `App.limit`, or names of resources, that the task uses.
                 alone: Resources on which the task holds an exclusive lock while it runs.
                 at_once: The maximum number of these tasks that run concurrently, across all workers.

@@ -1,4 +1,4 @@
--- Version 47 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 48 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -894,6 +894,8 @@ create table steps (
   primary key (serial, number)
 ) strict;
 create unique index steps_by_key on steps (serial, key);
+-- The doubts that have not been dismissed (see features/steps/open_doubts.py).
+create index steps_open_doubts on steps (serial, number) where kind = 'internal' and substr(key, 1, 6) = 'doubt:' and input is null;
 
 -- The large outputs of steps. The content is the chunks of `upload`, which a task shares only with its successors. Until
 -- a step refers to the blob, `is_used` is 0 and the upload stays in `uploads`, where it expires.

@@ -1,4 +1,4 @@
--- Version 47 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 48 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -958,6 +958,8 @@ create table steps (
   primary key (serial, number)
 );
 create unique index steps_by_key on steps (serial, key);
+-- The doubts that have not been dismissed (see features/steps/open_doubts.py).
+create index steps_open_doubts on steps (serial, number) where kind = 'internal' and substr(key, 1, 6) = 'doubt:' and input is null;
 
 -- The large outputs of steps. The content is the chunks of `upload`, which a task shares only with its successors. Until
 -- a step refers to the blob, `is_used` is 0 and the upload stays in `uploads`, where it expires.

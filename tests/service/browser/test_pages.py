@@ -71,6 +71,7 @@ def page_paths(service: RunningService) -> dict[str, str]:
         "review": f"/work/reviews/{review}",
         "schedules": "/admin/schedules",
         "alerts": "/admin/alerts",
+        "doubts": "/admin/doubts",
         "keys": "/admin/keys",
         "retention": "/admin/retention?what=tasks&name=*&days=30",
         "board": "/board",

@@ -361,7 +361,9 @@ class Scenario(DataSteps):
         )
         blob = self.step("save output", lambda: store.put_step_blob("p", token, b"1"))
         steps = [{"key": "a", "name": "a", "blobs": [blob], "cost_usd": 1}]
+        steps.append({"key": "doubt:a", "name": "a", "kind": "internal", "output": "check it"})
         self.step("record steps", lambda: store.record_steps("p", token, steps))
+        self.step("dismiss doubts", lambda: store.dismiss_doubts(["p"]))
         self.step("update statistics", lambda: store.update_statistics().more)
         question = self.step("ask", lambda: store.ask("p", token, "why?"))
         self.step("answer", lambda: store.answer(question["question_id"], "because"))

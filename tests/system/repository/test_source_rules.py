@@ -74,6 +74,7 @@ BANNED = {
         "transfer.py",
         "transfer_tables.py",
         "storage/dialects.py",
+        "durable/transactions/postgres.py",
         "d1/copying.py",
         "d1/reads.py",
         "d1/statements.py",

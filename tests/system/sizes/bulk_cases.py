@@ -175,6 +175,18 @@ def missed_slots_of_one_schedule(fixture: QueueFixture, size: int) -> None:
     _pause_schedules(fixture, names)
 
 
+@case("dismiss_doubts", maximum=limits.PAGE_MAX, error="task_ids")
+def dismiss_doubts(fixture: QueueFixture, size: int) -> None:
+    """Only the task that has a doubt changes."""
+    ids = fixture.ready(size)
+    lease = fixture.store.claim(fixture.queue, "w")
+    doubted = [lease.task_id] if lease else []
+    for task_id in doubted:
+        doubt = {"key": "doubt:a", "name": "a", "kind": "internal"}
+        fixture.store.record_steps(task_id, lease.fencing_token, [doubt])
+    assert fixture.store.dismiss_doubts(ids) == doubted
+
+
 @case("mark_sent_tasks", "sent_tasks", maximum=limits.PAGE_MAX, error="task_ids")
 def take_over_sent_tasks(fixture: QueueFixture, size: int) -> None:
     """Every task moves to the new sender's list."""

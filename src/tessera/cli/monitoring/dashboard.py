@@ -159,6 +159,7 @@ def read_dashboard(
         *islice(_failures(store, failures, now_us), ROWS_MAX),
         *team.problems,
         *islice(_stalled(unexplained), ROWS_MAX),
+        *islice(_doubts(store, now_us), ROWS_MAX),
     ]
     joined = {agent.name for agent in team.agents}  # they respond, even if one of their leases expired
     shown = [worker for worker in workers if worker.tasks or worker.worker not in joined]
@@ -352,6 +353,20 @@ def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int
         command = f"tessera retry --cause {cause}" if cause else f"tessera retry {task_id}"
         problem = Problem("dead", text, command, queue or None, task_id, group.count)
         yield Row(cause or task_id, cells, queue, task_id, dead=True, cause=cause, problem=problem)
+
+
+def _doubts(store: Tessera, now_us: int) -> Iterator[Row]:
+    with suppress(NotFound):  # an older service
+        found = store.doubt_groups()
+        for group in found.groups:
+            count = f"{group.count:,}{'+' if found.more else ''} task{'' if group.count == 1 else 's'}"
+            first_sentence = re.split(r"(?<=\D)\. ", group.text)[0]
+            text = short(f"{count} of {group.kind}: {first_sentence}")
+            queue = next(iter(group.queues)) if len(group.queues) == 1 else ""
+            command = f"tessera tasks doubts --cause {group.cause}"
+            cells = ("doubt", text, _age(group.last_at, now_us), "", ", ".join(group.queues))
+            problem = Problem("doubt", text, command, queue or None, group.task_id, group.count)
+            yield Row(f"doubt {group.cause}", cells, queue, group.task_id, problem=problem)
 
 
 def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:

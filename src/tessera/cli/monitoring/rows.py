@@ -18,7 +18,8 @@ _TEXT_CHARS: Final = 200
 class Problem(Struct, frozen=True):
     """A problem that needs the user's attention, and the command to run for it."""
 
-    # question, review, blocked, idle, dead, stalled, paused, session, agent, mail, unread, killed or key
+    # question, review, blocked, idle, dead, doubt, stalled, paused, session, agent, mail, unread, killed
+    # or key
     type: str
     summary: str
     command: str

@@ -12,7 +12,17 @@ import click
 from tessera import models
 from tessera.cli.common import answers, options
 from tessera.cli.common.command_lines import command
-from tessera.cli.tasks import bulk, erase, handled_failures, landing_hints, logs, retries, search, unread
+from tessera.cli.tasks import (
+    bulk,
+    doubts,
+    erase,
+    handled_failures,
+    landing_hints,
+    logs,
+    retries,
+    search,
+    unread,
+)
 from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
@@ -346,6 +356,7 @@ def requeue(
 for _command in (
     logs.logs,
     unread.unread,
+    doubts.doubts,
     search.find,
     search.failures,
     bulk.requeue_many,

@@ -1,19 +1,23 @@
-"""Before a retry, show the steps that exception handlers ran after the failure."""
+"""Before a retry, show the steps that followed the failure, or that will lead to it again."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import click
 
-from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
+from tessera.cli.common.command_lines import command
+from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied, TesseraError
+from tessera.core.names import SUSPECT_PREFIX
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
+TASKS_CHECKED_MAX: Final = 5  # each costs a request or two
 _CHOICE: Final = (
     "--from-failure discards these steps, without undoing their effects. If one has reversed earlier work, "
     "as a refund does, use --from-scratch."
@@ -26,6 +30,9 @@ def announce(
     """List the steps that a retry discards or replays. With `asks`, a terminal must confirm discarding."""
     from tessera.features.triage.handled_failures import summarize
 
+    for task_id in task_ids[:TASKS_CHECKED_MAX]:
+        with suppress(TesseraError):  # the retry reports it
+            _warn_of_replay(store, task_id)
     try:
         found = store.preview_requeue(task_ids, downstream=downstream, from_failure=from_failure)
     except (Forbidden, InvalidRequest, ScopeDenied):  # a dry run needs no admin key, and no recent service
@@ -43,6 +50,18 @@ def announce(
     _say(_CHOICE)
     if from_failure and asks and sys.stdin.isatty():
         click.confirm("Continue from the failure?", abort=True, err=True)
+
+
+def _warn_of_replay(store: Tessera, task_id: str) -> None:
+    """Warn if the task's own code has failed on recorded results, which the retry would get again."""
+    rows = store.steps(task_id, limit=1, from_last=SUSPECT_PREFIX).steps
+    if not rows or not rows[0].key.startswith(SUSPECT_PREFIX) or rows[0].inherited:
+        return
+    task = store.task(task_id)
+    if task.state == "dead" and task.attempts == rows[0].attempt:
+        _say(f"{task_id} failed outside its steps, and a retry only replays their recorded results.")
+        _say("  If one of those is the cause, such as a model's invalid answer, it will fail again.")
+        _say(f"  To get a new result: {command('retry', task_id, '--from-step', str(rows[0].output))}")
 
 
 def _say(line: str) -> None:

@@ -179,7 +179,11 @@ class Withdrawn(Event):
 
 
 class AttemptFailed(Event):
-    """The function raised an exception that counts as one of the task's failures."""
+    """The function raised an exception that counts as one of the task's failures.
+
+    If a retry would only replay that, the output names the step to run again. The entry's key then starts
+    with `SUSPECT_PREFIX`, and sorts after those of earlier attempts.
+    """
 
 
 class Diverged(Event):

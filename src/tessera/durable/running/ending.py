@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core.errors import TaskFailed, TesseraError
-from tessera.core.names import CALL_KIND
+from tessera.core.names import CALL_KIND, SUSPECT_PREFIX
 from tessera.durable.costs.pauses import leaves
+from tessera.durable.costs.unused_budget import check_budget
 from tessera.durable.errors import (
     ApprovalTimeout,
     CodeChanged,
@@ -42,6 +44,7 @@ _REPLAY_NOTE: Final = (
     "This attempt ran no step: it reused recorded results. If one of them causes the error, such as a "
     "model's invalid answer, every retry fails too. To discard them: tessera retry {} --from-scratch"
 )
+_STEP_NOTE: Final = "To keep the earlier steps instead: tessera retry {} --from-step {}"
 
 
 def note_error(execution: Execution, error: BaseException) -> None:
@@ -148,6 +151,8 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     if isinstance(execution.result, ContinueAsNew):
         await _continue(calls, execution.result)
         return AGAIN, None
+    if execution.may_have_budget:
+        await check_budget(execution, calls.reader.run.doubts)
     return execution.result, None
 
 
@@ -230,16 +235,20 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
         return None, error
     if isinstance(execution.error, TaskFailed) and (siblings := await _running_children(calls)):
         return await calls.waits.suspension(siblings, until_all=True), None
+    planner = RetryPlanner(execution, execution.error or error)
+    suspect = None if history.cancellation else planner.suspect()
     if history.results and not (execution.has_run_step or history.setbacks or isinstance(error, Failed)):
         error.add_note(_REPLAY_NOTE.format(held.lease.task_id))
+        if suspect:
+            error.add_note(_STEP_NOTE.format(held.lease.task_id, shlex.quote(suspect)))
     execution.worker._replayed_errors = _recorded_places(execution)
     execution.worker._handled_children = _handled_children(execution, error)
-    planner = RetryPlanner(execution, execution.error or error)
     history.withdraw(history.setbacks & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution))
     if history.has_progressed and held.lease.failures:
         await calls.waits.send(reset_failures=True)
         held.amend(failures=0)
-    history.append(events.AttemptFailed())
+    prefix = f"{SUSPECT_PREFIX}{held.lease.claimed_at}:{len(history.entries):09}:" if suspect else ""
+    history.append(events.AttemptFailed(), output=suspect, key=prefix + execution.journal.new_key())
     if history.cancellation is None:
         planner.save()
     return None, error

@@ -45,6 +45,24 @@ class RetryPlanner:
             output = msgspec.to_builtins(part)
             journal.add({"key": key, "name": "retry plan", "kind": "internal", "output": output})
 
+    def suspect(self) -> str | None:
+        """Return the step to run again, if the function has raised an error that any retry would replay.
+
+        That is the first failure that a loop has collected, or else the last step. The result is the step's
+        name if that is unique, and otherwise its entry's key.
+        """
+        history = self._history
+        if self._failures:
+            return None
+        kept = {each.end: each for each in history.inside("") if each.end and each not in self._discarded}
+        collected = [each for each in self._execution.collected if not each.bit & history.setbacks]
+        results = [] if history.setbacks else list(history.members(history.results))
+        entry = next((each for each in (*collected, *reversed(results)) if each in kept), None)
+        if entry is None or entry.is_legacy or kept[entry].identity.kind != "step":
+            return None
+        is_unique = sum(each.name == entry.name for each in history.records.values()) == 1
+        return entry.name if is_unique else entry.key
+
     def _discard_reactions(self) -> None:
         """Discard the calls in the failure's handlers, and those that the failure may have influenced."""
         influences = self._failures

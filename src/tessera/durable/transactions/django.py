@@ -8,13 +8,14 @@ from typing import Any
 
 from django.db import connections
 
+from tessera.durable.running.interception import interceptor
 from tessera.durable.transactions.libraries import observer_of
 from tessera.durable.transactions.writes import Observer, Write
 
 
 def depths() -> dict[Any, int]:
     """Return the number of open `atomic` blocks on each of this thread's connections."""
-    found = connections.all(initialized_only=True)
+    found = connections.all(initialized_only=interceptor.get() is None)  # a test may share its own
     return {each: each.in_atomic_block + len(each.savepoint_ids) for each in found}
 
 

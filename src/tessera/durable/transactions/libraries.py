@@ -43,7 +43,7 @@ def connections_in(inputs: Iterable[Snapshot], package: str) -> Iterator[object]
         for value in snapshot.objects:
             is_unread = id(value) not in snapshot.before and is_own_module(type(value).__module__, package)
             for each in (value, *attributes_of(value).values()) if is_unread else (value,):
-                name = _known_name(type(each))
+                name = _known_name(each)
                 if name in _HOLDERS:
                     yield _HOLDERS[name](each)
                 elif name and not name.startswith("django."):
@@ -52,7 +52,7 @@ def connections_in(inputs: Iterable[Snapshot], package: str) -> Iterator[object]
 
 def observer_of(connection: object) -> Observer:
     """Return a new observer for a connection or a session."""
-    path = _OBSERVERS.get(_known_name(type(connection)), "")
+    path = _OBSERVERS.get(_known_name(connection), "")
     module, _, name = path.partition(".")
     return getattr(import_module(f"{__package__}.{module}"), name)(connection) if path else Observer()
 
@@ -62,7 +62,12 @@ def _driver_of(connection: Any) -> object:
     return connection.connection.driver_connection if is_usable else None
 
 
+def _known_name(value: object) -> str:
+    kind: Any = type(value)
+    return _known_base(kind)
+
+
 @lru_cache(maxsize=1024)
-def _known_name(kind: Any) -> str:
+def _known_base(kind: type) -> str:
     names = (f"{str(base.__module__).partition('.')[0]}.{base.__name__}" for base in kind.__mro__)
     return next((name for name in names if name in _OBSERVERS or name in _HOLDERS), "")

@@ -58,7 +58,8 @@ class Psycopg(Observer):
 
     async def _ask(self, query: str) -> str | None:
         """Return a query's value, and leave the application's transaction as it was, even after an error."""
-        if getattr(getattr(self._connection, "info", None), "pipeline_status", 0):
+        is_pipelined = getattr(getattr(self._connection, "info", None), "pipeline_status", False)
+        if is_pipelined or self._status() not in (_IDLE, _IN_TRANSACTION):
             return None
         if self._status() == _IDLE:
             try:

@@ -91,27 +91,29 @@ def _observer(connection: Any) -> Observer:
     return observer_of(connection.connection.driver_connection)
 
 
-@event.listens_for(Session, "after_begin")
 def _note_connection(session: Session, transaction: Any, connection: Any) -> None:
     if activity.current.get():
         drivers = _transactions.setdefault(session, _Transaction()).drivers
         drivers.setdefault(id(connection), _observer(connection))
 
 
-@event.listens_for(Session, "after_commit")
 def _note_commit(session: Session) -> None:
     if found := _transactions.get(session):
         found.may_persist = True
 
 
-@event.listens_for(Session, "after_flush")
 def _note_flush(session: Session, context: object) -> None:
     if found := _transactions.get(session):  # the engine may commit each statement
         are_open = [driver.in_transaction() for driver in found.drivers.values()]
         found.may_persist |= not (are_open and all(are_open))
 
 
-@event.listens_for(Session, "after_transaction_end")
 def _note_end(session: Session, transaction: Any) -> None:
     if transaction.parent is None and (found := _transactions.pop(session, None)):
         found.is_open = False
+
+
+event.listen(Session, "after_begin", _note_connection)
+event.listen(Session, "after_commit", _note_commit)
+event.listen(Session, "after_flush", _note_flush)
+event.listen(Session, "after_transaction_end", _note_end)

@@ -60,7 +60,8 @@ class Watch:
         """Return True if the server confirms that a transaction was rolled back."""
         was_aborted = False
         async with self._observing():
-            was_aborted = not self._steps and await self._observer.was_aborted(transaction)
+            if not self._steps:
+                was_aborted = await self._observer.was_aborted(transaction)
         return was_aborted
 
     @asynccontextmanager

@@ -6,9 +6,9 @@ from typing import Final, NamedTuple
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US, STATISTICS_KEPT_SECONDS
+from tessera.core.times.request_times import parse_time
 from tessera.features.statistics.models import AskStatistics
 from tessera.features.statistics.rollup import kept_from
-from tessera.features.triage.filters import parse_time
 
 STATISTICS_BUCKETS_MAX: Final = 1_500  # buckets in one response
 _SPANS: Final = sorted(STATISTICS_KEPT_SECONDS, reverse=True)

@@ -27,6 +27,7 @@ from tessera.features.queue.waits.models import WaitName
 from tessera.features.transcripts.models import StreamEnd
 
 StepKind = Literal["step", "sleep", "internal"]
+DoubtCause = Annotated[str, Meta(min_length=1, max_length=64)]
 StepKey = Annotated[str, Meta(pattern=names.STEP_KEY_PATTERN)]
 StepName = Annotated[str, Meta(min_length=1, max_length=limits.STEP_NAME_CHARS_MAX)]
 StepBlobs = Annotated[list[Sha256], Meta(max_length=limits.BLOBS_PER_STEP_MAX)]
@@ -187,6 +188,80 @@ class Doubts(Answer, frozen=True):
     """The doubts, oldest first."""
     more: bool
     """True if the task has further doubts, which `tessera steps` lists."""
+
+
+class DoubtGroup(Answer, frozen=True):
+    """The tasks of one kind that have the same doubt."""
+
+    cause: str
+    """The id with which to list or dismiss them."""
+    kind: str
+    text: str
+    """One of the doubts. The others differ at most in the step's name."""
+    count: int
+    """The number of tasks."""
+    queues: dict[str, int]
+    """The number of tasks in each queue."""
+    task_id: str
+    """One of the tasks."""
+    last_at: str
+    """When the latest of the doubts was recorded."""
+
+
+class DoubtGroups(Answer, frozen=True):
+    """The open doubts of the newest 10,000 tasks that have any."""
+
+    groups: list[DoubtGroup]
+    """The 100 largest groups, largest first."""
+    count: int
+    """The number of tasks. One task may be in several groups."""
+    more: bool
+    """True if there are further tasks or groups."""
+
+
+class ListDoubtedTasks(Model, frozen=True):
+    """A request for a page of the tasks with open doubts."""
+
+    cause: DoubtCause | None = None
+    """Only the doubts of this group."""
+    limit: Limit = limits.PAGE_DEFAULT
+    after: After | None = None
+
+
+class DoubtedTask(Answer, frozen=True):
+    """A task with doubts that have not been dismissed."""
+
+    task_id: str
+    queue: str
+    title: str
+    state: str
+    doubts: list[str]
+    """Their texts, oldest first."""
+
+
+class DoubtedTasks(Answer, frozen=True):
+    """A page of the tasks with open doubts, newest first."""
+
+    tasks: list[DoubtedTask]
+    next: int | None
+
+
+class DismissDoubts(Model, frozen=True):
+    """A request to mark doubts as needing no attention."""
+
+    task_ids: Annotated[list[KnownId], Meta(max_length=limits.PAGE_MAX)]
+    """The tasks that have the doubts."""
+    cause: DoubtCause | None = None
+    """Only the doubts of this group."""
+    until: Annotated[str, Meta(max_length=64)] | None = None
+    """Only the doubts that were recorded up to this time."""
+
+
+class DismissedDoubts(Answer, frozen=True):
+    """The outcome of dismissing doubts."""
+
+    task_ids: list[str]
+    """The tasks that had such doubts."""
 
 
 class PutStepBlob(Model, frozen=True):

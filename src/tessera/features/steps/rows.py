@@ -72,3 +72,26 @@ class DoubtRow(Row, frozen=True):
     name: str
     output: str
     recorded_at: int
+
+
+class OpenDoubt(Row, frozen=True):
+    """A doubt that has not been dismissed. `problem` is its `output` without the step's name."""
+
+    serial: int
+    number: int
+    kind: str
+    problem: str
+    output: str
+    recorded_at: int
+
+
+class DoubtCount(Row, frozen=True):
+    """The tasks of one queue and kind that have a problem. `output` and `task_id` are examples."""
+
+    queue: str
+    kind: str
+    problem: str
+    tasks: int
+    output: str
+    task_id: str
+    last_at: int

@@ -40,6 +40,42 @@ select number, size from steps where serial = :serial and key >= :first and key 
 select name, output, recorded_at from steps
 where serial = :serial and key >= :first and key <= :last and kind = 'internal' order by number + 0 limit :limit;
 
+-- name: doubted_page
+-- row: Scalar
+-- List the tasks with open doubts, newest first, in `queues` (a JSON array, or null for all). A successor stands for
+-- a requeued task, and a clean-up task counts only for its own doubts.
+select distinct s.serial as value from steps s
+where s.kind = 'internal' and substr(s.key, 1, 6) = 'doubt:' and s.input is null and s.serial < :before and (
+  select 1 from tasks t
+  where t.serial = s.serial and (:queues::text is null or t.queue + 0 in integers(:queues))
+    and (s.is_inherited = 0 or substr(t.task_id, 1, 8) <> 'cleanup_')) = 1
+  and (select 1 from tasks n where n.requeued_from = s.serial limit 1) is null
+order by s.serial desc limit :limit;
+
+-- name: count_open_doubts
+-- row: DoubtCount
+-- Count the tasks in `serials` (a JSON array) that have each problem, whichever steps it concerns.
+select q.name as queue, l.kind,
+  replace(replace(s.output, 'step ''' || s.name || '''', ''), '. Further steps with this doubt are not listed', '') as problem,
+  count(distinct s.serial) as tasks, min(s.output) as output, max(t.task_id) as task_id, max(s.recorded_at) as last_at
+from steps s cross join tasks t on t.serial = s.serial cross join lanes l on l.lane = t.lane cross join queues q on q.queue = t.queue
+where s.kind = 'internal' and substr(s.key, 1, 6) = 'doubt:' and s.input is null and s.serial in integers(:serials)
+group by 1, 2, 3 order by 1, 2, 3;
+
+-- name: open_doubts_of
+-- row: OpenDoubt
+-- List the open doubts of the tasks in `serials` (a JSON array). `problem` is as in `count_open_doubts`.
+select s.serial, s.number, l.kind,
+  replace(replace(s.output, 'step ''' || s.name || '''', ''), '. Further steps with this doubt are not listed', '') as problem,
+  s.output, s.recorded_at
+from steps s cross join tasks t on t.serial = s.serial cross join lanes l on l.lane = t.lane
+where s.kind = 'internal' and substr(s.key, 1, 6) = 'doubt:' and s.input is null and s.serial in integers(:serials)
+order by s.serial, s.number;
+
+-- name: dismiss_doubt
+-- Mark a doubt as dismissed. A doubt has no other use for `input`, which a step's hash does not cover.
+update steps set input = '"dismissed"' where serial = :serial and number = :number;
+
 -- name: grouped_children
 -- row: GroupedChild
 -- List a page of a task's children in the groups `names` (a JSON array), oldest first.
@@ -97,10 +133,3 @@ values ((select serial from tasks where task_id = :task_id), :number, :size, 1, 
 -- row: Text
 -- List the ids in `job_ids` (a JSON array) that model jobs have.
 select m.job_id as value from json_each(:job_ids) j cross join jobs m on m.job_id = j.value;
-
--- name: awaited_permits
--- row: Text
--- List the resources of the unreturned permits in `permits` (a JSON array), if a task in their line awaits a call.
-select p.resource as value from json_each(:permits) j cross join permits p on p.permit = j.value
-where p.ended_at is null and (select 1 from places w where w.resource = p.resource and w.due_at + 0 > coalesce(server_now, :now) limit 1) = 1
-order by p.resource;

@@ -10,13 +10,12 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest
 from tessera.core.failures.causes import cause_of
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
 from tessera.core.states import DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
 from tessera.core.text import label_text
-from tessera.core.times.timestamps import instant_us
+from tessera.core.times.request_times import parse_time
 from tessera.features.access.grants import Caller
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import label_index, tasks
@@ -33,16 +32,6 @@ TEXT_SCANNED_BYTES_MAX: Final = 32 << 20  # briefs and outputs scanned by a text
 _FIRST_CHUNK = 200
 _CHUNK = 2_000
 _ID_PART = 8  # the shortest search word that is matched against task ids
-
-
-def parse_time(stamp: str | None, field: str) -> int | None:
-    """Convert a request's RFC 3339 time to microseconds since 1970. Return None if `stamp` is None."""
-    if stamp is None:
-        return None
-    try:
-        return instant_us(stamp)
-    except (ValueError, TypeError, OverflowError) as error:
-        raise InvalidRequest(f"{field}: expected a time such as 2026-11-30T09:00:00Z") from error
 
 
 class TaskScan:

@@ -564,6 +564,8 @@ class WorkflowCost(Answer, frozen=True):
     """The models of calls without a price, which `usd` leaves out."""
     budget: Budget | None
     """The budget that the task counts against."""
+    calls: int | None = None
+    """The number of recorded costs, including those of 0. An older service omits it."""
 
 
 class ListWorkflowWaits(WorkflowRef, frozen=True):

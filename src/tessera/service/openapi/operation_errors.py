@@ -42,6 +42,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "define_shared_limit": "Forbidden ScopeDenied",
     "define_workspace": "ScopeDenied",
     "dismiss_alert": "NotFound ScopeDenied",
+    "dismiss_doubts": "ScopeDenied",
     "dismiss_tasks": "ScopeDenied",
     "doubts": "Forbidden NotFound",
     "edit_tasks": "Forbidden NotFound ScopeDenied",

@@ -10,11 +10,11 @@ from msgspec import Struct
 from tessera import models
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, SECOND_US, STATISTICS_KEPT_SECONDS
+from tessera.core.times.request_times import parse_time
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.guard import Guarded
 from tessera.features.statistics import report
 from tessera.features.statistics.models import AskStatistics, Statistics
-from tessera.features.triage.filters import parse_time
 from tessera.service.pages.page_request import PageActions, PageRequest
 
 MINUTE: Final = 60

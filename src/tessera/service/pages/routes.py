@@ -46,6 +46,7 @@ from tessera.service.pages.monitoring.attention import AttentionCache
 from tessera.service.pages.monitoring.board import Board
 from tessera.service.pages.monitoring.chart_page import ChartsPage
 from tessera.service.pages.monitoring.costs import CostsPage
+from tessera.service.pages.monitoring.doubts import Doubts
 from tessera.service.pages.monitoring.overview import Overview
 from tessera.service.pages.monitoring.queue_page import QueuePage
 from tessera.service.pages.monitoring.queues import QueuesPage
@@ -128,6 +129,7 @@ class Pages:
         work = Work(*shared)
         admin = Admin(*shared)
         overview = Overview(*shared)
+        doubts = Doubts(*shared)
         tasks = Tasks(*shared)
         queue = QueuePage(*shared)
         limits = LimitPages(*shared)
@@ -196,6 +198,8 @@ class Pages:
             PageRoute("/admin/queues/{queue}/limits/remove", post=limits.define),
             PageRoute("/admin/queues/{queue}/limits/unshare", post=limits.unshare),
             PageRoute("/admin/queues/{queue}/limits/pause", post=limits.pause),
+            PageRoute("/admin/doubts", get=doubts.show),
+            PageRoute("/admin/doubts/dismiss", post=doubts.dismiss),
             PageRoute("/admin", get=overview.show),
             PageRoute("/admin/tasks", get=tasks.show),
             PageRoute("/admin/add-task", get=adding.show, post=adding.add, any_key=True),

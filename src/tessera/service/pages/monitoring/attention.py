@@ -62,6 +62,7 @@ class Attention(Struct, frozen=True):
 
     failures: list[models.FailureGroup]
     more_failures: bool
+    doubts: models.DoubtGroups
     questions: dashboard_queries.ParkedTasks
     open_questions: list[models.Question]  # non-blocking questions, whose workers keep running
     stalled_queues: list[StalledQueue]
@@ -99,7 +100,7 @@ class Attention(Struct, frozen=True):
         the overview page.
         """
         lists = (self.stalled_queues, self.lapsed_workers, self.team.stuck, self.team.unread)
-        return self.dead + self.question_count + sum(len(each) for each in lists)
+        return self.dead + self.doubts.count + self.question_count + sum(len(each) for each in lists)
 
 
 class AttentionCache:
@@ -201,6 +202,7 @@ class AttentionCache:
         return Attention(
             failures=failures.failures,
             more_failures=failures.next is not None,
+            doubts=await self._actions.read(request, "doubt_groups", Nothing()),
             questions=questions,
             open_questions=await self.open_questions(request, None, questions),
             stalled_queues=sorted(stalled_queues, key=lambda queue: -queue.seconds),

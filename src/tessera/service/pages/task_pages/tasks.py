@@ -16,10 +16,10 @@ from tessera.core.documents.exact_json import document
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.states import STATES
+from tessera.core.times.request_times import parse_time
 from tessera.core.times.time_parsing import seconds
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.guard import Guarded
-from tessera.features.triage.filters import parse_time
 from tessera.features.triage.full_pages import extended, is_short
 from tessera.features.triage.list_details import Details, list_details, word_pattern
 from tessera.features.triage.root_causes import GROUPS_MAX

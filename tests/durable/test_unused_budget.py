@@ -1,0 +1,51 @@
+"""A workflow with a budget gets a doubt if it has run steps, but recorded no cost."""
+
+import pytest
+
+from tessera.durable import record_cost
+from tessera.testing import run_task
+
+pytestmark = pytest.mark.costly
+
+
+def call(cost):
+    if cost is not None:
+        record_cost(cost)
+
+
+def ask(context, cost):
+    context.step("ask", call, cost)
+    context.sleep(1)
+    context.step("save", str)
+
+
+@pytest.mark.parametrize(("cost", "count"), [(None, 1), (0, 0), (0.1, 0)])
+@pytest.mark.parametrize("in_child", [False, True])
+def test_any_recorded_cost_in_the_workflow_is_enough(pipeline, cost, count, in_child):
+    def parent(context, cost):
+        context.call(child, None)
+        context.call(child, cost)
+
+    child = pipeline.child(ask)
+    pipeline.start(parent if in_child else ask, cost, budget_usd=1)
+
+    assert pipeline.finish().state == "done"
+    assert pipeline.store.doubt_groups().count == count
+    assert ["recorded no cost" in each for each in pipeline.doubts] == [True] * count
+
+
+def test_no_doubt_without_a_budget_or_real_steps(pipeline):
+    assert run_task(pipeline.deploy(ask), None).doubts == []
+    assert run_task(pipeline.deploy(ask, budget_usd=1), 1, fake_steps={"ask": None}).doubts == []
+    assert run_task(pipeline.deploy(lambda context: context.sleep(1), budget_usd=1)).doubts == []
+
+
+def test_a_copy_may_reuse_the_paid_steps(pipeline):
+    pipeline.start(ask, 0.1, budget_usd=1)
+    task_id = pipeline.finish().task_id
+    (key,) = [each.key for each in pipeline.store.steps(task_id).steps if each.name == "save"]
+    copy = pipeline.store.rerun(task_id, from_step=key)
+    pipeline.run()
+
+    assert pipeline.store.task(copy).state == "done"
+    assert pipeline.store.doubt_groups().count == 0
