@@ -94,6 +94,7 @@ def test_a_retry_that_replays_its_failure_names_the_step(cli, store, body, flags
     warning = cli("retry", task_id, *flags).stderr
     work(app)
     assert store.task(task_id, follow=True).last_error == store.task(task_id).last_error
+    assert body is collecting or "--from-step 'ask model'" in warning
     follow(cli, warning, r"retry \S+ --from-step")
 
     assert [report.output for report in work(app)] == [1]

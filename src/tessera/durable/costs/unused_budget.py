@@ -8,7 +8,7 @@ from typing import Final
 from tessera.core.errors import TesseraError
 from tessera.core.names import CALL_KIND
 from tessera.durable.history import entries as events
-from tessera.durable.history.doubts import DoubtRecorder
+from tessera.durable.history.doubts import UNCHARGED, DoubtRecorder, key_of
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.interception import interceptor
 
@@ -32,8 +32,10 @@ async def check_budget(execution: Execution, doubts: DoubtRecorder) -> None:
         return
     if any(isinstance(each.event, events.Forked) for each in history.entries):
         return  # the original of a copy has paid for the steps that it reuses
+    if doubts.has(UNCHARGED) or any(key_of(name, UNCHARGED) in execution.journal.stored for name in work):
+        return  # that doubt is more specific
     with suppress(TesseraError):
         cost = await execution.held.link.store.workflow_cost(lease.task_id)
         budget = cost.budget
         if cost.calls == 0 and budget and not (budget.spent_usd or budget.spent_tokens):
-            doubts.add(work[0], _NO_COST)
+            doubts.add(work[-1], _NO_COST)

@@ -28,6 +28,11 @@ UNCHARGED: Final = (
 )
 
 
+def key_of(name: str, problem: str) -> str:
+    """Return the key of a doubt's row. The store keeps only the first row with a key."""
+    return DOUBT_PREFIX + digest(name, problem)
+
+
 class DoubtRecorder:
     """The doubts that one run raises. Safe to use from several threads."""
 
@@ -36,6 +41,10 @@ class DoubtRecorder:
         self._save = save
         self._task = task
         self._names: defaultdict[str, set[str]] = defaultdict(set)  # by problem
+
+    def has(self, problem: str) -> bool:
+        """Return True if this run has found a problem with any step."""
+        return problem in self._names
 
     def add(self, name: str, problem: str) -> None:
         """Store a problem with the step `name`, and log its first occurrence. It must contain no value."""
@@ -48,5 +57,5 @@ class DoubtRecorder:
         names.add(name)
         if len(names) == NAMES_PER_PROBLEM_MAX:
             text += ". Further steps with this doubt are not listed"
-        key = DOUBT_PREFIX + digest(name, problem)  # the store keeps only the first row with a key
+        key = key_of(name, problem)
         self._save({"key": key, "name": name[:STEP_NAME_CHARS_MAX], "kind": "internal", "output": text})

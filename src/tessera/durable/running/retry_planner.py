@@ -57,7 +57,7 @@ class RetryPlanner:
         kept = {each.end: each for each in history.inside("") if each.end and each not in self._discarded}
         collected = [each for each in self._execution.collected if not each.bit & history.setbacks]
         results = [] if history.setbacks else list(history.members(history.results))
-        entry = next((each for each in (*collected, *reversed(results)) if each in kept), None)
+        entry = next((each for each in (*collected, *results) if each in kept), None)
         if entry is None or entry.is_legacy or kept[entry].identity.kind != "step":
             return None
         is_unique = sum(each.name == entry.name for each in history.records.values()) == 1
