@@ -32,7 +32,8 @@ async def check_budget(execution: Execution, doubts: DoubtRecorder) -> None:
         return
     if any(isinstance(each.event, events.Forked) for each in history.entries):
         return  # the original of a copy has paid for the steps that it reuses
-    if doubts.has(UNCHARGED) or any(key_of(name, UNCHARGED) in execution.journal.stored for name in work):
+    uncharged = {key_of(each.name, UNCHARGED) for each in history.records.values()}
+    if doubts.has(UNCHARGED) or uncharged & execution.journal.stored:
         return  # that doubt is more specific
     with suppress(TesseraError):
         cost = await execution.held.link.store.workflow_cost(lease.task_id)
