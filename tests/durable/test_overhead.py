@@ -1,8 +1,10 @@
 """The work that ordinary steps and tasks must not cause, in commits, garbage and calls."""
 
+import asyncio
 import gc
 from collections import Counter
 from dataclasses import dataclass
+from itertools import pairwise
 from unittest.mock import patch
 
 import pytest
@@ -10,6 +12,7 @@ import pytest
 import tessera
 from tessera.core.credentials import named_secrets, redaction
 from tessera.durable.costs import responses
+from tessera.durable.declaring import signatures
 from tessera.durable.history.replay import Replay
 from tessera.durable.running.execution import Execution
 from tessera.storage.sqlite.writer import Writer
@@ -58,6 +61,21 @@ def test_quick_tasks_come_to_share_one_commit(app, slots):
         app.worker(parallel=slots).run(drain=True)
 
     assert list(started_after.values())[-6:-1] == [slots] * 5
+
+
+def test_a_typed_task_takes_few_callbacks_and_does_not_walk_its_input_again(app):
+    counts = []
+
+    @app.task
+    async def count(doc: Doc) -> None:
+        counts.append(callbacks.call_count)
+
+    count.enqueue_many([Doc("a")] * 10)
+    with spy(asyncio.Handle, "_run") as callbacks, spy(signatures, "plain_json") as walks:
+        app.worker(parallel=1).run(drain=True)
+
+    assert min(after - before for before, after in pairwise(counts)) == 10
+    assert not walks.called
 
 
 @pytest.mark.parametrize("function", [echo, echo_async])

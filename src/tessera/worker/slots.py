@@ -202,6 +202,12 @@ class WorkerRun:
         if not self._tasks:
             self._all_done.set()
 
+    def _retire(self) -> None:
+        """Forget the calling asyncio task, which is about to return. This spares the loop a callback."""
+        if len(self._tasks) > 1 and (task := asyncio.current_task(self._loop)):
+            task.remove_done_callback(self._reap)
+            self._tasks.discard(task)
+
     async def _until_done(self) -> None:
         while True:
             if not self._tasks:
@@ -581,6 +587,7 @@ class WorkerRun:
         if self._waits and slot.is_beside_free_slots:
             await self._claim_beside_poll(slot)
         slot.free()
+        self._retire()
 
     async def _claim_beside_poll(self, slot: Slot) -> None:
         """Claim a task for a newly freed `slot` now, instead of waiting for the worker's long poll.

@@ -102,7 +102,8 @@ class Signature:
 
     def ignored(self, brief: Any, arguments: dict[str, Any]) -> set[str]:
         """Return the names of the fields in `brief` that were dropped when it was decoded to `arguments`."""
-        if len(self._names) > len(self._task.parameters.signature.parameters):
+        has_fields = len(self._names) > len(self._task.parameters.signature.parameters)
+        if has_fields and not _is_whole(brief, arguments):
             with suppress(InvalidValue):
                 if dropped := set(_dropped(brief, plain_json(arguments))):
                     return dropped.intersection(_dropped(brief, plain_json(arguments, aliases=False)))
@@ -155,6 +156,14 @@ def _parts(schema: Any, path: str = "") -> Iterator[tuple[str, str, str]]:
             yield from ((path, keyword, str(item)) for item in (part if isinstance(part, list) else [part]))
         elif keyword in ("items", "prefixItems", "anyOf", "oneOf", "allOf", "additionalProperties"):
             yield from _parts(part, path)
+
+
+def _is_whole(brief: Any, arguments: dict[str, Any]) -> bool:
+    """Return True if `arguments` certainly have all of `brief`. No Python code visits their items."""
+    try:
+        return bool(msgspec.to_builtins(arguments) == brief)
+    except (TypeError, ValueError, AttributeError, RecursionError):  # such as for a Pydantic model
+        return False
 
 
 def _dropped(given: Any, kept: Any) -> Iterator[str]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, Final
@@ -41,7 +41,7 @@ class StallGuard:
         self.error: Failed | None = None
         self._worker = worker
         self._submit = submit
-        self._refusals: Counter[object] = Counter()
+        self._refusals: dict[object, int] = defaultdict(int)
         self._first_refusal: dict[object, float] = {}
         self._watch: Future[None] | None = None
 

@@ -33,7 +33,7 @@ class Turns:
     def __init__(self, execution: Execution, advance: Callable[[], None]) -> None:
         self.loop = asyncio.get_running_loop()
         self.context = unobserved()
-        self.branches = Branches(execution, self.wake)
+        self.branches = Branches(execution, self._after_branch)
         self.blocked: dict[Call, tuple[asyncio.Future[Entry | None], Task]] = {}
         self.timers: dict[Timer, Task] = {}
         self.requests: dict[str, Task] = {}
@@ -135,6 +135,13 @@ class Turns:
         self._advance = self.branches.on_finish = lambda: None  # frees the run without the cycle collector
         if self._reminder is not None:
             self._reminder.cancel()
+
+    def _after_branch(self) -> None:
+        if self.branches.by_task or self._execution.is_open or self._is_checking:
+            self.wake()
+        else:  # nothing is left to come to rest, and there is no order to record
+            self._is_moving = False
+            self._check(0)
 
     def _check(self, spins: int) -> None:
         # Callbacks run in order, so all that were scheduled before this one have run.
