@@ -165,3 +165,33 @@ def test_priorities_hold_across_kinds_that_the_statistics_do_not_know(session, d
         urgent = store.enqueue(queue="q", kind="new", brief={}, priority=9)
 
         assert store.claim("q", "w", kinds=["k", "new"]).task_id == urgent
+
+
+@pytest.mark.parametrize("kinds", [None, ["k"]])
+@pytest.mark.parametrize("backlog", ["q", "other"])
+@pytest.mark.parametrize("analyzed_tasks", [4, 12])
+def test_a_claim_reads_no_backlog_that_the_statistics_do_not_know(dsn, kinds, backlog, analyzed_tasks):
+    def enqueue(queue, count):
+        store.enqueue_batch([dict(queue=queue, kind="k", brief={}, labels={"a": "b"})] * count)
+
+    def rows_read():
+        until(lambda: not server.execute(OTHERS).rowcount)
+        return server.execute(ROWS_READ).fetchone()[0]
+
+    with psycopg.connect(dsn, autocommit=True) as server:
+        with tessera.open(dsn) as store:
+            server.execute("alter table tasks set (autovacuum_enabled = false)")
+            store.define_queue("q")
+            store.define_queue("other")
+            enqueue("q", analyzed_tasks)
+            server.execute("vacuum analyze")
+            for _ in range(6):
+                enqueue(backlog, 1_000)
+        before = rows_read()
+        with tessera.open(dsn) as store:
+            enqueue("q", 3)
+            leases = store.claim_batch("q", "w", 3, kinds)
+            store.heartbeat_batch([dict(task_id=each.task_id, fencing_token=1) for each in leases])
+
+        assert len(leases) == 3
+        assert rows_read() - before < 1_500

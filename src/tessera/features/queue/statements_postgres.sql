@@ -230,12 +230,12 @@ select d.serial, t.serial from json_array_elements_text(cast(:dependencies as js
 -- name: next_ready
 -- row: ReadyRow
 -- Get a queue's next ready tasks that use no resources, by priority, then age, then id. Skips locked tasks, and
--- includes briefs to save a round trip.
+-- includes briefs to save a round trip. With a plain join, a small store's statistics would start at all the lanes.
 select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
     null::bigint as expires_at, null::bigint as hard_expires_at
-  from tasks t join lanes l on l.lane = t.lane
+  from tasks t, lateral (select kind, effect from lanes where lane = t.lane offset 0) l
   where t.queue = :queue and t.state = 0 and t.due is null and t.uses is null
   order by t.priority desc, t.created_at, t.task_id limit :limit
   for no key update of t skip locked
@@ -248,6 +248,7 @@ order by r.priority desc, r.created_at, r.task_id;
 -- extra tasks per lane in case other claims have locked the first, and locks tasks one by one until there are enough.
 -- A single lane needs no merge. Lateral joins keep the order, whatever the statistics say. With `lane =` instead of
 -- `between`, statistics from an empty queue would make the planner sort the whole backlog from `tasks_in_lane`.
+-- So would those of a small store, without a limit on the single lane.
 select r.*, b.sha256, convert_to(b.brief, 'UTF8') as brief, b.traceparent
 from (
   select t.*, l.kind, l.effect, null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
@@ -256,7 +257,7 @@ from (
     (select serial from tasks
      where json_array_length(:lanes::json) = 1 and lane between (:lanes::json ->> 0)::bigint and (:lanes::json ->> 0)::bigint
        and state = 0 and due is null and uses is null
-     order by lane, priority desc, created_at, task_id)
+     order by lane, priority desc, created_at, task_id limit :limit::bigint + 1000000)
     union all
     (select first.serial from json_array_elements_text(:lanes::json) j (value)
        join lateral (
