@@ -69,8 +69,8 @@ class Hints(Struct, frozen=True):
     prefetch: tuple[Callable[[Planner, str, Calls], Iterable[Read]], ...] = ()
     # By row type, a function that derives the results of other reads from such rows.
     implied_reads: Mapping[type[Row], Callable[[list[Any]], Iterable[tuple[Read, list[Any]]]]] = {}
-    # By operation name, the write queue that runs it: "holding", "claiming" or, on PostgreSQL, "submitting".
-    # Default: "other".
+    # By operation name, the write queue that runs it: "holding", "claiming" or, on PostgreSQL, "submitting"
+    # and "admitting". Default: "other".
     pools: Mapping[str, str] = {}
 
     # PostgreSQL: by row type, the reads that such rows lead to. They are sent along with the next query.
@@ -79,6 +79,9 @@ class Hints(Struct, frozen=True):
     locks: tuple[Callable[[Locks, Planner, str, Any], None], ...] = ()
     # PostgreSQL: by operation name, the locks that a request needs even if it runs on cached rows.
     request_locks: Mapping[str, LocksOf] = {}
+    # PostgreSQL: the kinds of `request_locks` that travel with the writes, and so do not cover the reads. The
+    # operation confirms its decisions with `expect_none`. After a conflict, it takes them before it reads.
+    deferred_locks: frozenset[Kind] = frozenset()
     # PostgreSQL: by query, the locks that must precede all of an operation's reads. Without one, it reruns.
     operation_locks: Mapping[str, LocksOf] = {}
     # PostgreSQL: by statement, the locks that must precede it, including those on shared rows that it writes.
@@ -100,7 +103,8 @@ class Hints(Struct, frozen=True):
     optimistic: Mapping[str, Callable[[Any], bool]] = {}
     # PostgreSQL: the writes that such a request may make. They stamp rows with `server_now`.
     optimistic_writes: frozenset[str] = frozenset()
-    # PostgreSQL: queries that such a request may skip, because a unique index then rejects its insert.
+    # PostgreSQL: queries that such a request may skip, because they are always empty or a unique index
+    # rejects its insert.
     assumed_empty: frozenset[str] = frozenset()
     # PostgreSQL: queries that such a request assumes to be empty, which the server checks.
     checked_empty: frozenset[str] = frozenset()
@@ -142,6 +146,12 @@ class Hints(Struct, frozen=True):
             if locks_of := self.request_locks.get(name_of(job.verb)):
                 locks.update(locks_of(job.args[-1]))
         return locks
+
+    def locks_to_defer(self, jobs: list[Job]) -> set[Lock]:
+        """Return the `request_locks` of `jobs` that need not precede their reads."""
+        if any(job.has_conflicted for job in jobs):
+            return set()
+        return {lock for lock in self.locks_of_requests(jobs) if lock.kind in self.deferred_locks}
 
     def locks_of_rows(self, statement: str, rows: Iterable[Any]) -> set[Lock]:
         """Return the locks that must precede a statement that runs for each of `rows`."""

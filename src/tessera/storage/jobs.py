@@ -40,6 +40,7 @@ class Job:
         "args",
         "awaits_inbox",
         "backlog",
+        "has_conflicted",
         "is_large",
         "low_priority",
         "number",
@@ -62,6 +63,7 @@ class Job:
         self.provisional = getattr(verb, "provisional", False)
         self.low_priority = getattr(verb, "low_priority", False)
         self.urgent = getattr(verb, "urgent", False)
+        self.has_conflicted = False  # on PostgreSQL, an earlier transaction of the job lost a race
         self.is_large = False  # on PostgreSQL, the job runs beside others instead of in their transaction
         self.awaits_inbox = (
             False  # on PostgreSQL, the job must see the tasks that applications have committed

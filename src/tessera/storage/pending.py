@@ -81,6 +81,9 @@ class PendingTransaction(ABC):
     def now(self) -> int:
         """The time that this transaction treats as now, in microseconds since the Unix epoch."""
 
+    def expect_none(self, name: str, /, **params: object) -> None:  # noqa: B027
+        """Do nothing: without deferred locks, all that a transaction has read is still true."""
+
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         counts = self._counts[queue]
         if old_state is not None:

@@ -62,6 +62,12 @@ class Transaction(Protocol):
     def save_any(self, name: str, rows: Sequence[Any]) -> None:
         """Run a write statement once for each of `rows`. An execution may affect zero database rows."""
 
+    def expect_none(self, name: str, /, **params: object) -> None:
+        """Rerun the operation if the query `name` finds a row after the writes so far.
+
+        This confirms a decision that was made before a deferred lock (see `Hints.deferred_locks`).
+        """
+
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         """Update the queue's task counts after tasks have moved from `old_state` to `new_state`.
 
@@ -197,6 +203,20 @@ class FileLoopWrites(LoopWrites, Protocol):
 
 
 @runtime_checkable
+class NotifyingLoopWrites(LoopWrites, Protocol):
+    """`LoopWrites` for a database that sends notices to all its clients. Any notice may be lost."""
+
+    def on_call(self, permit: str, called: asyncio.Event) -> bool:
+        """Set `called`, while it exists, whenever a step's turn comes. Return False if no notices arrive."""
+
+    def subscribe(self, callback: Callable[[CommitSummary], None]) -> None:
+        """Call `callback` on the loop with each notice about claimable tasks or idle workers."""
+
+    def publish(self, idle: IdleWorker) -> asyncio.Future[None] | None:
+        """Start to send a notice to all subscribers. Return None instead if no notices arrive."""
+
+
+@runtime_checkable
 class LoopCapable(Protocol):
     """A storage engine that async code can use too, through `on_loop`."""
 
@@ -207,22 +227,24 @@ class LoopCapable(Protocol):
         """
 
 
-class Insertion(Protocol):
-    """A statement that enqueues tasks in the transaction of an application's own connection."""
-
-    def run(self, connection: Any) -> None:
-        """Run it on a synchronous connection."""
-
-    async def run_async(self, connection: Any) -> None:
-        """Run it on an asynchronous connection."""
-
-
 @runtime_checkable
 class HasInbox(Protocol):
     """A storage engine that takes tasks from applications' transactions."""
 
-    def insertion(self, rows: Sequence[dict[str, Any]], queues: frozenset[str]) -> Insertion:
-        """Return the statement that adds `rows` to the inbox and wakes the workers of `queues`."""
+    @property
+    def url(self) -> str:
+        """The store's URL."""
+
+    def inbox_address(self) -> object:
+        """Read where the store is, for an application's connection."""
+
+
+class IdleWorker(Struct, frozen=True):
+    """A worker's notice that it has found nothing to claim, or that it no longer waits for a task."""
+
+    group: str  # the same for all workers that can claim the same tasks
+    name: str
+    is_waiting: bool
 
 
 class CommitSummary(Struct, frozen=True):
@@ -231,6 +253,10 @@ class CommitSummary(Struct, frozen=True):
     ready: frozenset[str] = frozenset()  # names of the queues that gained a claimable task
     events: Sequence[tuple[str, str | None]] = ()  # (type, task id) of each new event
     foreign: bool = False  # another process has written, so anything may have changed
+    # Only on PostgreSQL:
+    tasks: int = 0  # at least how many may have become claimable, or 0 if the sender did not count them
+    called: str | None = None  # the permit of a step whose turn at a limit has come
+    idle: IdleWorker | None = None
 
     @property
     def may_revoke_keys(self) -> bool:

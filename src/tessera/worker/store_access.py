@@ -26,7 +26,7 @@ from tessera.features.queue.claiming.submit_and_claim import BehindWaitingClaims
 from tessera.features.queue.models import Empty, SubmitAndClaim
 from tessera.features.queue.reading import waitable
 from tessera.library import Door, Tessera
-from tessera.storage.port import FileLoopWrites, LoopWrites, Verb
+from tessera.storage.port import FileLoopWrites, LoopWrites, NotifyingLoopWrites, Verb
 from tessera.surface import SURFACE
 
 THREADS: Final = 4  # for reads and disk syncs; a store has no more read connections than this
@@ -71,6 +71,7 @@ class LoopTransport(ThreadedTransport):
         super().__init__(transport, threads)
         self._local = transport
         self._writes = writes
+        self.notices = writes if isinstance(writes, NotifyingLoopWrites) else None
         # The caller is safe to keep, because every transaction checks that its key is still valid.
         self._caller: Caller | None = None if transport.has_key else transport.caller()
         self._woken_at = 0.0  # the loop's time when `task_ready` last returned
@@ -98,6 +99,11 @@ class LoopTransport(ThreadedTransport):
         if verb in CLAIMS and not isinstance(response, Empty):
             self._wake_seconds = 0
         return response
+
+    @property
+    def key_id(self) -> str | None:
+        """The id of the API key that the last write used."""
+        return self._caller.key_id if self._caller else None
 
     async def task_ready(self, queues: Collection[str]) -> None:
         """Wait until a task may have become ready in one of the queues since the last claim."""
@@ -156,6 +162,12 @@ async def task_ready(store: AsyncTessera, queues: Collection[str]) -> None:
         await store.door.task_ready(queues)
     else:
         await asyncio.Event().wait()
+
+
+def on_call(store: AsyncTessera, permit: str, called: asyncio.Event) -> bool:
+    """Set `called` whenever a step's turn at a limit comes. Return False if the step must poll instead."""
+    notices = store.door.notices if isinstance(store.door, LoopTransport) else None
+    return notices is not None and notices.on_call(permit, called)
 
 
 def splits_batches(store: AsyncTessera, slots: int) -> bool:

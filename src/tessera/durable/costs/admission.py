@@ -28,6 +28,7 @@ from tessera.worker.reports import log
 
 POLL_SECONDS_MIN: Final = 0.02
 POLL_SECONDS_MAX: Final = 0.5
+NOTIFIED_POLL_FACTOR: Final = 8  # polls then only make up for lost calls, and for workers of version 0.6
 KEEP_PLACE_SECONDS: Final = 4.0  # between the polls of a task that is not next; the store waits 5 s for it
 LEND_AFTER_SECONDS: Final = 1.0  # unless the store specifies a time
 WARN_AFTER_SECONDS: Final = 120.0  # longer than the window of a rate limit
@@ -133,6 +134,8 @@ class _Turn:
         held = self._execution.held
         request = self._request
         waiter = self._waiter
+        if waiter is not None:
+            waiter.called.clear()  # a call that arrives during the request counts
         ask = partial(
             held.link.store.start_step,
             held.lease.task_id,
@@ -152,8 +155,9 @@ class _Turn:
         """Sleep until it is time to ask again."""
         execution = self._execution
         line = self._line
-        waiter = self._waiter = self._waiter or Waiter(execution.worker, self._request.uses)
-        waiter.called.clear()
+        waiter = self._waiter = self._waiter or Waiter(
+            execution.worker, self._request.uses, str(self._request.permit)
+        )
         if execution.has_run_step or verdict.suspend_after_seconds is None:
             waiter.join(verdict.place or [])
         deadline = self._clock() + KEEP_PLACE_SECONDS
@@ -165,8 +169,7 @@ class _Turn:
                 if self._is_over():
                     return
                 polls = waiter.is_first or not self._slot.is_lent
-                seconds = (verdict.wait_seconds or self._pause) if polls else POLL_SECONDS_MAX
-                if await waiter.sleep(min(seconds, POLL_SECONDS_MAX)):
+                if await waiter.sleep(min(self._poll_seconds(waiter, verdict), POLL_SECONDS_MAX)):
                     self._pause = POLL_SECONDS_MIN
                     return
                 if polls:
@@ -174,6 +177,12 @@ class _Turn:
                     return
         finally:
             line.is_refused = line.is_long = False
+
+    def _poll_seconds(self, waiter: Waiter, verdict: models.StepAdmission) -> float:
+        """Return how long to wait for a call."""
+        if waiter.place and not waiter.is_first:
+            return POLL_SECONDS_MAX
+        return verdict.wait_seconds or self._pause * (NOTIFIED_POLL_FACTOR if waiter.is_notified else 1)
 
     def _make_room(self, suspend_after: float | None) -> None:
         """Suspend the task or lend its slot, if it has done nothing but wait for long enough."""

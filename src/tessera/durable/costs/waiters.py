@@ -14,6 +14,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from tessera.worker.context import Context
+from tessera.worker.store_access import on_call
 
 CALLED_WAITERS: Final = 2  # by each one that leaves, so that a limit with much room fills quickly
 
@@ -30,11 +31,13 @@ class Waiter:
 
     Attributes:
         called: Set when the task should ask the store without delay.
+        is_notified: True if the store itself calls the task.
         place: The sort key from the store. It is empty until the task joins, and with an older service.
     """
 
-    def __init__(self, worker: Context, uses: Sequence[str]) -> None:
+    def __init__(self, worker: Context, uses: Sequence[str], permit: str) -> None:
         self.called = asyncio.Event()
+        self.is_notified = on_call(worker.held_lease.link.store, permit, self.called)
         self.place: list[int] = []
         self._slot = worker._slot
         self._line = _LINES.setdefault((id(worker.held_lease.link), *uses), _Waiters())
@@ -55,12 +58,13 @@ class Waiter:
         insort(self._line, self, key=lambda each: each.place)
 
     def leave(self) -> None:
-        """Give up the place, if there is one, and call the next tasks."""
+        """Give up the place, if there is one. Call the next tasks, unless the store will."""
         if self in self._line:
             self._line.remove(self)
             uncalled = (each for each in self._line if not each.called.is_set())
             for waiter in islice(uncalled, CALLED_WAITERS):
-                waiter.called.set()
+                if not waiter.is_notified:
+                    waiter.called.set()
 
     async def sleep(self, seconds: float) -> bool:
         """Sleep for up to `seconds`. Return True if the task was called."""

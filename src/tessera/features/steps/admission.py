@@ -35,11 +35,9 @@ def start_many(
     """Process `start_step` requests in order, with one read of each limit. A rejection affects no other."""
     admissions = _Admissions(StepLimits(tx, (request.uses for _, request in requests)))
     outcomes = [result_or_error(admissions.decide, tx, caller, request) for caller, request in requests]
-    calls = admissions.limits.calls()
     runtime.reach("start_step.read")
 
     admissions.write(tx, runtime)
-    calls.write(tx, admissions.key_id)
     runtime.reach("start_step.written")
     return outcomes
 
@@ -48,7 +46,6 @@ class _Admissions(Struct):
     """The decisions that a transaction has made, but not written yet."""
 
     limits: StepLimits
-    key_id: str | None = None  # of the last lease that asked for permits
     declared: dict[int, tuple[TaskRow, StartStep]] = {}  # the tasks that get their own budget, by serial
     shortages: list[budgets.Shortage] = []
     permits: list[tuple[Permits, int | None]] = []  # with how long they are held
@@ -73,7 +70,6 @@ class _Admissions(Struct):
             passes_late=request.pass_late,
         )
         self.permits.append((permits, round(queue.heartbeat_seconds * SECOND_US) if request.hold else None))
-        self.key_id = task.key_id
         wait_seconds = permits.wait_seconds
         return StepAdmission(
             wait_seconds is None, False, wait_seconds or None, permits.suspend_after_seconds, permits.place
@@ -96,6 +92,8 @@ class _Admissions(Struct):
             budgets.create(tx, task, runtime.new_id("b_"), request.budget_usd, request.budget_tokens)
         for shortage in self.shortages:
             shortage.write(tx, runtime)
-        self.limits.forget_old_permits()
         for permits, hold_us in self.permits:
             permits.write(tx, hold_us)
+        self.limits.confirm()
+        self.limits.forget_old_permits()
+        self.limits.call()

@@ -5,7 +5,6 @@ Why: docs/decisions/applications.md#charges
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 from types import SimpleNamespace
@@ -40,10 +39,10 @@ def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
         raise InvalidRequest("fencing_token: the task has never had a lease with this token")
     charges = Charges()
     existing = charges.add(tx, caller.key_id, task, request.fencing_token, request.costs)
-    calls = charges.next_in_line(tx)
+    returns = charges.next_in_line(tx)
     runtime.reach("record_costs.read")
 
-    charges.write(tx, calls)
+    charges.write(tx, returns)
     if request.hold is not None:
         held_until = tx.now + round(queue.heartbeat_seconds * SECOND_US)
         tx.save_any(
@@ -115,15 +114,11 @@ class Charges:
             self._budgeted.append((task, jobs))
         return existing
 
-    def next_in_line(self, tx: Transaction) -> lines.Calls:
-        """Find a waiting task for each returned permit."""
-        permits = json_text(sorted({each.permit for each in self._permits}))
-        rows = tx.all("awaited_permits", permits=permits, now=tx.now) if self._permits else []
-        freed = Counter(row.value for row in rows)
-        uncalled = {name: [each for each in lines.front(tx, name) if each.due_at > tx.now] for name in freed}
-        return lines.Calls(tx, (each for name, count in freed.items() for each in uncalled[name][:count]))
+    def next_in_line(self, tx: Transaction) -> lines.Returns | None:
+        """Prepare to pass each returned permit on to a waiting task."""
+        return lines.Returns(tx, self._permits) if self._permits else None
 
-    def write(self, tx: Transaction, calls: lines.Calls) -> None:
+    def write(self, tx: Transaction, returns: lines.Returns | None) -> None:
         """Save the costs as model jobs, charge the budgets, and pass the permits on."""
         if self._jobs:
             tx.save_all("insert_job", self._jobs)
@@ -131,10 +126,8 @@ class Charges:
             usd = sum(job.cost_usd or 0 for job in jobs)
             tokens = sum(tokens_in(job.usage) for job in jobs)
             budgets.charge(tx, task, usd, tokens)
-        if self._permits:
-            tx.save_any("end_permit", self._permits)
-            tx.save_any("withdraw_place", self._permits)
-            calls.write(tx, None)
+        if returns is not None:
+            returns.write(tx)
 
 
 def _job(

@@ -23,7 +23,7 @@ def _record_locks(request: RecordSteps | RecordCosts) -> Iterator[Lock]:
     for cost in costs_of(request):
         if has_amount(cost):
             yield Lock(Kind.BUDGET_FLAGS, (request.task_id,))
-        if cost.permit:  # or else a task could join the line unseen, and miss its call
+        if cost.permit:
             yield from (SHARED_RULES, Lock(Kind.PERMITS, ("permit", cost.permit)))
             yield Lock(Kind.PERMITS, ("task", request.task_id))
     if isinstance(request, RecordCosts) and request.hold:
@@ -47,16 +47,16 @@ POSTGRES = Hints(
     locks=(_lock_budgets, _lock_ancestors),
     request_locks={"start_step": _start_locks, "record_steps": _record_locks, "record_costs": _record_locks},
     locked_rows=(Relative,),
-    pools=_POOLS,
+    deferred_locks=frozenset({Kind.PERMITS}),
+    # After another operation's writes, a start would read while the limit is locked.
+    pools=_POOLS | {"start_step": "admitting"},
     optimistic={
         "start_step": lambda request: not (request.budget_usd or request.budget_tokens),
         "record_steps": lambda request: not any(step.blobs for step in request.steps),
     },
     optimistic_writes=frozenset({"insert_step", "insert_job", "charge_budget", "charge_named_budgets"})
-    | {"insert_permit", "end_permit", "forget_permits", "withdraw_place"},
-    assumed_empty=frozenset({"steps_keyed", "jobs_among", "resources_of_permit"}),
-    checked_empty=frozenset(
-        {"budgets_to_review", "contended_usage", "places_of_task", "line_front", "awaited_permits"}
-    ),
+    | {"insert_permit", "end_permit", "forget_permits", "withdraw_place", "call_next", "wake_called"},
+    assumed_empty=frozenset({"steps_keyed", "jobs_among", "resources_of_permit", "queues_next_in_line"}),
+    checked_empty=frozenset({"budgets_to_review", "contended_usage", "places_of_task", "line_front"}),
 )
 D1 = Hints(pools=_POOLS)

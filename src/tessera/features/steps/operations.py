@@ -48,14 +48,14 @@ def record_many(
     """Process `record_steps` requests from several callers. A rejection does not affect the others."""
     new = _NewSteps()
     outcomes = [result_or_error(new.add, tx, caller, request) for caller, request in requests]
-    calls = new.charges.next_in_line(tx)
+    returns = new.charges.next_in_line(tx)
     marks = _marks(tx, new.marked) if new.marked else None
     runtime.reach("record_steps.read")
 
     if marks:
         marks.write()
     new.write(tx)
-    new.charges.write(tx, calls)
+    new.charges.write(tx, returns)
     runtime.reach("record_steps.written")
     return outcomes
 

@@ -35,15 +35,16 @@ def _record_reads(planner: Planner, requests: Sequence[RecordSteps | RecordCosts
         if ids := job_ids(request.task_id, costs_of(request)):
             yield planner.read("jobs_among", job_ids=json_text([*ids.values()]))
     if permits := {cost.permit for request in requests for cost in costs_of(request) if cost.permit}:
-        yield planner.read("awaited_permits", permits=json_text(sorted(permits)), now=0)
+        yield planner.read("queues_next_in_line", **lines.next_params(permits, 0))
 
 
 def _limit_reads(planner: Planner, requests: Sequence[StartStep]) -> Iterator[Read]:
     rules = planner.recall("shared_rules")
     for name, wanted in step_limits.demand(request.uses for request in requests).items():
-        yield planner.read("line_front", **lines.front_params(name, 0))
         if rules and (rule := shared_rule(rules.value, name)):
             yield planner.read("contended_usage", **step_limits.usage_params(name, rule, wanted, 0))
+        # In this order, a step that starts meanwhile does not count as both waiting and running.
+        yield planner.read("line_front", **lines.front_params(name, 0))
 
 
 def _start_reads(planner: Planner, request: StartStep) -> Iterator[Read]:

@@ -28,11 +28,3 @@ from unnest(array(select json_array_elements_text(cast(:serials as json))::bigin
 -- List the ids in `job_ids` (a JSON array) that model jobs have.
 select m.job_id as value from json_array_elements_text(cast(:job_ids as json)) j (value)
   join lateral (select job_id from jobs where job_id = j.value collate "C" limit 1) m on true;
-
--- name: awaited_permits
--- row: Text
--- List the resources of the unreturned permits in `permits` (a JSON array), if a task in their line awaits a call.
-select p.resource as value from permits p
-where p.permit = any (array(select json_array_elements_text(cast(:permits as json))))
-  and p.ended_at is null and (select 1 from places w where w.resource = p.resource and w.due_at + 0 > coalesce(server_now, :now) limit 1) = 1
-order by p.resource;

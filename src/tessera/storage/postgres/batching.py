@@ -9,6 +9,7 @@ order.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any, Final
@@ -39,10 +40,12 @@ class Batching:
         self.invalidates_caches = False  # the commit must invalidate every node's cache
         self.passed_over = False  # a claim found only tasks that others have locked
         self.tasks: dict[str, Any] = {}  # for `LeasedTasks`; None if the new version is unknown
-        self.doubts = 0  # counts down; until it is 0, no query is assumed to pass `checked_empty`
+        # By `checked_empty` query that has found rows, the transactions until it is assumed empty again.
+        self.doubts: Counter[str] = Counter()
         self.locks = HeldLocks(database.prepared)
         self.held_back: list[Bound] = []  # writes that must follow the `wanted` locks
         self.wanted: set[Lock] = set()
+        self.deferred: set[Lock] = set()  # become `wanted` with the first write
         self.missing = MissingLocks(stop_early=True)  # for the current run
         self.seen: dict[Read, list[Any]] = {}  # reads since the last write
         self.repeatable: list[Read] = []  # the reads since the last write that a rerun can prefetch
@@ -92,6 +95,13 @@ class Batching:
             self._queue_write(statement.checked if must_change else statement, statement.values_of(row))
         self._forget(name)
 
+    def expect_none(self, name: str, params: dict[str, object]) -> None:
+        """If locks were deferred, buffer a check that aborts the transaction if a query finds a row."""
+        if self.deferred:
+            statement = self.database.prepared[name]
+            self._want_locks(name, [])
+            self._queue_write(statement.checked_empty, statement.bind(params))
+
     def enqueue(self, statement: Prepared, params: tuple[object, ...] = ()) -> PendingResult:
         """Queue a statement for the next round trip."""
         assert self.pipeline is not None
@@ -116,6 +126,8 @@ class Batching:
         self.held_back.clear()
 
     def _want_locks(self, name: str, rows: Sequence[Any]) -> None:
+        if self.deferred:
+            self.wanted |= self.deferred - self.locks.requested
         if name in self.database.hints.statement_locks:
             self.wanted |= self.database.hints.locks_of_rows(name, rows) - self.locks.requested
 
@@ -183,7 +195,7 @@ class Batching:
         if statement.name in hints.skip_checks and rows[0].value > 0:
             self.passed_over = True
         if rows and statement.name in hints.checked_empty:
-            self.doubts = OPTIMISTIC_PAUSE_TRANSACTIONS
+            self.doubts[statement.name] = OPTIMISTIC_PAUSE_TRANSACTIONS
         if rows and isinstance(rows[0], hints.locked_rows):
             self._check(statement.name, rows)
         if rows and statement.name == leased_tasks.QUERY:

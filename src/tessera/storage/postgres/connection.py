@@ -112,6 +112,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
             "application_name": str(dsn.application_name),
             **settings,
             "search_path": session.search_path,
+            "tessera.channel": session.channel,
         }
         self.configuration = self._configuration(self._settings, is_local=self.is_pooled)
         self.override({})

@@ -3,23 +3,27 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from functools import cached_property, partial
+from collections.abc import Callable
+from concurrent.futures import Executor
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import psycopg
 
+from tessera.core.errors import TesseraError
 from tessera.core.limits import LARGE_BATCH_MIN, POOL_CONNECTIONS
 from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
-from tessera.storage.port import CommitSummary, StoreStarting, Verb
+from tessera.storage.port import CommitSummary, IdleWorker, StoreStarting, Verb
 from tessera.storage.postgres.connection import Connection, Unreachable, may_be_starting, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.inbox import Undelivered
-from tessera.storage.postgres.inbox_insertion import InboxInsertion
 from tessera.storage.postgres.listener import Listener
-from tessera.storage.postgres.pool import Pool, Use
+from tessera.storage.postgres.loop_writes import PostgresLoopWrites
+from tessera.storage.postgres.notifications import encoded_idle
+from tessera.storage.postgres.pool import STALL_SECONDS, Pool, Use
 from tessera.storage.postgres.readers import PostgresSnapshot, Readers
 from tessera.storage.postgres.rows import InboxAddress
 from tessera.storage.postgres.schemas import set_up
@@ -33,6 +37,7 @@ _QUEUES = {
     "heartbeats": Use.HEARTBEAT,
     "submitting": Use.RESULT,
     "holding": Use.RESULT,
+    "admitting": Use.RESULT,
     "claiming": Use.WRITE,
     "other": Use.WRITE,
 }
@@ -101,6 +106,14 @@ class _Backend:
         self._database.watch = callback
         self._listener = Listener(self._pool, callback)
 
+    @property
+    def is_listening(self) -> bool:
+        return self._listener is not None and self._listener.is_subscribed
+
+    def publish(self, idle: IdleWorker) -> None:
+        with suppress(TesseraError, psycopg.Error), self._pool.borrow(Use.WRITE, STALL_SECONDS) as loan:
+            loan.pipeline.run(self._database.prepared["notify"], (encoded_idle(idle),))
+
     def drain(self) -> None:
         self._database.closing.set()  # stop retrying if the database is unreachable
         for queue in (*self._queues.values(), self._deliveries):
@@ -130,6 +143,11 @@ class PostgresEngine(RemoteEngine):
         self._database = _opened(self._url, self._runtime, self._set_up)
         return _Backend(self._database, POOL_CONNECTIONS, answer)
 
+    def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> PostgresLoopWrites:
+        """Return an adapter for running this engine's operations from the event loop `loop`."""
+        self._reopen_after_fork()
+        return PostgresLoopWrites(self, loop, threads, self._backend)
+
     def _start(self, job: Job) -> None:
         """Run a lone enqueue or step in the calling thread, which saves waking another and being woken."""
         self._check_open()
@@ -149,13 +167,14 @@ class PostgresEngine(RemoteEngine):
             job.is_large = size(job.args[-1]) >= LARGE_BATCH_MIN
         super().add(job)
 
-    def insertion(self, rows: Sequence[dict[str, Any]], queues: frozenset[str]) -> InboxInsertion:
-        """Return the statement with which an application adds `rows` to the inbox."""
-        return InboxInsertion(self._inbox_address, self._database.channel, rows, queues)
+    @property
+    def url(self) -> str:
+        """The store's URL."""
+        return self._url
 
-    @cached_property
-    def _inbox_address(self) -> InboxAddress:
-        return self.read(lambda tx, _: tx.one("inbox_address"))
+    def inbox_address(self) -> InboxAddress:
+        """Read where the store is, for an application's connection."""
+        return self.read(lambda tx, _: tx.one("inbox_address", channel=self._database.channel))
 
 
 class PostgresLoopEngine(RemoteLoopEngine):

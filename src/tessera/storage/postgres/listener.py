@@ -44,6 +44,7 @@ class Listener:
         self._pool = pool
         self._database = pool.database
         self._has_started = self._has_failed = False
+        self.is_subscribed = False
         self._callback = callback
         self._next_check = self._report_at = self._log_end = 0
         self._ends, self._end = os.pipe()
@@ -87,6 +88,7 @@ class Listener:
         pgconn = pipeline.connection.pgconn
         try:
             pipeline.run(self._subscription("listen"))
+            self.is_subscribed = True
             self._maintain(pipeline)
             self._report(EVERYTHING)
             while not self._pool.wants_back(loan):
@@ -101,6 +103,8 @@ class Listener:
         except BaseException:
             pipeline.connection.close()  # a subscription that is never read would fill the server's queue
             raise
+        finally:
+            self.is_subscribed = False
 
     def _subscription(self, name: str) -> Prepared:
         """Return `listen` or `unlisten` for the store's channel, which cannot be a parameter."""

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.names import ENDING_EVENTS
-from tessera.storage.port import CommitSummary
+from tessera.storage.port import CommitSummary, IdleWorker
 
 NOTIFY_BYTES_MAX: Final = 7_900  # payload of one NOTIFY; PostgreSQL requires less than 8,000 bytes
 
@@ -21,10 +21,13 @@ EVERYTHING = CommitSummary(foreign=True)  # anything may have changed
 class Notice(Struct, frozen=True, omit_defaults=True):
     """The payload of a commit notification."""
 
-    node: str  # the sender
+    node: str  # the sender, or empty if it wants to receive the notice too
     ready: list[str] = []
     events: list[tuple[str, str | None]] = []  # distinct types, with task ids for events that may end a task
     everything: bool = False  # the details did not fit
+    tasks: int = 0
+    called: str | None = None  # sent by the statements that call a task in a limit's line
+    idle: IdleWorker | None = None
 
 
 def encoded(news: CommitSummary, node: str) -> str | None:
@@ -35,11 +38,16 @@ def encoded(news: CommitSummary, node: str) -> str | None:
     if not (news.ready or news.events):
         return None
     events = {(type_, task_id if type_ in ENDING_EVENTS else None) for type_, task_id in news.events}
-    notice = Notice(node, sorted(news.ready), sorted(events, key=str))
+    notice = Notice(node, sorted(news.ready), sorted(events, key=str), tasks=news.tasks)
     text = msgspec.json.encode(notice)
     if len(text) > NOTIFY_BYTES_MAX:
         text = msgspec.json.encode(Notice(node, everything=True))
     return text.decode()
+
+
+def encoded_idle(idle: IdleWorker) -> str:
+    """Encode a worker's state as a NOTIFY payload for all processes, including its own."""
+    return msgspec.json.encode(Notice("", idle=idle)).decode()
 
 
 def decoded(text: str, node: str) -> CommitSummary | None:
@@ -50,8 +58,8 @@ def decoded(text: str, node: str) -> CommitSummary | None:
         return EVERYTHING  # sent by another version
     if notice.node == node:
         return None
-    return (
-        EVERYTHING
-        if notice.everything
-        else CommitSummary(ready=frozenset(notice.ready), events=notice.events)
+    if notice.everything:
+        return EVERYTHING
+    return CommitSummary(
+        frozenset(notice.ready), notice.events, tasks=notice.tasks, called=notice.called, idle=notice.idle
     )

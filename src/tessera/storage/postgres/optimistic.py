@@ -118,7 +118,7 @@ class OptimisticTransaction(RemoteTransaction):
         return row
 
     def all(self, name: str, /, **params: object) -> list[Any]:
-        if name in self._hints.checked_empty and not self._writer.doubts:
+        if name in self._hints.checked_empty and name not in self._writer.doubts:
             self.writes.append(partial(self._check_empty, name, params))
         elif name not in self._hints.assumed_empty:
             raise NeedsDatabase

@@ -31,7 +31,9 @@ class Write:
     def __init__(self, job: Job, database: Database) -> None:
         self.job = job
         self.is_optimistic = database.hints.is_optimistic(job)
-        self.batch_max = POSTGRES_BATCH_MAX
+        # Unless they run as one, the later jobs of a batch would read while a deferred lock is held.
+        runs_alone = not getattr(job.verb, "for_many", None) and database.hints.locks_to_defer([job])
+        self.batch_max = 1 if runs_alone else POSTGRES_BATCH_MAX
         self.empty_claims = 0
         self._database = database
         self._reset()
@@ -54,6 +56,7 @@ class Write:
         """
         job = self.job
         job.overdue_processed = self._overdue_processed
+        job.has_conflicted |= isinstance(error, LostRace)
         if isinstance(error, UnknownOutcome):
             job.outcome = error
             return False

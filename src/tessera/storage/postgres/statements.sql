@@ -36,6 +36,10 @@ listen tessera;
 -- End the subscription to the notifications of commits.
 unlisten tessera;
 
+-- name: notify
+-- Send a notice to the store's listeners.
+select pg_notify(current_setting('tessera.channel'), :notice);
+
 -- name: log_end
 -- row: Scalar
 -- The sequence number of the latest event. `others_here` looks for the comment.
@@ -52,13 +56,14 @@ select coalesce(:scripted::bigint, (extract(epoch from clock_timestamp()) * 1000
   (select generation from generation) as generation,
   case when current_setting('synchronous_standby_names') = '' then 0::bigint
   else (not exists (select from pg_stat_get_wal_senders()))::int::bigint end as unseen,
-  (select number from inbox where action is not null and has_table_privilege('tasks'::regclass, 'insert')
+  (select number from inbox where (action is not null or problem like 'needs %') and has_table_privilege('tasks'::regclass, 'insert')
    order by number desc limit 1) as inbox;
 
 -- name: inbox_address
 -- row: InboxAddress
 -- Identify the store for an application's connection.
-select current_database()::text as database, quote_ident(current_schema()) as schema, words as store_id
+select current_database()::text as database, quote_ident(current_schema()) as schema, words as store_id,
+  :channel::text as channel
 from meta where name = 'store_id';
 
 -- name: check_opening

@@ -64,6 +64,11 @@ class PostgresTransaction(RemoteTransaction):
         self.wrote = True
         self._writer.save_all(name, rows, must_change=False)
 
+    def expect_none(self, name: str, /, **params: object) -> None:
+        self._writer.missing.abort_if_any()
+        self.wrote = True
+        self._writer.expect_none(name, params)
+
     def count(self, queue: int, old_state: int | None, new_state: int | None, tasks: int = 1) -> None:
         self._writer.missing.abort_if_any()
         super().count(queue, old_state, new_state, tasks)

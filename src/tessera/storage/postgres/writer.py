@@ -15,11 +15,13 @@ Why: docs/decisions/postgres.md#operations-lock-the-rows-that-they-read
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
 import psycopg
+from msgspec.structs import replace
 from psycopg.pq import TransactionStatus
 
 from tessera.core.errors import TesseraError
@@ -31,7 +33,7 @@ from tessera.core.limits import (
     SECOND_US,
 )
 from tessera.core.loggers import get_logger
-from tessera.core.states import STATES
+from tessera.core.states import READY, STATES
 from tessera.storage.hints import Read
 from tessera.storage.jobs import AGAIN, Backlog, Job, run_grouped
 from tessera.storage.lock_order import Locks
@@ -153,7 +155,7 @@ class Writer(Batching):
 
     def _run_with_locks(self, jobs: list[Job]) -> None:
         self._pause -= 1
-        self.doubts = max(0, self.doubts - 1)
+        self.doubts -= Counter(self.doubts.keys())
         self._execute(jobs)
         if self._has_written() and not self.database.disk.expects_confirmation(self._opening):
             if self._rollback():
@@ -165,8 +167,11 @@ class Writer(Batching):
     def _execute(self, jobs: list[Job]) -> None:
         """Begin a transaction and run the jobs in it, without committing."""
         locks = self.database.hints.locks_of_jobs(self, jobs)
+        deferred = self.database.hints.locks_to_defer(jobs)
+        locks.others -= deferred
         processed = [job.overdue_processed for job in jobs]
         for _ in range(RELOCKS_MAX):
+            self.deferred = deferred - locks.others
             try:
                 self._begin(jobs, locks)
                 must_wait = any(job.awaits_inbox for job in jobs)
@@ -306,7 +311,8 @@ class Writer(Batching):
         """Queue the writes to the rows that all transactions share."""
         database = self.database
         events = self.pending.events
-        news = self.pending.news(self._queue_name)
+        tasks = sum(max(1, self.pending.counts[queue][READY]) for queue in self.pending.ready)
+        news = replace(self.pending.news(self._queue_name), tasks=tasks)
         for queue, changes in sorted(self.pending.counts.items()):
             if any(changes):
                 self.enqueue_named("change_counts", queue=queue, **dict(zip(STATES, changes, strict=True)))
@@ -408,6 +414,6 @@ class Writer(Batching):
     def _clear(self) -> None:
         for learned in (self.locks, self.seen, self.repeatable, self.likely, self.tasks):
             learned.clear()
-        for unsent in (self.pending, self.wanted, self.held_back):
+        for unsent in (self.pending, self.deferred, self.wanted, self.held_back):
             unsent.clear()
         self.invalidates_caches = self.wrote = False

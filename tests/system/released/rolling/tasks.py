@@ -15,7 +15,10 @@ provider = app.limit("provider:model", at_once=6)
 async def call_model(call: str) -> None:
     with Path("calls").open("a") as calls:
         calls.write(f"{call} {os.environ['WORKER']}\n")
-    await asyncio.sleep(0.2)
+    with Path("running").open("a", buffering=1) as running:
+        running.write("+1\n")
+        await asyncio.sleep(0.2)
+        running.write("-1\n")
     record_cost(1)
 
 

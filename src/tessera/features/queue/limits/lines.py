@@ -8,17 +8,17 @@ Why: docs/decisions/applications.md#limits-on-steps
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
+from types import SimpleNamespace
 from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_DEFAULT, SECOND_US
 from tessera.features.queue.limits.rows import Place
 from tessera.features.queue.models import StepUsage
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.state import tasks
-from tessera.features.queue.waits import suspensions, wakes
 from tessera.storage.port import Transaction
 
 CALL_SECONDS: Final = 5
@@ -49,23 +49,53 @@ def next_due(tx: Transaction, task: TaskRow) -> tuple[str | None, float]:
     return (place.resource, max(0, place.due_at - tx.now) / SECOND_US) if place else (None, 0)
 
 
+def confirm_uncalled(tx: Transaction, task: TaskRow, seconds: float) -> None:
+    """Check that a task, which is being suspended, has not been called since `next_due` gave `seconds`."""
+    if seconds:
+        due_at = tx.now + round(seconds * SECOND_US)
+        tx.expect_none("places_due_between", serial=task.serial, after=_overdue_before(tx), before=due_at)
+
+
 def counts(tx: Transaction, queue: int = 0) -> list[StepUsage]:
     """Return the running steps and the waiting tasks of each resource, in one queue or by default in all."""
     rows = tx.all("permit_counts", queue=queue, now=tx.now, overdue=_overdue_before(tx), limit=PAGE_DEFAULT)
     return [StepUsage(row.resource, row.running, row.waiting) for row in rows]
 
 
-class Calls:
-    """Notifies tasks that their turn has come. The constructor only reads."""
+def call(tx: Transaction, places: Iterable[Place]) -> None:
+    """Notify tasks that their turn has come. One that is about to be suspended continues immediately."""
+    if uncalled := [replace(place, due_at=tx.now) for place in places if place.due_at > tx.now]:
+        tx.save_any("call_place", uncalled)
+        _wake_called(tx, {place.queued_in for place in uncalled if place.queued_in})
 
-    def __init__(self, tx: Transaction, places: Iterable[Place]) -> None:
-        self._places = [replace(place, due_at=tx.now) for place in places if place.due_at > tx.now]
-        waits = suspensions.of_tasks(tx, {place.serial for place in self._places}).values()
-        self._suspended = tasks.numbered(tx, (row.serial for row in waits if suspensions.limit_of(row)))
 
-    def write(self, tx: Transaction, key_id: str | None) -> None:
-        """Wake the tasks. One that is about to be suspended continues immediately."""
-        if self._places:
-            tx.save_any("call_place", self._places)
-        for task in self._suspended.values():
-            wakes.wake(tx, task, key_id)
+def next_params(permits: Collection[str], now: int) -> dict[str, object]:
+    """Return the parameters of the query `queues_next_in_line`."""
+    return dict(permits=json_text(sorted(permits)), now=now, limit=len(permits))
+
+
+class Returns:
+    """Returns permits, and calls one waiting task for each. The constructor only reads.
+
+    The database picks these tasks as it writes, so that concurrent transactions call different ones.
+    """
+
+    def __init__(self, tx: Transaction, returned: Sequence[SimpleNamespace]) -> None:
+        self._returned = returned
+        self._permits = {each.permit: each for each in returned}
+        rows = tx.all("queues_next_in_line", **next_params(self._permits, tx.now))
+        self._queues = {row.value for row in rows}
+
+    def write(self, tx: Transaction) -> None:
+        """End the permits, and wake the tasks. A step that never started leaves its line instead."""
+        tx.save_any("withdraw_place", self._returned)
+        tx.save_any("call_next", list(self._permits.values()))
+        tx.save_any("end_permit", self._returned)
+        _wake_called(tx, self._queues)
+
+
+def _wake_called(tx: Transaction, queues: Iterable[int]) -> None:
+    tx.save_any("wake_called", [SimpleNamespace(now=tx.now)])
+    for queue in queues:
+        tx.alarm(queue, tx.now)
+        tx.ready(queue)

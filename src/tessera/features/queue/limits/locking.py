@@ -29,10 +29,14 @@ def _add_locks(locks: Locks, planner: Planner, operation: str, request: Any) -> 
     if operation == "update_waits":
         if request.await_budget:  # the parent gets a workflow's question
             locks.ending.add(request.task_id)
-        if request.await_limit:  # or else a task could miss a call that comes while it is being suspended
-            locks.others |= {SHARED_RULES, Lock(Kind.PERMITS, ("waiter", request.task_id))}
     elif operation in ("claim", "claim_batch", "submit_and_claim") and _may_share(planner, request):
         locks.others.add(SHARED_RULES)
+
+
+def _waiter_locks(request: Any) -> Iterator[Lock]:
+    """Keep a task from missing a call that comes while it is being suspended."""
+    if request.await_limit:
+        yield from (SHARED_RULES, Lock(Kind.PERMITS, ("waiter", request.task_id)))
 
 
 def _may_share(planner: Planner, claim: Any) -> bool:
@@ -87,6 +91,7 @@ def _usages(params: Any) -> Iterator[Lock]:
 
 POSTGRES = Hints(
     locks=(_add_locks,),
+    request_locks={"update_waits": _waiter_locks},
     operation_locks={
         "hold_shared_rules": _shared_rules,
         "label_budgets_to_change": _budget_rules,

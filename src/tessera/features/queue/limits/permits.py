@@ -94,8 +94,13 @@ class Permits:
             limit.move(self._task, None)
         if starts and limit.rule:
             limit.grant(self._permit)
-        # A task that leaves a line calls one more task than can start, which then watches the limit.
-        limit.called |= {place.serial: place for place in gate.others[: gate.free - starts + leaves]}
+        room = gate.free - starts
+        called = gate.others[:room]
+        if leaves and room < len(gate.others):
+            watcher = gate.others[room]  # it must notice when the limit opens
+            if watcher.queued_in or not limit.opens_on_returns:
+                called.append(watcher)
+        limit.called |= {place.serial: place for place in called}
 
     def write(self, tx: Transaction, hold_us: int | None) -> None:
         """Take the permits if the step may start, or else save the task's place in line.

@@ -228,6 +228,7 @@ class Place(Row, frozen=True):
     joined_at: int
     due_at: int
     is_waiting: int
+    queued_in: int | None = None  # the task's queue, unless it has a lease
 
     @property
     def order(self) -> tuple[int, ...]:

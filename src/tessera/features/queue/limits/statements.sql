@@ -649,6 +649,7 @@ order by t.serial;
 -- row: PermitUsage
 -- Count the permits of a resource, unless it has no pause, no line, and room for `wanted` more steps. A permit is running
 -- until it is returned, or neither held nor under a live lease. Returned permits are read only for a rate limit.
+-- If `wanted` is 0, the line is ignored, so a row means that the limit is paused or exceeded.
 with clock as (select coalesce(server_now, :now) as now),
 usage as materialized (
   select (select count(*) from permits p where p.resource = :resource and p.ended_at is null
@@ -665,8 +666,9 @@ usage as materialized (
   where coalesce(cast(:per_minute as bigint), cast(:tokens_per_minute as bigint)) is not null)
 select running, started, first_started_at, first_ended_at, average_tokens, tokens, paused_until from usage
 where running + :wanted > :at_once or started + :wanted > :per_minute
-  or tokens + (running + :wanted) * (average_tokens + 1) > :tokens_per_minute or paused_until > (select now from clock)
-  or (select 1 from places w where w.resource = :resource and w.is_waiting = 1 and w.due_at + :call_us > (select now from clock) limit 1) = 1;
+  or (tokens + (running + :wanted) * coalesce(nullif(average_tokens, 0), 1) > :tokens_per_minute and tokens + running + :wanted > 1)
+  or paused_until > (select now from clock)
+  or (select 1 from places w where :wanted > 0 and w.resource = :resource and w.is_waiting = 1 and w.due_at + :call_us > (select now from clock) limit 1) = 1;
 
 -- name: resources_of_permit
 -- row: Text
@@ -699,15 +701,16 @@ delete from permits where resource = :resource and permit in (
 -- name: line_front
 -- row: Place
 -- List the first unfinished tasks that wait for a resource, except those that have missed their call.
-select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting,
+  case when t.state <> 1 then t.queue end as queued_in
 from places w cross join tasks t on t.serial = w.serial
 where w.resource = :resource and w.is_waiting = 1 and w.due_at + :call_us > coalesce(server_now, :now) and t.state < 3
 order by w.priority desc, w.turn, w.joined_at, w.serial limit :limit;
 
 -- name: places_of_task
 -- row: Place
--- List a task's places in lines.
-select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting
+-- List a leased task's places in lines.
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting, null::bigint as queued_in
 from places w where w.serial = (select serial from tasks where task_id = :task_id) order by w.resource;
 
 -- name: last_turn_of_tenant
@@ -725,6 +728,36 @@ on conflict (serial, resource) do update set permit = excluded.permit, due_at = 
 -- name: call_place
 -- Record that a task's turn has come.
 update places set due_at = :due_at where serial = :serial and resource = :resource;
+
+-- name: call_next
+-- Call the first uncalled task in the line for each resource of a permit that is about to be returned.
+update places set due_at = :now where (serial, resource) in (
+  select (select n.serial from places n cross join tasks u on u.serial = n.serial
+    where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and u.state < 3
+    order by n.priority desc, n.turn, n.joined_at, n.serial limit 1), p.resource
+  from permits p where p.permit = :permit and p.serial = :serial and p.ended_at is null);
+
+-- name: queues_next_in_line
+-- row: Scalar
+-- List the queues of the first `limit` uncalled tasks that wait for the resources of `permits`, except for leased tasks.
+select t.queue as value from permits p cross join tasks t on t.serial in (
+  select n.serial from places n cross join tasks u on u.serial = n.serial
+  where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > :now and u.state < 3
+  order by n.priority desc, n.turn, n.joined_at, n.serial limit :limit)
+where p.permit in texts(:permits) and p.ended_at is null and t.state <> 1;
+
+-- name: wake_called
+-- End the timers of the tasks that a limit has suspended, if they were just called. One that needs other rows to
+-- change only becomes due, and the next claim does the rest.
+update tasks set revision = revision + 1, not_before = null,
+  due = case when state <> 0 or uses is not null then :now end
+where serial in (select w.serial from places w where w.due_at = :now) and due + 0 > :now
+  and attempts = (select x.suspended_attempt from task_waits x where x.serial = tasks.serial and x.awaited like '%"":"%');
+
+-- name: places_due_between
+-- row: Scalar
+-- List the times between `after` and `before` at which a task is due in a line.
+select due_at as value from places where serial = :serial and is_waiting = 1 and due_at + 0 > :after and due_at + 0 < :before;
 
 -- name: leave_line
 -- Delete a task's place in a line, and all places that were due before `due_at`.

@@ -436,6 +436,40 @@ delete from permits where ctid = any (array(
   select p.ctid from permits p where p.resource = :resource and p.ended_at is null and coalesce(p.held_until, p.started_at) <= :since
     and (select t.attempts = p.attempt and t.state = 1 from tasks t where t.serial = p.serial) is not true));
 
+-- name: call_place
+-- Record that a task's turn has come.
+update places set due_at = :due_at where serial = :serial and resource = :resource
+returning pg_notify(current_setting('tessera.channel'), json_build_object('node', '', 'called', permit)::text);
+
+-- name: call_next
+-- Call the first uncalled task in the line for each resource of a permit that is about to be returned.
+update places set due_at = coalesce(server_now, :now) where ctid = any (array(
+  select (select n.ctid from places n join tasks u on u.serial = n.serial
+    where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and u.state < 3
+    order by n.priority desc, n.turn, n.joined_at, n.serial limit 1)
+  from permits p where p.permit = :permit and p.serial = :serial and p.ended_at is null))
+returning pg_notify(current_setting('tessera.channel'), json_build_object('node', '', 'called', permit)::text);
+
+-- name: queues_next_in_line
+-- row: Scalar
+-- List nothing, because `wake_called` notifies the queues itself.
+select 0::bigint as value where false and :permits::text is null and coalesce(server_now, :now) < :limit::bigint;
+
+-- name: wake_called
+-- End the timers of the tasks that a limit has suspended, if they were just called. One that needs other rows to
+-- change only becomes due, and the next claim does the rest.
+-- A locked task is skipped, because tasks precede limits in the order of locks. It keeps its place and its timer.
+update tasks set revision = revision + 1, not_before = null,
+  due = case when state <> 0 or uses is not null then coalesce(server_now, :now) end
+where serial = any (array(
+  select t.serial from tasks t
+  where t.serial = any (array(select w.serial from places w where w.due_at = coalesce(server_now, :now)))
+    and coalesce(t.due, 0) > coalesce(server_now, :now)
+    and t.attempts = (select x.suspended_attempt from task_waits x where x.serial = t.serial and x.awaited like '%"":"%')
+  for no key update skip locked))
+returning pg_notify(current_setting('tessera.channel'),
+  json_build_object('node', '', 'tasks', 1, 'ready', array(select q.name from queues q where q.queue = tasks.queue))::text);
+
 -- name: leave_line
 -- Delete a task's place in a line, and the places that were due before `due_at`, unless they are locked.
 delete from places where ctid = any (array(select ctid from places where serial = :serial and resource = :resource)

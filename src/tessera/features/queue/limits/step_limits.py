@@ -67,6 +67,14 @@ class StepLimit:
         free = max(0, min(room for room, _ in rooms))
         return free, max([now, *(opens_at for room, opens_at in rooms if room <= 0)])
 
+    @property
+    def opens_on_returns(self) -> bool:
+        """True if `at_once` leaves the least room, so that only a step's end can make more."""
+        if self.rule is None or self.rule.at_once is None or self._usage is None:
+            return False
+        free, _ = self.room()
+        return self.rule.at_once - self._usage.running <= free
+
     def others(self, task: TaskRow) -> list[Place]:
         """Return the first places of the other tasks in line, in order."""
         places = self._waiting([*self._front, *filter(None, self._changed.values())])
@@ -121,11 +129,15 @@ class StepLimits:
             self._limits[name] = StepLimit(self._tx, name, self._demand[name])
         return self._limits[name]
 
-    def calls(self) -> lines.Calls:
-        """Read the tasks whose turn has come."""
-        return lines.Calls(
-            self._tx, (each for limit in self._limits.values() for each in limit.called.values())
-        )
+    def call(self) -> None:
+        """Notify the tasks whose turn has come."""
+        lines.call(self._tx, (each for limit in self._limits.values() for each in limit.called.values()))
+
+    def confirm(self) -> None:
+        """Check, after the new permits are written, that no other transaction has taken the same room."""
+        for name, limit in self._limits.items():
+            if limit.rule and limit.granted:
+                self._tx.expect_none("contended_usage", **usage_params(name, limit.rule, 0, self._tx.now))
 
     def forget_old_permits(self) -> None:
         """Delete the permits that no longer count, of the resources that get new ones."""

@@ -66,6 +66,8 @@ def update_waits(tx: Transaction, runtime: Runtime, caller: Caller, request: Upd
     )
     runtime.reach("update_waits.read")
 
+    if limit is not None:
+        lines.confirm_uncalled(tx, task, seconds)
     children.write(tx, caller.key_id)
     questions.write(tx, question)
     mailboxes.write(tx)

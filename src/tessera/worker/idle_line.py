@@ -1,0 +1,131 @@
+"""Let idle workers take turns, so that a new task or a poll costs one claim instead of one per worker.
+
+A worker that finds nothing to claim announces that, and all workers that can claim the same tasks add it to
+their copies of a line. Each new task, and each poll that becomes due, calls the first worker out of the line.
+More are called until one announces again that nothing is left.
+
+The line only postpones claims. If its copies differ, or a worker in it has died, the result is a needless
+claim or a short delay.
+
+Why: docs/decisions/postgres.md#idle-workers-take-turns
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from hashlib import sha256
+from math import inf
+from typing import Final
+
+from tessera.storage.port import CommitSummary, IdleWorker, NotifyingLoopWrites
+
+PATIENCE_SECONDS: Final = 0.15  # with the called workers, before twice as many are called
+ALONE_SECONDS: Final = 60.0  # a worker that hears no other announces itself only this often
+
+
+class IdleLine:
+    """One worker's copy of the line. Use it on the worker's loop."""
+
+    def __init__(
+        self,
+        notices: NotifyingLoopWrites,
+        name: str,
+        queues: Sequence[str],
+        poll_seconds: float,
+        wake: Callable[[], None],
+    ) -> None:
+        """`name` must be unique. `wake` makes the worker claim."""
+        self._notices = notices
+        self._name = name
+        self._queues = queues
+        self._poll_seconds = poll_seconds
+        self._wake = wake
+        self._loop = asyncio.get_running_loop()
+        self._group = ""
+        self._waiting: list[str] = []
+        self._called = asyncio.Event()  # since this worker's last claim began
+        self._timer: asyncio.TimerHandle | None = None
+        self._may_be_listed = False  # by the others
+        self._announced_at = -inf
+        self._heard_at = -inf
+        notices.subscribe(self._hear)
+
+    def note_claim(self) -> None:
+        """Note that this worker is about to claim, which answers all calls so far."""
+        self._called.clear()
+
+    def join(self, filters: object) -> None:
+        """Announce an empty claim. Workers with equal `filters` must be able to claim the same tasks."""
+        group = sha256(repr((sorted(self._queues), self._poll_seconds, filters)).encode()).hexdigest()[:16]
+        if group != self._group:
+            self.leave()
+            self._waiting.clear()
+            self._group = group
+        if self._name in self._waiting or self._called.is_set():
+            return
+        now = self._loop.time()
+        is_wanted = now - self._heard_at < ALONE_SECONDS or now - self._announced_at > ALONE_SECONDS
+        if is_wanted and self._notices.publish(IdleWorker(group, self._name, is_waiting=True)):
+            self._may_be_listed = True
+            self._announced_at = now
+
+    def leave(self) -> asyncio.Future[None] | None:
+        """Stop waiting. Return the sending of the notice, if the others need one."""
+        if not self._may_be_listed:
+            return None
+        self._may_be_listed = False
+        self._remove(self._name)
+        return self._notices.publish(IdleWorker(self._group, self._name, is_waiting=False))
+
+    async def turn(self) -> None:
+        """Wait until this worker is called, if it is in line."""
+        if self._name in self._waiting:
+            await self._called.wait()
+
+    async def close_after(self, stopping: asyncio.Event) -> None:
+        """Leave the line for good when the worker stops."""
+        await stopping.wait()
+        if sending := self.leave():
+            await asyncio.wait([sending], timeout=PATIENCE_SECONDS)
+        self._group = ""
+        self._call(len(self._waiting))
+
+    def _hear(self, news: CommitSummary) -> None:
+        if news.idle is not None and news.idle.group == self._group:
+            self._move(news.idle)
+        elif news.foreign or not news.ready.isdisjoint(self._queues):
+            if self._name not in self._waiting:  # its announcement may be on the way
+                self._called.set()
+            self._call(news.tasks or len(self._waiting))
+
+    def _move(self, worker: IdleWorker) -> None:
+        if worker.name != self._name:
+            self._heard_at = self._loop.time()
+        elif not (worker.is_waiting and self._may_be_listed):  # `leave` has removed it already
+            return
+        self._remove(worker.name)
+        if worker.is_waiting:
+            self._waiting.append(worker.name)
+            self._call_later(self._poll_seconds, 1)
+
+    def _remove(self, name: str) -> None:
+        if name in self._waiting:
+            self._waiting.remove(name)
+
+    def _call(self, count: int) -> None:
+        if self._name in self._waiting[:count]:
+            self._may_be_listed = False
+            self._called.set()
+        del self._waiting[:count]
+        self._call_later(PATIENCE_SECONDS, 2 * count)
+
+    def _call_later(self, seconds: float, count: int) -> None:
+        def call() -> None:
+            if self._name in self._waiting[:count]:
+                self._wake()
+            self._call(count)
+
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self._loop.call_later(seconds, call) if self._waiting else None

@@ -1,0 +1,112 @@
+"""A full limit on PostgreSQL: its lock never spans a round trip, and each freed permit calls one task."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+
+import tessera
+from tests.storage.test_postgres_resource_locks import job, leased, paused, start
+from tests.storage.test_postgres_round_trips import record, trips  # noqa: F401
+from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
+
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
+
+
+def lined_up(store, count, at_once=1):
+    store.define_shared_limit("x", at_once=at_once)
+    leases = [leased(store, "a", task_id=f"t{number}") for number in range(count)]
+    assert sum(start(store, each, each.task_id).may_start for each in leases) == at_once
+    return leases
+
+
+def finish(store, lease):
+    record(store, lease, "done", permit=lease.task_id, cost_usd=1)
+
+
+def finishing(lease):
+    return job("record_costs", lease, costs=[{"key": "done", "permit": lease.task_id}])
+
+
+def suspend(store, lease):
+    store.update_waits(lease.task_id, 1, suspend=True, await_limit=True)
+
+
+@pytest.fixture
+def notices(dsn):
+    """A function that returns one field of the notices since its last call."""
+
+    def received(field):
+        connection.execute("""notify tessera, '{"node": "test"}'""")
+        found = []
+        while not found or found[-1]["node"] != "test":
+            found += [json.loads(each.payload) for each in connection.notifies(stop_after=1)]
+        return [each[field] for each in found if field in each]
+
+    with psycopg.connect(dsn, autocommit=True) as connection:
+        connection.execute("listen tessera")
+        yield received
+
+
+def test_a_permit_changes_hands_in_three_round_trips(store, trips):
+    leases = lined_up(store, 45)
+    suspend(store, leases[-1])
+    assert all("commit" in trip for trip in trips if "lock_permits" in trip)
+    trips.clear()
+    finish(store, leases[0])
+    assert start(store, leases[1], "t1").may_start
+
+    assert ["lock_permits" in trip for trip in trips] == [True, False, True]
+    assert ["commit" in trip for trip in trips] == [True, False, True]
+
+
+def test_each_returned_permit_calls_one_task(dsn, store, notices):
+    leases = lined_up(store, 9, at_once=2)
+    with ThreadPoolExecutor() as threads, paused(dsn, finishing(leases[0])):
+        second = threads.submit(finish, store, leases[1])
+        wait_for_lock_waiter(dsn)
+    second.result()
+    assert notices("called") == ["t2", "t3"]
+
+    assert [start(store, leases[n], f"t{n}").may_start for n in (4, 3, 2)] == [False, True, True]
+    assert notices("called") == []
+
+
+@pytest.mark.parametrize("settings", [{}, {"turns_by": "tenant"}], ids=str)
+def test_a_suspended_task_is_woken_in_the_same_round_trip(store, trips, notices, settings):
+    store.define_queue("q", **QUEUE, **settings)
+    leases = lined_up(store, 40)
+    suspend(store, leases[1])
+    suspend(store, leases[2])
+    notices("ready")
+    trips.clear()
+    finish(store, leases[0])
+
+    assert len(trips) == 1
+    assert notices("ready") == [["q"]]
+    assert [each.task_id for each in store.claim_batch("q", "w", 9)] == ["t1"]
+
+
+def test_a_task_that_is_being_called_does_not_stay_suspended(dsn, store):
+    running, waiting = lined_up(store, 2)
+    with ThreadPoolExecutor() as threads, paused(dsn, finishing(running)):
+        suspension = threads.submit(suspend, store, waiting)
+        wait_for_lock_waiter(dsn)
+    suspension.result()
+
+    assert store.claim("q", "w").task_id == waiting.task_id
+
+
+@pytest.mark.parametrize("limit", ["at_once", "per_minute", "tokens_per_minute"])
+def test_two_steps_that_see_the_same_room_do_not_both_start(dsn, store, limit):
+    store.define_shared_limit("x", **{limit: 1})
+    first = job("start_step", leased(store, "a"), uses=["x"], permit="first")
+    lease = leased(store, "b")
+    with tessera.open(dsn) as other, ThreadPoolExecutor() as threads:
+        with paused(dsn, first):
+            second = threads.submit(start, other, lease, "second")
+            wait_for_lock_waiter(dsn)
+
+        assert first.outcome.may_start
+        assert not second.result().may_start
