@@ -1,7 +1,6 @@
 """Measure the share of a full limit that is in use, on SQLite and on a PostgreSQL that is 2 and 10 ms away.
 
-Three workers run half-second steps under `at_once=32`, which allows 64 steps per second. With 48 slots, all
-tasks wait in place. With 96, the line is long enough that new tasks are suspended.
+Three workers run half-second steps under `at_once=32`, which allows 64 steps per second.
 """
 
 from __future__ import annotations

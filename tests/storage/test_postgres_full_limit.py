@@ -1,15 +1,19 @@
 """A full limit on PostgreSQL: its lock never spans a round trip, and each freed permit calls one task."""
 
+import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import psycopg
 import pytest
 
 import tessera
+from tessera.durable.costs import admission
 from tests.storage.test_postgres_resource_locks import job, leased, paused, start
-from tests.storage.test_postgres_round_trips import record, trips  # noqa: F401
+from tests.storage.test_postgres_round_trips import record, simulated, trips  # noqa: F401
 from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
+from tests.support.waiting import until
 
 # ruff: noqa: F811 - the imported fixture is an argument of the tests
 
@@ -110,3 +114,44 @@ def test_two_steps_that_see_the_same_room_do_not_both_start(dsn, store, limit):
 
         assert first.outcome.may_start
         assert not second.result().may_start
+
+
+def test_a_task_with_a_lease_is_called_too_while_suspended_ones_are_late(dsn, notices):
+    with simulated(dsn) as (world, store):
+        leases = lined_up(store, 6, at_once=2)
+        for lease in leases[2:5]:
+            suspend(store, lease)
+        finish(store, leases[0])
+        assert notices("called") == ["t2"]
+        world.pass_seconds(2)
+        finish(store, leases[1])
+        assert sorted(notices("called")) == ["t3", "t5"]
+
+
+def test_only_a_slow_line_suspends_new_tasks_immediately(dsn):
+    with simulated(dsn) as (world, store):
+        last = lined_up(store, 20)[-1]
+        assert start(store, last, last.task_id).suspend_after_seconds == 1
+        world.pass_seconds(2)
+        assert start(store, last, last.task_id).suspend_after_seconds == 0
+
+
+def test_a_waiting_step_starts_without_polling(dsn, store, monkeypatch):
+    for name in ("POLL_SECONDS_MIN", "POLL_SECONDS_MAX", "KEEP_PLACE_SECONDS"):
+        monkeypatch.setattr(admission, name, 3_600)
+    sleep = admission.Waiter.sleep
+    sleepers = []
+    monkeypatch.setattr(admission.Waiter, "sleep", lambda *args: sleepers.append(args) or sleep(*args))
+    (running,) = lined_up(store, 1)
+    with closing(tessera.App(dsn)) as app, ThreadPoolExecutor() as threads:
+
+        @app.task
+        async def flow(context: tessera.TaskContext) -> str:
+            return await context.options(uses="x").step("ask", asyncio.sleep, 0, "reply")
+
+        handle = flow.enqueue()
+        threads.submit(app.worker().run, drain=True)
+        until(lambda: sleepers and app.store.door.engine._backend.is_listening)
+        finish(store, running)
+
+        assert handle.result(timeout=120) == "reply"

@@ -134,6 +134,7 @@ class _Turn:
         held = self._execution.held
         request = self._request
         waiter = self._waiter
+        pass_late = bool(waiter and waiter.may_pass)
         if waiter is not None:
             waiter.called.clear()  # a call that arrives during the request counts
         ask = partial(
@@ -146,7 +147,6 @@ class _Turn:
             ignore_budget=request.ignores_budget,
         )
         if request.uses:
-            pass_late = bool(waiter and waiter.place and waiter.is_first)
             with suppress(InvalidRequest):  # an older service has no lines
                 return await ask(join_line=True, hold=True, pass_late=pass_late)
         return await ask()

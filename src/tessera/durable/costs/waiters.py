@@ -48,6 +48,11 @@ class Waiter:
         ahead = takewhile(lambda each: each is not self, self._line)
         return all(each._slot.is_awaited and not self._slot.is_lent for each in ahead)
 
+    @property
+    def may_pass(self) -> bool:
+        """True if the task is next among those that wait in place, and so may take a late task's turn."""
+        return bool(self.place) and (self.is_first or (self.is_notified and self.called.is_set()))
+
     def join(self, place: list[int]) -> None:
         """Take a place, or move to it."""
         if self in self._line:

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Sequence
 
 from tessera.core.canonical_json import json_text
 from tessera.features.queue.limits import lines, step_limits, turns
-from tessera.features.queue.limits.prefetch import budget_reads
 from tessera.features.queue.limits.rules import shared_rule
 from tessera.features.queue.rows import TaskRow
 from tessera.features.steps.charges import costs_of, job_ids
@@ -56,7 +55,6 @@ def _start_reads(planner: Planner, request: StartStep) -> Iterator[Read]:
         yield planner.read("places_of_task", task_id=request.task_id)
     if task is None:
         return
-    yield from budget_reads(planner, task)
     for name in request.uses:
         yield planner.read("last_turn_of_tenant", resource=name, tenant=turns.tenant_of(task, request.uses))
 

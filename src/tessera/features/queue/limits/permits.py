@@ -23,7 +23,7 @@ from tessera.features.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
 LINGER_SECONDS: Final = 1.0  # a shorter wait is not worth a suspension
-LINGERING_TASKS_MAX: Final = 16
+LINGERING_TASKS_MAX: Final = 16  # in a slow line. A suspension lets the worker add yet another task to it.
 LATE_SECONDS: Final = 1
 # Nothing calls a task when a worker dies or the tasks before it are cancelled, so it also polls.
 RECHECK_SECONDS: Final = 30
@@ -134,7 +134,8 @@ class Permits:
             self._saved.append(new)
         # A suspension would release the task's locks in the middle of its function.
         if all(mark != resources.ALONE for mark, _ in resources.marked(self._task.uses or "[]")):
-            is_long = known_seconds > LINGER_SECONDS or gate.ahead >= LINGERING_TASKS_MAX
+            is_slow = any(tx.now - each.joined_at >= LINGER_SECONDS * SECOND_US for each in gate.others)
+            is_long = known_seconds > LINGER_SECONDS or (is_slow and gate.ahead >= LINGERING_TASKS_MAX)
             self.suspend_after_seconds = 0 if is_long else LINGER_SECONDS
 
 
