@@ -8,33 +8,36 @@ from __future__ import annotations
 import argparse
 import tempfile
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from statistics import median
 
-from benchmarks.delay_proxy import Link, proxied
+from benchmarks.delay_proxy import proxied
 from benchmarks.remote_limits import DELAYS_MS, LOADS, Load, enqueue, workers
+from benchmarks.server_cpu import ServerCpu
 from tessera.testing_postgres import Server, database
 
 FULL = LOADS[0]._replace(at_once=32)
 WORKFLOWS_PER_ROUND = 100
 
 
-def measure(name: str, url: str, load: Load, rounds: int, link: Link | None = None) -> None:
-    """Print a table row with the median of the rounds."""
+def measure(url: str, load: Load, rounds: int, *counters: Callable[[], float]) -> str:
+    """Return table cells with the median share of the rounds, and the growth of each counter per step."""
     rates = []
-    trips = []
     with workers(url, load) as shared:
         time.sleep(2)
+        first_step = sum(shared.steps)
+        before = {counter: counter() for counter in counters}
         for _ in range(rounds):
             start = time.perf_counter()
             steps_before = sum(shared.steps)
-            trips_before = link.round_trips if link else 0
             time.sleep(load.interval_seconds)
-            steps = sum(shared.steps) - steps_before
-            rates.append(steps / (time.perf_counter() - start))
-            trips.append((link.round_trips - trips_before) / steps if link else 0)
+            rates.append((sum(shared.steps) - steps_before) / (time.perf_counter() - start))
+        steps = sum(shared.steps) - first_step
+        costs = [f"{(counter() - before[counter]) / steps:.1f}" for counter in counters]
     share = median(rates) * load.step_seconds / load.at_once
-    print(f"| {name} | {load.workers * load.parallel} | {share:.2f} | {median(trips):.1f} |", flush=True)
+    return " | ".join([f"{share:.2f}", *costs])
 
 
 def main() -> None:
@@ -47,7 +50,7 @@ def main() -> None:
     arguments = parser.parse_args()
     load = FULL._replace(parallel=arguments.parallel)
     workflows = WORKFLOWS_PER_ROUND * (arguments.rounds + 1)
-    print("| Store | Slots | Share of the limit in use | Round trips per step |\n|---|--:|--:|--:|")
+    print("| Store | Share of the limit in use | Round trips | Server CPU (ms) |\n|---|--:|--:|--:|")
     with (
         tempfile.TemporaryDirectory(prefix="tessera-limits-", dir=arguments.directory) as directory,
         Server(Path(directory)) as server,
@@ -56,10 +59,12 @@ def main() -> None:
             with database(server.dsn) as dsn, proxied(dsn) as (url, link):
                 enqueue(dsn, load, workflows)
                 link.delay_seconds = delay_ms / 1_000
-                measure(f"PostgreSQL, {delay_ms} ms", url, load, arguments.rounds, link)
+                trips = partial(getattr, link, "round_trips")
+                cells = measure(url, load, arguments.rounds, trips, ServerCpu(dsn).milliseconds)
+                print(f"| PostgreSQL, {delay_ms} ms | {cells} |", flush=True)
         file = f"{directory}/tessera.db"
         enqueue(file, load, workflows)
-        measure("SQLite", file, load, arguments.rounds)
+        print(f"| SQLite | {measure(file, load, arguments.rounds)} | | |")
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ import tempfile
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
+from functools import partial
 from multiprocessing.queues import Queue
 from pathlib import Path
 from statistics import median
@@ -17,8 +18,9 @@ from typing import Any
 import psycopg
 
 import tessera
-from benchmarks.delay_proxy import SPAWN, Link, proxied
+from benchmarks.delay_proxy import SPAWN, proxied
 from benchmarks.durable import Quiet
+from benchmarks.server_cpu import ServerCpu
 from tessera.testing_postgres import Server, database
 
 FLEETS = (1, 12)
@@ -47,20 +49,19 @@ def work(url: str, starts: Queue[float]) -> None:
     worker.run()
 
 
-def lone_tasks(enqueue: Callable[[], object], count: int, starts: Queue[float], link: Link) -> str:
-    """Return table cells with the transactions per task, and the median delay until it starts."""
-    before = link.transactions
+def lone_tasks(enqueue: Callable[[], object], starts: Queue[float]) -> str:
+    """Run tasks one at a time, and return a table cell with the median delay until they start."""
     delays = []
-    for _ in range(count):
+    for _ in range(TASKS):
         sent = time.monotonic()
         enqueue()
         delays.append(starts.get(timeout=WAIT_SECONDS_MAX) - sent)
         time.sleep(PAUSE_SECONDS)
-    return f"{(link.transactions - before) / count:.1f} | {median(delays) * 1_000:.0f}"
+    return f"{median(delays) * 1_000:.0f}"
 
 
 def measure(server: str, workers: int) -> None:
-    """Print a table row for a fleet."""
+    """Print the table rows of a fleet."""
     starts: Queue[float] = SPAWN.Queue()
     with database(server) as dsn, proxied(dsn) as (url, link), ExitStack() as stack:
         link.delay_seconds = 0.002
@@ -73,19 +74,24 @@ def measure(server: str, workers: int) -> None:
             stack.callback(process.join)
             stack.callback(process.kill)
             starts.get(timeout=WAIT_SECONDS_MAX)
-        lone_tasks(task.enqueue, 2 * max(FLEETS), starts, link)  # the workers prepare their statements
-        plain = lone_tasks(task.enqueue, TASKS, starts, link)
-        given = lone_tasks(task.options(connection=connection).enqueue, TASKS, starts, link)
-        before = link.transactions
-        time.sleep(IDLE_SECONDS)
-        idle = (link.transactions - before) / IDLE_SECONDS
-        print(f"| {workers} | {plain} | {given} | {idle:.1f} |", flush=True)
+        in_transaction = task.options(connection=connection)
+        loads = {
+            "task": (TASKS, partial(lone_tasks, task.enqueue, starts)),
+            "task with `connection=`": (TASKS, partial(lone_tasks, in_transaction.enqueue, starts)),
+            "idle second": (IDLE_SECONDS, partial(time.sleep, IDLE_SECONDS)),
+        }
+        lone_tasks(in_transaction.enqueue, starts)  # the workers prepare their statements
+        for unit, (count, run) in loads.items():
+            cpu = ServerCpu(server)
+            before = link.transactions
+            delay = run() or ""
+            costs = f"{(link.transactions - before) / count:.1f} | {cpu.milliseconds() / count:.0f}"
+            print(f"| {unit} | {workers} | {costs} | {delay} |", flush=True)
 
 
 def main() -> None:
     """Run the benchmark and print a Markdown table."""
-    print("| Workers | Per task | Start (ms) | With `connection=` | Start (ms) | Per idle second |")
-    print("|--:" * 6 + "|")
+    print("| Per | Workers | Transactions | Server CPU (ms) | Start (ms) |\n|---|--:|--:|--:|--:|")
     with (
         tempfile.TemporaryDirectory(prefix="tessera-idle-", dir="/var/tmp") as directory,
         Server(Path(directory)) as server,

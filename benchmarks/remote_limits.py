@@ -26,6 +26,7 @@ import tessera
 from benchmarks.delay_proxy import SPAWN, Link, proxied
 from benchmarks.durable import Quiet
 from benchmarks.remote_steps import wait_for_steps
+from benchmarks.server_cpu import ServerCpu
 from tessera.durable import record_cost
 from tessera.testing_postgres import Server, database
 
@@ -143,6 +144,7 @@ def measure(server: str, load: Load, rounds: int) -> int:
     """Print a table row for each delay, and return the most connections that a worker had."""
     rates = defaultdict(list)
     trips = defaultdict(list)
+    costs = defaultdict(list)
     connections = 0
     cases = [(delay_ms, is_limited) for delay_ms in DELAYS_MS for is_limited in (False, True)]
     with fleet(server, load, 10 * (rounds + 1) * load.workers * load.parallel // load.limits) as running:
@@ -151,6 +153,7 @@ def measure(server: str, load: Load, rounds: int) -> int:
             delay_ms, shared.is_limited = case
             link.delay_seconds = delay_ms / 1_000
             time.sleep(0.5 + load.step_seconds)
+            cpu = ServerCpu(server)
             start = time.perf_counter()
             steps_before = sum(shared.steps)
             trips_before = link.round_trips
@@ -159,13 +162,15 @@ def measure(server: str, load: Load, rounds: int) -> int:
                 sys.exit("The workers have stopped: see their errors above.")
             rates[case].append(steps / (time.perf_counter() - start))
             trips[case].append((link.round_trips - trips_before) / steps)
+            costs[case].append(cpu.milliseconds() / steps)
     for delay_ms in DELAYS_MS:
         free = (delay_ms, False)
         limited = (delay_ms, True)
         ratio = median(ours / base for ours, base in zip(rates[limited], rates[free], strict=True))
         print(
             f"| {load.name} | {delay_ms} | {median(rates[free]):,.0f} | {median(rates[limited]):,.0f} "
-            f"| {ratio:.2f} | {median(trips[free]):.2f} and {median(trips[limited]):.2f} |",
+            f"| {ratio:.2f} | {median(trips[free]):.2f} and {median(trips[limited]):.2f} "
+            f"| {median(costs[free]):.1f} and {median(costs[limited]):.1f} |",
             flush=True,
         )
     return connections
@@ -192,8 +197,10 @@ def main() -> None:
         tempfile.TemporaryDirectory(prefix="tessera-limits-", dir=arguments.directory) as directory,
         Server(Path(directory)) as server,
     ):
-        print("| Load | Delay (ms) | Steps/s, no limit | With a limit | Ratio | Round trips per step |")
-        print("|---" + "|--:" * 5 + "|")
+        print(
+            "| Load | Delay (ms) | Steps/s, no limit | With a limit | Ratio | Round trips | Server CPU (ms) |"
+        )
+        print("|---" + "|--:" * 6 + "|")
         busy = max(measure(server.dsn, load, arguments.rounds) for load in LOADS)
         print(f"\nConnections of a worker: {idle_connections(server.dsn)} when idle, up to {busy} when busy.")
 
