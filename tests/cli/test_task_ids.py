@@ -85,7 +85,7 @@ def test_an_exact_id_costs_no_extra_request(cli: Cli, monkeypatch: pytest.Monkey
 
     # `queues` finds swarms, whose tasks have later stages, and `questions` finds blocked tasks.
     retry = ["requeue_tasks", "queues", "requeue_tasks", "questions"]  # the first is a preview
-    assert operations == ["task", "task_messages", "doubts", "queues", "cancel", *retry]
+    assert operations == ["task", "task_messages", "doubts", "queues", "cancel", "steps", *retry]
 
 
 def test_a_plan_item_is_found_by_its_name_unless_two_plans_use_it(cli, store, tmp_path) -> None:

@@ -15,7 +15,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import LARGE_BATCH_MIN, POOL_CONNECTIONS
 from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job, answer, name_of
-from tessera.storage.port import CommitSummary, IdleWorker, StoreStarting, Verb
+from tessera.storage.port import CommitSummary, IdleWorker, LoopWrites, StoreStarting, Verb
 from tessera.storage.postgres.connection import Connection, Unreachable, may_be_starting, translate_error
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
@@ -143,7 +143,7 @@ class PostgresEngine(RemoteEngine):
         self._database = _opened(self._url, self._runtime, self._set_up)
         return _Backend(self._database, POOL_CONNECTIONS, answer)
 
-    def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> PostgresLoopWrites:
+    def on_loop(self, loop: asyncio.AbstractEventLoop, threads: Executor) -> LoopWrites:
         """Return an adapter for running this engine's operations from the event loop `loop`."""
         self._reopen_after_fork()
         return PostgresLoopWrites(self, loop, threads, self._backend)
