@@ -20,7 +20,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from tessera.durable.transactions.tracker import Transactions
 from tessera.library.steps import step_key
-from tessera.testing import run_task
+from tessera.testing import capture_tasks, run_task
 from tests.durable import django_project
 
 pytestmark = [pytest.mark.external, pytest.mark.empty_database]
@@ -251,8 +251,9 @@ def test_the_transaction_of_a_test_case_is_not_the_tasks(pipeline, db):
         context.step("save", transaction.atomic(execute), None, INSERT)
         context.sleep(1)
 
-    with transaction.atomic():
-        assert run_task(pipeline.deploy(flow), check_replay="every_step").doubts == []
+    task = pipeline.deploy(flow)
+    with transaction.atomic(), capture_tasks(task.app):
+        assert run_task(task, check_replay="every_step").doubts == []
         with pytest.raises(AssertionError, match="commit inside the step"):
             run_task(pipeline.deploy(flow_of(db)), check_replay="every_step")
 

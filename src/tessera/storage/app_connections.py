@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 T = TypeVar("T")
 
+OWN_SQL: Final = "/* tessera */"  # starts each `Query`, which leaves nothing in the session
 _ACCEPTED: Final = (
     "connection: expected a psycopg connection, a SQLAlchemy session or connection, or django.db.connection"
 )

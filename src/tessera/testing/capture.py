@@ -13,6 +13,7 @@ from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.durable.app import App, Task
 from tessera.library import Tessera
+from tessera.testing import django_connections
 from tessera.testing.answers import Approvals
 from tessera.testing.functions import Functions, ReplayCheck
 from tessera.testing.inbox import deliver_pending
@@ -40,7 +41,7 @@ def capture_tasks(app: App) -> Iterator[CapturedTasks]:
             assert tasks.run().result == ["receipt for order 1"]
     """
     world = World()
-    with temporary_store(world) as store, app.using(store):
+    with temporary_store(world) as store, app.using(store), django_connections.enabled():
         yield CapturedTasks(app, store, world)
 
 
@@ -48,6 +49,13 @@ class CapturedTasks:
     """The tasks that an app has enqueued inside `capture_tasks`."""
 
     def __init__(self, app: App, store: Tessera, world: World) -> None:
+        """Wrap a temporary store. Use `capture_tasks` instead of calling this.
+
+        Args:
+            app: The application under test.
+            store: The store that receives its tasks.
+            world: That store's clock.
+        """
         self._app = app
         self._store = store
         self._world = world

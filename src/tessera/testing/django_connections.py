@@ -8,10 +8,22 @@ from typing import Any
 
 from tessera.worker import django_db
 
+_requests: list[None] = []
+
+
+@contextmanager
+def enabled() -> Iterator[None]:
+    """Share connections in this block. Other tests may rely on their tasks' commits and `on_commit` hooks."""
+    _requests.append(None)
+    try:
+        yield
+    finally:
+        _requests.pop()
+
 
 def in_transaction() -> list[Any]:
     """Return this thread's connections that are inside `atomic`."""
-    if not django_db.is_in_use():
+    if not (_requests and django_db.is_in_use()):
         return []
     from django.db import connections
 
@@ -20,7 +32,7 @@ def in_transaction() -> list[Any]:
 
 async def in_transaction_async() -> list[Any]:
     """Return the connections inside `atomic` of the thread in which an async test's queries run."""
-    if not django_db.is_in_use():
+    if not (_requests and django_db.is_in_use()):
         return []
     from asgiref.sync import sync_to_async
 
@@ -47,5 +59,6 @@ def shared(found: list[Any]) -> Iterator[None]:
         for connection in found:
             connection.inc_thread_sharing()
             stack.callback(connection.dec_thread_sharing)
+            stack.enter_context(patch.object(connection, "close", lambda: None))  # it would roll back
         stack.enter_context(patch.object(ConnectionHandler, "__getitem__", connection_of))
         yield

@@ -62,6 +62,11 @@ class Cases:
         user = User.objects.create(username="Ann")
         assert run_task(welcome.options(connection=connection), user.pk).result == "Ann"
 
+    def test_a_step_closes_its_connection(self):
+        sign_up("Ann")
+        self.tasks.run(fake_steps={"write": lambda name: connection.close()})
+        assert User.objects.count() == 1
+
     def test_failure(self):
         sign_up("Ann")
         welcome.enqueue(0)
@@ -88,7 +93,7 @@ def test_the_guides_tests(tmp_path, dsn, engine):
     django_project(tmp_path, dsn if engine == "postgres" else None, jobs=JOBS, test_more=TESTS)
     copy_from_guide("web-apps.md", "views.py", tmp_path)
     copy_from_guide("testing.md", "test_sign_up.py", tmp_path)
-    assert "Ran 9 tests" in run(tmp_path, "python manage.py test --noinput", TESSERA_STORE="real.db")
+    assert "Ran 11 tests" in run(tmp_path, "python manage.py test --noinput", TESSERA_STORE="real.db")
     assert not (tmp_path / "real.db").exists()
 
 
@@ -110,12 +115,34 @@ with contextlib.suppress(TimeoutError):
 """
 
 
-@pytest.mark.parametrize("jobs", [JOBS, LATE_IMPORT], ids=["early import", "late import"])
-def test_the_hint_starts_a_worker(tmp_path, jobs):
+@pytest.mark.parametrize(
+    ("jobs", "variables"),
+    [(JOBS, {}), (LATE_IMPORT, {"DJANGO_SETTINGS_MODULE": "shop.settings"})],
+    ids=["early import", "late import"],
+)
+def test_the_hint_starts_a_worker(tmp_path, jobs, variables):
     django_project(tmp_path, jobs=jobs, wait=WAIT)
     wait = "python manage.py shell -c 'import wait'"
     hint = re.search("Start one with: (.*)", run(tmp_path, f"python manage.py migrate; {wait}"))[1]
-    assert "result 0" in run(tmp_path, f"{hint} --drain; {wait}")
+    assert "result 0" in run(tmp_path, f"{hint} --drain; {wait}", **variables)
+
+
+LATE_SETUP = """
+import os, django, tessera
+
+app = tessera.App()
+
+@app.task
+def set_up() -> None:
+    os.environ.setdefault("DJANGO_SETTINGS_MODULE", "production")
+    django.setup()
+"""
+
+
+def test_a_task_may_choose_the_settings(tmp_path):
+    django_project(tmp_path, jobs=LATE_SETUP, production="open('live', 'w').close()")
+    run(tmp_path, "python -c 'import jobs; jobs.set_up.enqueue()'; tessera work jobs:app --drain")
+    assert (tmp_path / "live").exists()
 
 
 WORKER = """

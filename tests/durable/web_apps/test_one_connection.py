@@ -90,6 +90,12 @@ def test_the_first_async_call_does_not_open_the_store(echo, dsn, kind, unopenabl
     assert outputs(echo) == ["a", "b"]
 
 
+def test_a_connection_that_returns_text_as_bytes(echo, dsn):
+    with psycopg.connect(dsn, client_encoding="sql_ascii") as db:
+        echo.options(connection=db).enqueue("é", task_id="a")
+    assert outputs(echo) == ["é"]
+
+
 def test_djangos_first_call_takes_the_only_pooled_connection(echo, dsn, new_interpreters):
     script = f"import tessera.app; tessera.app.open = None{DJANGO}"
     with pgbouncer(dsn, default_pool_size=1) as pooled:

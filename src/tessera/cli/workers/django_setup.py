@@ -25,7 +25,8 @@ _DEFAULT: Final = re.compile(
 def import_module(name: str, directories: Iterable[str]) -> ModuleType:
     """Import a module, and set up the Django project that the environment or a `manage.py` names.
 
-    The module is tried first, because it may choose other settings or prepare their environment.
+    The module is tried first, because it may choose other settings or prepare their environment. So may
+    its tasks, so `manage.py` counts only for a module that cannot be imported without it.
     """
     try:
         module = importlib.import_module(name)
@@ -36,7 +37,7 @@ def import_module(name: str, directories: Iterable[str]) -> ModuleType:
             error.add_note(f"Set {_VARIABLE}, or run the command in the directory of manage.py.")
             raise
     else:
-        if not _has_begun() and (settings := _settings(directories)) and find_spec("django"):
+        if not _has_begun() and (settings := os.environ.get(_VARIABLE)) and find_spec("django"):
             _try_setup(settings)  # the tasks may import their models when they run
         return module
     _setup(settings)

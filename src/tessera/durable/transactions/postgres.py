@@ -20,6 +20,8 @@ from pg_locks l join pg_class c on c.oid = l.relation
 where txid_current_if_assigned() is not null and l.pid = pg_backend_pid() and l.mode = 'RowExclusiveLock'
   and c.relkind = 'r' and c.relpersistence <> 't'
 """
+_CHANGE_LEVEL: Final = "savepoint tessera; set transaction isolation level read uncommitted"
+_UNDO: Final = "rollback to savepoint tessera; release savepoint tessera"
 _OUTCOME: Final = (
     "select (select txid_status({1:d}) from pg_database where oid = {0:d} and datname = current_database())"
 )
@@ -32,6 +34,7 @@ class Psycopg(Observer):
         self._connection = connection
         self._transaction = ""
         self._rows = 0
+        self._has_queried = False
 
     def in_transaction(self) -> bool:
         """Return True if a transaction is open, even if it has failed or is running a statement."""
@@ -39,14 +42,13 @@ class Psycopg(Observer):
 
     async def start(self) -> None:
         """Read the transaction's id and the number of rows that it has changed."""
-        progress = await self._ask(_PROGRESS) if self._status() == _IN_TRANSACTION else None
-        self._transaction, _, rows = (progress or "").partition(" ")
-        self._rows = int(rows or 0)
+        self._has_queried = False
+        await self._read_progress()
 
     async def finish(self) -> Write | None:
         """Return a write if the open transaction has changed further rows."""
         before = {self._transaction: self._rows}
-        await self.start()
+        await self._read_progress()
         found = self._transaction
         if self._rows <= before.get(found, 0):
             return None
@@ -56,10 +58,40 @@ class Psycopg(Observer):
         """Return True if the transaction belongs to this database, and was rolled back."""
         return await self._ask(_OUTCOME.format(*map(int, transaction.split(":")))) == "aborted"
 
+    async def _read_progress(self) -> None:
+        progress = None
+        if self._status() == _IN_TRANSACTION and not self._is_pipelined():
+            self._has_queried = self._has_queried or not await self._awaits_first_query()
+            progress = await self._ask(_PROGRESS) if self._has_queried else None
+        self._transaction, _, rows = (progress or "").partition(" ")
+        self._rows = int(rows or 0)
+
+    async def _awaits_first_query(self) -> bool:
+        """Return True if nothing is written yet, and a query would fix the isolation level or the snapshot.
+
+        The server reveals that only in its reason for refusing another level, and it logs the refusal.
+        """
+        if await self._value("show transaction_isolation") == "read committed" and not self._is_explicit():
+            return False
+        return "subtransaction" in await self._refusal()
+
+    async def _refusal(self) -> str:
+        with self._connection.lock:  # no other statement may run in the savepoint
+            try:
+                return str(self._send(_CHANGE_LEVEL)[-1].error_message)
+            finally:
+                self._send(_UNDO)
+
+    def _send(self, sql: str) -> Any:
+        """Bypass the cursors, which follow a rollback with `deallocate`. That counts as a query."""
+        from psycopg.generators import execute
+
+        self._connection.pgconn.send_query(sql.encode())
+        return self._connection.wait(execute(self._connection.pgconn))
+
     async def _ask(self, query: str) -> str | None:
         """Return a query's value, and leave the application's transaction as it was, even after an error."""
-        is_pipelined = getattr(getattr(self._connection, "info", None), "pipeline_status", False)
-        if is_pipelined or self._status() not in (_IDLE, _IN_TRANSACTION):
+        if self._is_pipelined() or self._status() not in (_IDLE, _IN_TRANSACTION):
             return None
         if self._status() == _IDLE:
             try:
@@ -74,6 +106,14 @@ class Psycopg(Observer):
             raise
         finally:
             await self._execute("release savepoint tessera")
+
+    def _is_explicit(self) -> bool:
+        """Return True if the transaction may have begun without a statement of the application."""
+        has_block = getattr(self._connection, "_num_transactions", 0)  # psycopg's `transaction()`
+        return not self.begins_lazily and bool(has_block or getattr(self._connection, "autocommit", True))
+
+    def _is_pipelined(self) -> bool:
+        return bool(getattr(getattr(self._connection, "info", None), "pipeline_status", False))
 
     def _status(self) -> int:
         return int(self._connection.info.transaction_status)
@@ -94,6 +134,13 @@ class AsyncPsycopg(Psycopg):
 
     is_async = True
 
+    async def _refusal(self) -> str:
+        async with self._connection.lock:
+            try:
+                return str((await self._send(_CHANGE_LEVEL))[-1].error_message)
+            finally:
+                await self._send(_UNDO)
+
     async def _execute(self, sql: str) -> Any:
         return await self._connection.execute(sql, prepare=False)
 
@@ -101,7 +148,18 @@ class AsyncPsycopg(Psycopg):
         await self._connection.rollback()
 
 
-class Psycopg2(Psycopg):
+class _OtherDriver(Psycopg):
+    async def _refusal(self) -> str:
+        try:
+            await self._execute(_CHANGE_LEVEL)
+        except Exception as refusal:
+            return str(refusal)
+        finally:
+            await self._execute(_UNDO)
+        return ""
+
+
+class Psycopg2(_OtherDriver):
     """Observes a connection of psycopg2."""
 
     async def _execute(self, sql: str) -> Any:
@@ -113,7 +171,7 @@ class Psycopg2(Psycopg):
         return (await self._execute(query)).fetchone()[0]
 
 
-class Asyncpg(Psycopg):
+class Asyncpg(_OtherDriver):
     """Observes a connection of asyncpg."""
 
     is_async = True

@@ -88,7 +88,9 @@ class OrmSession(Observer):
 
 
 def _observer(connection: Any) -> Observer:
-    return observer_of(connection.connection.driver_connection)
+    observer = observer_of(connection.connection.driver_connection)
+    observer.begins_lazily = True
+    return observer
 
 
 def _note_connection(session: Session, transaction: Any, connection: Any) -> None:

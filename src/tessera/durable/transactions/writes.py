@@ -28,9 +28,11 @@ class Observer:
 
     Attributes:
         is_async: True if its coroutines need an event loop.
+        begins_lazily: True if a library begins each transaction together with its first statement.
     """
 
     is_async = False
+    begins_lazily = False
 
     def in_transaction(self) -> bool:
         """Return True if a transaction is known to be open."""

@@ -60,7 +60,7 @@ def _value(row: Any) -> str | None:
     if row is None:
         return None
     (value,) = row.values() if isinstance(row, dict) else row
-    return value
+    return value.decode() if isinstance(value, bytes) else value  # bytes in the encoding SQL_ASCII
 
 
 def _endpoint(driver: Any) -> Endpoint | None:

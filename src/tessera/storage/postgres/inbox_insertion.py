@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
-from tessera.storage.app_connections import Endpoint, Exchange, Query, Reply, Visibility
+from tessera.storage.app_connections import OWN_SQL, Endpoint, Exchange, Query, Reply, Visibility
 from tessera.storage.port import CommitSummary
 from tessera.storage.postgres import app_connection
 from tessera.storage.postgres.dsn import Dsn
@@ -178,5 +178,5 @@ class PostgresInbox:
             "with a role that may insert into the store's table `inbox` and read `meta`. In a test, use "
             "tessera.testing.capture_tasks."
         )
-        text = sql.format(schema=schema, given=_GIVEN, now=_NOW)
+        text = OWN_SQL + sql.format(schema=schema, given=_GIVEN, now=_NOW)
         return Query(text, msgspec.json.encode(given).decode(), advice)

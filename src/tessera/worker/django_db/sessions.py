@@ -1,32 +1,24 @@
 """Track whether the application still depends on the session behind one of Django's connections.
 
 Django reconnects by itself, but a new session lacks the old one's cursors, locks, settings and temporary
-tables. Whatever is not recognized as harmless therefore keeps the session until its attempt ends.
+tables. Whatever is not known to be harmless therefore keeps the session until its attempt ends. That includes
+any use of the driver's connection, which Django does not report, so importing this module adds hooks for it.
 """
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
-from typing import Any, Final
+from functools import partial, partialmethod
+from typing import Any
 from weakref import WeakSet
 
-from tessera.worker import activity
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.utils import CursorWrapper
 
-_ORDINARY: Final = re.compile(
-    r"[\s(]*(select|insert|update|delete|with|begin|savepoint|release|rollback|set\s+local)\b", re.IGNORECASE
-)
-_LASTING: Final = re.compile(
-    r"""advisory_lock | get_lock | set_config | \binto\s+temp
-    | ;\s*\S                                             # a second statement
-    | ^\s*select\s+(?!pg_|now\b)[\w."]+\s*\((?!.*\bfrom\b)  # a function that is called for its effect
-    | ^\s*select\s+\*\s+from\s+[\w."]+\s*\(
-    """,
-    re.IGNORECASE | re.VERBOSE | re.DOTALL,
-)
+from tessera.worker import activity
+from tessera.worker.django_db.stateless_sql import is_stateless
 
 
 class Session:
@@ -40,8 +32,6 @@ class Session:
         self.owners: set[activity.Activity | None] = set()
         self._connection = connection
         self._cursors: WeakSet[Any] = WeakSet()
-        self._references = 0  # to the driver's connection, from Django and from tracebacks
-        self._unobserved: set[activity.Activity | None] = set()
         connection.execute_wrappers.insert(0, self)  # Django removes temporary wrappers from the end
         connection.create_cursor = partial(self._create_cursor, connection.create_cursor)
 
@@ -54,43 +44,63 @@ class Session:
         """Note that the connection has a new session."""
         self.owners.clear()
         self._cursors.clear()
-        self._references = sys.getrefcount(self._connection.connection)
-        self._unobserved = {_current_handler()}
+
+    def keep(self) -> None:
+        """Keep the session for the running code. A lost one gains no owners, so it is replaced in the end."""
+        if not getattr(self._connection.connection, "closed", False):
+            running = activity.current.get()
+            self.owners = {each for each in self.owners if each is None or each.runner}
+            self.owners.add(running and (running.handler or running))
 
     @property
     def has_running_owner(self) -> bool:
         """True if a running handler may rely on state in the session."""
-        return any(each and each.runner for each in self.owners | self._unobserved)
+        return any(each and each.runner for each in self.owners)
 
     @property
     def is_held(self) -> bool:
-        """True if the application holds a cursor or the driver's connection, or has set the session up."""
-        cursors = list(self._cursors)
-        if None in self.owners or not all(getattr(each, "closed", False) for each in cursors):
+        """True if the application holds a cursor or a SQLite transaction, or has set the session up."""
+        if None in self.owners or getattr(self._connection.connection, "in_transaction", False):
             return True
-        return sys.getrefcount(self._connection.connection) > self._references + len(cursors)
+        return not all(getattr(each, "closed", False) for each in self._cursors)
 
     def __call__(self, execute: Callable[..., Any], sql: object, *arguments: Any) -> Any:
         """Execute a statement, and note whether its effect may last for the session."""
-        self._unobserved.clear()
         try:
-            result = execute(sql, *arguments)
-        except Exception:
-            self._references = sys.getrefcount(self._connection.connection) - len(self._cursors)
-            raise
-        if not (isinstance(sql, str) and _ORDINARY.match(sql)) or _LASTING.search(sql):
-            self.owners = {each for each in self.owners if each is None or each.runner}
-            self.owners.add(_current_handler())
-        return result
+            return execute(sql, *arguments)
+        finally:
+            if not (isinstance(sql, str) and is_stateless(sql, self._connection.vendor)):
+                self.keep()
 
     def _create_cursor(self, create: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         cursor = create(*args, **kwargs)
         with suppress(TypeError):  # a driver may not support weak references
             self._cursors.add(cursor)
-        self._unobserved = {_current_handler()}  # `callproc` and `copy` bypass the execute wrappers
         return cursor
 
 
-def _current_handler() -> activity.Activity | None:
-    running = activity.current.get()
-    return running and (running.handler or running)
+def _keep(connection: Any) -> None:
+    if activity.current.get() and (session := Session.of(connection)):
+        session.keep()
+
+
+def _lend(connection: Any, driver: object) -> object:
+    """Return a driver's connection from a property, and keep its session if the application reads that."""
+    reader = sys._getframe(2).f_globals.get("__name__", "")
+    if driver is not None and not reader.startswith(("django.db.", "tessera.")):
+        _keep(connection)
+    return driver
+
+
+def _call_procedure(cursor: Any, call: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    _keep(cursor.db)
+    return call(cursor, *args, **kwargs)
+
+
+BaseDatabaseWrapper.connection = property(
+    lambda self: _lend(self, vars(self).get("connection")),
+    lambda self, driver: vars(self).update(connection=driver),
+    lambda self: vars(self).pop("connection"),
+)
+CursorWrapper.connection = property(lambda self: _lend(self.db, self.cursor.connection))
+CursorWrapper.callproc = partialmethod(_call_procedure, CursorWrapper.callproc)

@@ -1,0 +1,122 @@
+"""Watching and releasing the application's connections changes nothing that a task relies on."""
+
+from contextlib import suppress
+
+import asyncpg
+import psycopg
+import pytest
+from django.db import DataError, connection, transaction
+
+import tessera
+from tessera.testing import run_task
+from tests.durable.django_project import postgres_settings, project, query, sqlite_settings
+
+pytestmark = [pytest.mark.external, pytest.mark.empty_database]
+ISOLATE = "set transaction isolation level repeatable read"
+COUNT = "select count(*) from orders"
+INSERT = "insert into orders values (1)"
+
+
+def run(flow):
+    return run_task(tessera.App().task(retries=0)(flow), check_replay=False)
+
+
+@pytest.fixture
+def db(dsn):
+    with psycopg.connect(dsn, autocommit=True) as db, project(postgres_settings(dsn)):
+        db.execute("create table orders (id int)")
+        db.execute("create function enter() returns text as $$ set my.tenant = a; select '' $$ language sql")
+        yield db
+
+
+@pytest.mark.parametrize(
+    "set_up",
+    [
+        lambda cursor: cursor.execute("select 1, enter()"),
+        lambda cursor: cursor.execute("select enter() from pg_am"),
+        lambda cursor: cursor.callproc("enter"),
+        lambda cursor: cursor.connection.execute("select enter()"),
+        lambda cursor: connection.connection.execute("select enter()"),
+    ],
+)
+def test_session_state_is_kept_however_it_was_set(db, set_up):
+    def flow(context):
+        with connection.cursor() as cursor:
+            set_up(cursor)
+        del cursor
+        query(COUNT)
+        return context.step("read", query, "show my.tenant")
+
+    assert run(flow).result == "a"
+
+
+@pytest.mark.parametrize("engine", ["postgres", "sqlite"])
+def test_a_transaction_that_django_does_not_know_is_kept(dsn, tmp_path, engine):
+    def flow(context):
+        query("BEGIN")
+        query(INSERT)
+        context.step("other", str)
+        query("COMMIT")
+
+    with project(postgres_settings(dsn) if engine == "postgres" else sqlite_settings(tmp_path / "db")):
+        query("create table orders (id int)")
+        run(flow)
+        assert query(COUNT) == 1
+
+
+def test_a_step_sets_the_isolation_level(db, dsn):
+    def flow(context):
+        with psycopg.connect(dsn) as own:
+            own.execute(COUNT, prepare=True)
+            own.commit()
+            with own.transaction():
+                return context.step("isolate", lambda: own.execute(ISOLATE).statusmessage)
+
+    async def async_flow(context):
+        own = await asyncpg.connect(dsn)
+        try:
+            async with own.transaction():
+                return await context.step("isolate", lambda: own.execute(ISOLATE))
+        finally:
+            await own.close()
+
+    async def async_psycopg(context):
+        async def isolate(own):
+            return (await own.execute(ISOLATE)).statusmessage
+
+        async with await psycopg.AsyncConnection.connect(dsn) as own, own.transaction():
+            return await context.step("isolate", isolate, own)
+
+    assert run(flow).result == run(async_flow).result == run(async_psycopg).result == "SET"
+
+
+def test_a_step_takes_the_snapshot(db):
+    def count():
+        db.execute(INSERT)
+        query("lock table orders")
+        return query(COUNT)
+
+    def flow(context):
+        with transaction.atomic():
+            query(ISOLATE)
+            found = context.step("count", count)
+            context.step("save", query, INSERT)
+        return found
+
+    done = run(flow)
+
+    assert done.result == 1
+    assert [each.step for each in done.doubts] == ["save"]
+
+
+def test_run_task_alone_stays_outside_the_tests_transaction(db):
+    def flow(context):
+        transaction.on_commit(lambda: hooks.append("ran"))
+        with suppress(DataError):
+            query("select 1 / 0")
+        return context.step("count", query, COUNT)
+
+    hooks = []
+    with transaction.atomic():
+        run(flow)
+        assert hooks == ["ran"]
