@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.durable.costs import admission
-from tests.storage.test_postgres_resource_locks import job, leased, paused, start
+from tests.storage.test_postgres_resource_locks import job, leased, paused, start, writer_of
 from tests.storage.test_postgres_round_trips import record, simulated, trips  # noqa: F401
 from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
 from tests.support.waiting import until
@@ -155,3 +155,27 @@ def test_a_waiting_step_starts_without_polling(dsn, store, monkeypatch):
         finish(store, running)
 
         assert handle.result(timeout=120) == "reply"
+
+
+def test_a_suspended_task_is_woken_although_another_transaction_has_locked_it(dsn, store):
+    running, waiting = lined_up(store, 2)
+    suspend(store, waiting)
+    with ThreadPoolExecutor() as threads, psycopg.connect(dsn) as other:
+        other.execute("select from tasks where task_id = 't1' for no key update")
+        returning = threads.submit(finish, store, running)
+        wait_for_lock_waiter(dsn)
+    returning.result()
+
+    assert store.claim("q", "w").task_id == "t1"
+
+
+def test_a_process_behind_a_pooler_hears_of_the_task_that_it_wakes(dsn, store):
+    running, waiting = lined_up(store, 2)
+    suspend(store, waiting)
+    heard = []
+    with writer_of(f"{dsn}&pool_mode=transaction") as writer:
+        writer.database.watch = heard.append
+        writer.run([finishing(running)])
+        writer.run([finishing(running)])
+
+    assert sum(news.foreign for news in heard) == 1

@@ -111,6 +111,8 @@ class Hints(Struct, frozen=True):
     # PostgreSQL: by operation name, a function that splits such a request, passes each part to its first
     # argument and joins the results. Only the first part's leases and API key are checked on the server.
     in_parts: Mapping[str, Callable[[Callable[[Any], Any], Any], Any]] = {}
+    # PostgreSQL: writes that send their own notice of claimable tasks, and return a row if they do.
+    notifying_writes: frozenset[str] = frozenset()
     # PostgreSQL: by name, the operations that the engine itself starts.
     engine_operations: Mapping[str, Verb] = {}
 

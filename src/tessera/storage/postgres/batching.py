@@ -46,6 +46,7 @@ class Batching:
         self.held_back: list[Bound] = []  # writes that must follow the `wanted` locks
         self.wanted: set[Lock] = set()
         self.deferred: set[Lock] = set()  # become `wanted` with the first write
+        self.notices: list[PendingResult] = []  # the results of `notifying_writes`
         self.missing = MissingLocks(stop_early=True)  # for the current run
         self.seen: dict[Read, list[Any]] = {}  # reads since the last write
         self.repeatable: list[Read] = []  # the reads since the last write that a rerun can prefetch
@@ -134,6 +135,8 @@ class Batching:
     def _queue_write(self, statement: Prepared, values: tuple[object, ...]) -> None:
         if self.wanted:
             self.held_back.append((statement, values))
+        elif statement.name in self.database.hints.notifying_writes:
+            self.notices.append(self.enqueue(statement, values))
         else:
             self.enqueue(statement, values)
 

@@ -37,11 +37,12 @@ _EXPIRE_PLANS = ENGINE["expire_plans"]
 class PendingResult:
     """A queued statement. Its result is available after the next `flush`."""
 
-    __slots__ = ("is_skipped", "rows", "statement")
+    __slots__ = ("has_rows", "is_skipped", "rows", "statement")
 
     def __init__(self, statement: Prepared) -> None:
         self.statement = statement
         self.rows: list[Any] = []
+        self.has_rows = False  # even if the statement has no row type
         self.is_skipped = False  # an earlier statement failed
 
     def only(self) -> Any:
@@ -216,7 +217,10 @@ class Pipeline:
                 entry.is_skipped = isinstance(error, psycopg.Error) and error.sqlstate is not None
             if error is None and result.status == ExecStatus.FATAL_ERROR:
                 error = error_from_result(result, encoding="utf-8")
-        elif isinstance(entry, PendingResult) and entry.statement.columns and result.ntuples:
+        elif isinstance(entry, PendingResult) and result.ntuples:
+            entry.has_rows = True
+            if not entry.statement.columns:
+                return error
             if result.nfields != entry.statement.columns:
                 error = error or Unavailable(UPGRADED, definite=True, permanent=True)
             else:

@@ -45,7 +45,7 @@ from tessera.storage.postgres.connection import Lost, conflict_of, give_up_after
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.locks.held import LockBusy
 from tessera.storage.postgres.missing_locks import MissingLocks
-from tessera.storage.postgres.notifications import encoded
+from tessera.storage.postgres.notifications import EVERYTHING, encoded
 from tessera.storage.postgres.optimistic import OptimisticTransaction
 from tessera.storage.postgres.rows import Opening
 from tessera.storage.postgres.statements import Pipeline
@@ -297,6 +297,9 @@ class Writer(Batching):
         self.runtime.reach("commit.before")
         self._end(wrote)
         self._marked = self._number if wrote else self._marked
+        watch = self.database.watch
+        if watch and self.database.is_pooled and any(each.has_rows for each in self.notices):
+            self.pending.after.append(partial(watch, EVERYTHING))  # a pooler drops the notice
         self.pending.committed()
         if self.invalidates_caches:  # the next transaction must read the new generation
             self._pause = max(self._pause, 0)
@@ -414,6 +417,6 @@ class Writer(Batching):
     def _clear(self) -> None:
         for learned in (self.locks, self.seen, self.repeatable, self.likely, self.tasks):
             learned.clear()
-        for unsent in (self.pending, self.deferred, self.wanted, self.held_back):
+        for unsent in (self.pending, self.deferred, self.wanted, self.held_back, self.notices):
             unsent.clear()
         self.invalidates_caches = self.wrote = False

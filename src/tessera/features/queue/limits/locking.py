@@ -92,6 +92,7 @@ def _usages(params: Any) -> Iterator[Lock]:
 POSTGRES = Hints(
     locks=(_add_locks,),
     request_locks={"update_waits": _waiter_locks},
+    notifying_writes=frozenset({"wake_called"}),
     operation_locks={
         "hold_shared_rules": _shared_rules,
         "label_budgets_to_change": _budget_rules,
