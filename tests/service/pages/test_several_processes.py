@@ -10,7 +10,8 @@ from starlette.testclient import TestClient
 
 import tessera
 from tessera.core.limits import SESSION_SECONDS
-from tessera.features.access import sign_in_links
+from tessera.errors import Unavailable
+from tessera.features.access import sign_in_links, ui_sessions
 from tessera.features.access.grants import OWNER
 from tessera.features.access.ui_sessions import SESSIONS_PER_KEY_MAX
 from tessera.features.triage import ui_changes
@@ -210,4 +211,20 @@ def test_a_backup_holds_no_secret_and_restores_no_session(browser, store, key, t
     tessera.restore(tmp_path / "backup.db", tmp_path / "restored.db")
     with two_nodes(tmp_path / "restored.db") as nodes:
         browser.use(nodes)
+        browser.get(status=401)
+
+
+@on_every_engine
+def test_one_node_signs_in_and_out_while_the_store_refuses_writes(nodes, key, monkeypatch):
+    def refuse(*_):
+        raise Unavailable("no standby", definite=True)
+
+    earlier = Browser(nodes[:1]).sign_in(key.key)
+    monkeypatch.setattr(ui_sessions, "start_session", refuse)
+    monkeypatch.setattr(ui_sessions, "end_sessions", refuse)
+    for browser in (earlier, Browser(nodes[:1]).sign_in(key.key)):
+        assert "Signed in" in browser.get().text
+        cookies = dict(browser.cookies)
+        browser.post("/sign-out")
+        browser.cookies = cookies
         browser.get(status=401)

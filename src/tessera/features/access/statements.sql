@@ -105,6 +105,13 @@ on conflict (key_id) do update set used_at = excluded.used_at;
 -- Find a workspace by id.
 select * from workspaces where workspace_id = :workspace_id;
 
+-- name: unstored_ui_session
+-- row: UiSessionRow
+-- Describe a session of an API key, as if it were stored.
+select key_id, name, grant_json, created_at, expires_at, revoked_at, case when key_sha256 like '%.view' then 1 else 0 end as is_view,
+  key_sha256, :cookie_sha256::text as cookie_sha256, :prefix_sha256::text as prefix_sha256
+from keys where key_id = :key_id;
+
 -- name: ui_sessions_hashed
 -- row: UiSessionRow
 -- Find the unexpired sessions whose cookies have the hashes in a JSON array.

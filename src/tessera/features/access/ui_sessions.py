@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import asdict
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import SECOND_US, SESSION_SECONDS
@@ -44,6 +45,11 @@ def start_session(tx: Transaction, runtime: Runtime, caller: Caller, hashes: Has
         key_id=caller.key_id,
         expires_at=tx.now + SESSION_SECONDS * SECOND_US,
     )
+
+
+def describe_session(tx: Transaction, runtime: Runtime, caller: Caller, hashes: Hashes) -> UiSessionRow:
+    """Return a session of the caller's API key without storing it."""
+    return tx.one("unstored_ui_session", key_id=caller.key_id, **asdict(hashes))
 
 
 def find_sessions(tx: Transaction, runtime: Runtime, cookie_hashes: list[str]) -> list[UiSessionRow]:

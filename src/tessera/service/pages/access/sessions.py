@@ -13,10 +13,13 @@ from __future__ import annotations
 import hashlib
 import hmac
 import re
+from contextlib import suppress
 from typing import Final
 
 from msgspec import Struct
 
+from tessera.core.errors import Unavailable
+from tessera.core.limits import SECOND_US, SESSION_SECONDS
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants, ui_sessions
 from tessera.features.access.grants import Caller
@@ -42,17 +45,26 @@ class Session(Struct, frozen=True):
 
 
 class Sessions:
-    """Starts, finds and ends the store's sessions. Nothing is cached, so signing out applies everywhere."""
+    """Starts, finds and ends the store's sessions. Nothing is cached, so signing out applies everywhere.
+
+    Operators need the web UI most while the store refuses writes. A change then applies only to this process.
+    """
 
     def __init__(self, engine: AsyncEngine, runtime: Runtime) -> None:
         self._engine = engine
         self._runtime = runtime
+        # By the cookie's hash: when the entry expires, and the session unless it has ended.
+        self._unstored: dict[str, tuple[int, UiSessionRow | None]] = {}
 
     async def start(self, caller: Caller, prefix: str) -> str:
         """Start a session and return its secret, which is not stored."""
         secret = self._runtime.token()
         hashes = ui_sessions.Hashes(digest(secret), _prefix_hash(secret, prefix))
-        await self._engine.submit(ui_sessions.start_session, caller, hashes)
+        try:
+            await self._engine.submit(ui_sessions.start_session, caller, hashes)
+        except Unavailable:
+            row = await self._engine.read(ui_sessions.describe_session, caller, hashes)
+            self._remember(hashes.cookie_sha256, row)
         return secret
 
     async def find(self, secrets: list[str]) -> list[Session]:
@@ -60,13 +72,27 @@ class Sessions:
         if not secrets:
             return []
         by_hash = {digest(secret): secret for secret in secrets}
-        rows = await self._engine.read(ui_sessions.find_sessions, list(by_hash))
+        now = self._runtime.now_us()
+        self._unstored = {key: entry for key, entry in self._unstored.items() if entry[0] > now}
+        rows = [row for key, (_, row) in self._unstored.items() if row and key in by_hash]
+        stored = [key for key in by_hash if key not in self._unstored]
+        rows += await self._engine.read(ui_sessions.find_sessions, stored)
         return [_session_of(row, by_hash[row.cookie_sha256]) for row in rows]
 
     async def end(self, *secrets: str | None) -> None:
         """End the sessions of these secrets, if they exist."""
-        if hashes := sorted({digest(secret) for secret in secrets if secret}):
+        hashes = sorted({digest(secret) for secret in secrets if secret})
+        if not hashes:
+            return
+        for cookie_sha256 in hashes:
+            self._remember(cookie_sha256, None)
+        with suppress(Unavailable):
             await self._engine.submit(ui_sessions.end_sessions, hashes)
+            for cookie_sha256 in hashes:
+                self._unstored.pop(cookie_sha256, None)
+
+    def _remember(self, cookie_sha256: str, row: UiSessionRow | None) -> None:
+        self._unstored[cookie_sha256] = self._runtime.now_us() + SESSION_SECONDS * SECOND_US, row
 
     def new_prefix(self) -> str:
         """Return a secret path prefix for a browser's session."""
