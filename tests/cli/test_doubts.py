@@ -32,11 +32,13 @@ def test_status_leads_to_doubts_and_their_dismissal(any_cli, store):
 
     status = any_cli("status").stdout
     assert "3 tasks of flow: step 'take' changed argument 1" in status
+    as_json = any_cli.json("status")
+    assert (as_json["attention"], as_json["doubts"][0]["count"]) == ([], 3)
     listed = follow(any_cli, status, "tasks doubts")
     assert all(each in listed.stdout for each in ids)
     assert json.loads(any_cli("tasks", "doubts", ids[0], "--dismiss", "--json").stdout)["task_id"] == ids[0]
     assert "2 tasks" in follow(any_cli, listed.stderr, "tasks doubts").stdout
-    assert any_cli.json("status")["attention"] == []
+    assert any_cli.json("status")["doubts"] == []
     assert "No doubts" in any_cli("tasks", "doubts").stderr
 
 

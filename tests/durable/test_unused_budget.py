@@ -34,10 +34,19 @@ def test_any_recorded_cost_in_the_workflow_is_enough(pipeline, cost, count, in_c
     assert ["recorded no cost" in each for each in pipeline.doubts] == [True] * count
 
 
-def test_no_doubt_without_a_budget_or_real_steps(pipeline):
-    assert run_task(pipeline.deploy(ask), None).doubts == []
-    assert run_task(pipeline.deploy(ask, budget_usd=1), 1, fake_steps={"ask": None}).doubts == []
-    assert run_task(pipeline.deploy(lambda context: context.sleep(1), budget_usd=1)).doubts == []
+@pytest.mark.parametrize("has_budget", [False, True])
+def test_no_doubt_without_a_budget_or_without_steps(pipeline, has_budget):
+    if has_budget:
+        pipeline.start(lambda context: context.sleep(1), budget_usd=1)
+    else:
+        pipeline.start(ask, None)
+
+    assert pipeline.finish().state == "done"
+    assert pipeline.store.doubt_groups().count == 0
+
+
+def test_no_doubt_in_a_test_whose_model_may_be_a_mock(pipeline):
+    assert run_task(pipeline.deploy(ask, budget_usd=1), None).doubts == []
 
 
 def test_a_copy_may_reuse_the_paid_steps(pipeline):

@@ -71,7 +71,7 @@ def test_structured_output_is_charged_with_include_raw(app):
 
     run = run_task(flow, True)
     assert (run.result, run.cost_usd > 0, run.doubts) == ("Hi", True, [])
-    assert "include_raw=True" in run_task(flow, False).doubts[0].text
+    assert run_task(flow, False).cost_usd == 0
 
 
 @pytest.mark.parametrize(("own", "tries"), [(None, 4), (ValueError, 1)])

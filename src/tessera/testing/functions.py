@@ -45,7 +45,6 @@ class Functions:
             raise ValueError(f'check_replay must be True, False or "every_step", not {replay!r}')
         self.error: BaseException | None = None
         self.violation: AssertionError | None = None
-        self.has_fakes = bool(steps or tasks)
         self._steps = steps
         self._tasks = tasks
         self._checks_replay = replay

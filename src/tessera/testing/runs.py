@@ -142,7 +142,6 @@ async def run_task_async(
         kwargs["store"] = store
     with _store_and_clock(prepared) as (store, world), _under_test(task.app, store):
         functions = Functions(fake_steps or {}, fakes, replay=check_replay)
-        functions.has_fakes |= fake_agent is not None
         simulation = Simulation(store, world, approvals, functions)
         agents = FakeAgents(fake_agent, fake_check, partial(setattr, functions, "violation"))
         task_id = store.task(task.enqueue(*args, **kwargs).task_id, follow=True).task_id

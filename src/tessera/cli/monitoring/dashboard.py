@@ -78,6 +78,7 @@ class Status(Struct, frozen=True):
     suspended: dict[str, int]  # by queue, the `ready` tasks that the text shows as waiting
     agents: list[team_rows.JoinedAgent]
     report: Report | None = None  # of the latest `tessera up` in this repository
+    doubts: list[Problem] = []  # separate, because scripts raise alerts when `attention` is not empty
 
 
 class Dashboard(Struct, frozen=True):
@@ -202,7 +203,7 @@ def read_dashboard(
         paused=paused,
         status=Status(
             counts.as_of,
-            attention,
+            [each for each in attention if each.type != "doubt"],
             workers,
             stored,
             costs.total_usd,
@@ -210,6 +211,7 @@ def read_dashboard(
             suspended,
             team.agents,
             found,
+            [each for each in attention if each.type == "doubt"],
         ),
     )
 
@@ -549,7 +551,7 @@ def _status(dashboard: Dashboard) -> Renderable:
     width = text_layout.terminal_width() or NATURAL_WIDTH
     parts: list[Renderable] = [*map(Text, wrapped(dashboard.headline, width))]
     found = dashboard.status.report
-    problems = dashboard.status.attention
+    problems = dashboard.status.attention + dashboard.status.doubts
     covered = {row.last_id for row in found.tasks if row.commands} if found else set()
     problems = [each for each in problems if each.task_id not in covered or each.count > 1]
     if found:

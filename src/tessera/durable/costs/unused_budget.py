@@ -22,9 +22,9 @@ _NO_COST: Final = (
 async def check_budget(execution: Execution, doubts: DoubtRecorder) -> None:
     """Check the workflow of a task that may have a budget, and that has returned."""
     lease = execution.held.lease
-    test = interceptor.get()
+    is_test = interceptor.get() is not None  # its model may be a mock
     owns_budget = lease.parent_id is None or execution.policy.budget
-    if execution.has_recorded_cost or not owns_budget or (test and test.has_fakes):
+    if execution.has_recorded_cost or not owns_budget or is_test:
         return
     history = execution.history
     work = [each.name for each in history.members(history.results) if not each.name.startswith("enqueue ")]

@@ -13,10 +13,6 @@ from tessera.durable.declaring.declaration import Declaration
 class Interceptor(Protocol):
     """A test hook that observes or replaces task and step functions when a worker calls them."""
 
-    @property
-    def has_fakes(self) -> bool:
-        """True if the test replaces any step, task or agent."""
-
     def call_task(self, task: Declaration, arguments: Mapping[str, Any], context: object) -> Any:
         """Call a task's function. For an async function, return an awaitable."""
 
