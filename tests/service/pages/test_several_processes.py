@@ -214,11 +214,28 @@ def test_a_backup_holds_no_secret_and_restores_no_session(browser, store, key, t
         browser.get(status=401)
 
 
+def refuse(*_):
+    raise Unavailable("the database is unavailable", definite=True)
+
+
+@on_every_engine
+def test_signing_out_works_while_the_store_is_unreachable(nodes, key, monkeypatch):
+    browser = Browser(nodes[:1]).sign_in(key.key)
+    action = f"{browser.home}/sign-out"
+    form = browser.get().form(action)
+    cookies = dict(browser.cookies)
+    with monkeypatch.context() as outage:
+        outage.setattr(ui_sessions, "find_sessions", refuse)
+        outage.setattr(ui_sessions, "end_sessions", refuse)
+        browser.request(action, {"form": "wrong"}, 403)
+        browser.request(action, form, 303)
+
+    browser.cookies = cookies
+    browser.get(status=401)
+
+
 @on_every_engine
 def test_one_node_signs_in_and_out_while_the_store_refuses_writes(nodes, key, monkeypatch):
-    def refuse(*_):
-        raise Unavailable("no standby", definite=True)
-
     earlier = Browser(nodes[:1]).sign_in(key.key)
     monkeypatch.setattr(ui_sessions, "start_session", refuse)
     monkeypatch.setattr(ui_sessions, "end_sessions", refuse)

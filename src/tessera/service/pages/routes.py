@@ -295,7 +295,12 @@ class Pages:
 
     async def _post(self, request: PageRequest, route: PageRoute, handler: Handler) -> Response:
         """Handle a form submission after checking its origin, session and CSRF token."""
-        await self._actions.load_session(request)
+        try:
+            await self._actions.load_session(request)
+        except Unavailable:
+            if handler != self._sign_in.sign_out:
+                raise
+            return await self._sign_in.sign_out_without_store(request)
         await self._actions.read_form(request)
         if route.open:
             return await handler(request)

@@ -132,6 +132,13 @@ class SignIn:
             raise
         return caller
 
+    async def sign_out_without_store(self, request: PageRequest) -> Response:
+        """Sign out although the session cannot be read. The form's token must match the cookie."""
+        await self._actions.read_form(request)
+        secrets = request.cookies.from_any_node("session")
+        self._actions.check_form(request, *(form_token(secret, request.prefix) for secret in secrets))
+        return await self.sign_out(request)
+
     async def sign_out(self, request: PageRequest) -> Response:
         """End the browser's sessions on this store, and clear the cookie."""
         await self._actions.sessions.end(*request.cookies.from_any_node("session"))
