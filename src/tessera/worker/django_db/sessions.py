@@ -102,5 +102,11 @@ BaseDatabaseWrapper.connection = property(
     lambda self, driver: vars(self).update(connection=driver),
     lambda self: vars(self).pop("connection"),
 )
-CursorWrapper.connection = property(lambda self: _lend(self.db, self.cursor.connection))
+CursorWrapper.connection = property(
+    lambda self: (
+        vars(self)["connection"] if "connection" in vars(self) else _lend(self.db, self.cursor.connection)
+    ),
+    lambda self, value: vars(self).update(connection=value),
+    lambda self: vars(self).pop("connection"),
+)
 CursorWrapper.callproc = partialmethod(_call_procedure, CursorWrapper.callproc)

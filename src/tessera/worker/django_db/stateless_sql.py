@@ -16,9 +16,20 @@ _KEYWORDS_AND_FUNCTIONS: Final = frozenset({
     "all", "and", "any", "as", "by", "conflict", "distinct", "else", "except", "exists", "filter", "from",
     "having", "in", "intersect", "join", "not", "on", "or", "over", "select", "then", "union", "using",
     "values", "when", "where",
-    "abs", "array_agg", "avg", "cast", "coalesce", "concat", "count", "date_trunc", "extract", "greatest",
-    "least", "length", "lower", "max", "min", "now", "nullif", "numeric", "pg_backend_pid", "pg_sleep",
-    "random", "replace", "round", "row_number", "statement_timestamp", "sum", "unnest", "upper", "varchar",
+    "abs", "acos", "array", "array_agg", "ascii", "asin", "atan", "atan2", "avg", "bit_and", "bit_or",
+    "bit_xor", "bool_and", "bool_or", "cast", "ceil", "ceiling", "char", "char_length", "chr", "coalesce",
+    "concat", "concat_ws", "corr", "cos", "cot", "count", "covar_pop", "covar_samp", "cume_dist",
+    "date_trunc", "degrees", "dense_rank", "digest", "encode", "exp", "extract", "first_value", "floor",
+    "gen_random_uuid", "greatest", "instr", "json_array", "json_extract", "json_object", "json_type",
+    "jsonb_agg", "jsonb_build_array", "jsonb_build_object", "lag", "last_value", "lead", "least", "left",
+    "length", "ln", "log", "lower", "lpad", "ltrim", "max", "md5", "min", "mod", "now", "nth_value", "ntile",
+    "nullif", "numeric", "ord", "percent_rank", "pg_backend_pid", "pg_sleep", "phraseto_tsquery", "pi",
+    "plainto_tsquery", "power", "radians", "rand", "random", "rank", "repeat", "replace", "reverse", "right",
+    "round", "row_number", "rpad", "rtrim", "setweight", "sha1", "sha2", "sha224", "sha256", "sha384",
+    "sha512", "sign", "similarity", "sin", "sqrt", "statement_timestamp", "stddev_pop", "stddev_samp",
+    "strftime", "string_agg", "strpos", "substr", "substring", "sum", "tan", "to_tsquery", "to_tsvector",
+    "trim", "ts_headline", "ts_rank", "ts_rank_cd", "unaccent", "unicode", "unnest", "upper", "var_pop",
+    "var_samp", "varchar", "websearch_to_tsquery", "word_similarity",
 })  # fmt: skip
 
 
