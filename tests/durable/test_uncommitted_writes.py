@@ -1,13 +1,15 @@
-"""A step that leaves a database write uncommitted gets a doubt, and no replay continues without the write."""
+"""A step that leaves a database write uncommitted gets a doubt, and a proven loss stops the replay."""
 
 import asyncio
 import re
+import shlex
 import sqlite3
 from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
 from functools import partial
 from types import SimpleNamespace
 
 import asyncpg
+import click
 import psycopg
 import psycopg2
 import pytest
@@ -18,6 +20,7 @@ from psycopg.rows import dict_row
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
+from tessera.cli.tasks.handled_failures import announce
 from tessera.durable.transactions.tracker import Transactions
 from tessera.library.steps import step_key
 from tessera.testing import capture_tasks, run_task
@@ -25,6 +28,7 @@ from tests.durable import django_project
 
 pytestmark = [pytest.mark.external, pytest.mark.empty_database]
 INSERT = "insert into orders values (1)"
+FUNCTION = f"create function save() returns void as $$ {INSERT} $$ language sql"
 READ = "select id from orders"
 
 
@@ -117,8 +121,9 @@ async def async_session(db):
 
 
 SYNC = [(engine, begin) for engine in ("postgres", "sqlite") for begin in (driver, atomic, core, session)]
-SYNC += [("postgres", psycopg2_driver)]
 ASYNC = [("postgres", begin) for begin in (async_psycopg, asyncpg_driver, async_core, async_session)]
+PSYCOPG2 = ("postgres", psycopg2_driver)
+BARE = [("postgres", begin) for begin in (driver, async_psycopg, asyncpg_driver)]
 
 
 def on(*libraries):
@@ -174,7 +179,85 @@ def flow_of(db, sql=INSERT, *, first=None, sleeps=False, then=str):
     return async_flow if db.is_async else flow
 
 
-@on(*SYNC, *ASYNC)
+@on(*BARE, PSYCOPG2)
+@pytest.mark.parametrize("sql", [INSERT, "select save()"])
+def test_a_bare_driver_gets_only_the_doubt(pipeline, db, sql):
+    pipeline.start(flow_of(db, sql, first=FUNCTION, sleeps=True))
+
+    assert pipeline.finish().state == "done"
+    assert any(re.match("step 'save' .*uncommitted", each) for each in pipeline.doubts)
+
+
+@on(PSYCOPG2)
+def test_a_suspicion_does_not_fail_every_step(pipeline, db):
+    assert run_task(pipeline.deploy(flow_of(db, READ)), check_replay="every_step").doubts
+
+
+@on(("postgres", atomic), ("postgres", async_session))
+@pytest.mark.parametrize(
+    ("first", "sql", "state"),
+    [
+        (FUNCTION, "select save()", "dead"),
+        (None, f"/* a; b */ with new as ({INSERT}) select 1", "dead"),
+        (INSERT, "select pg_advisory_xact_lock(1)", "done"),
+        (INSERT, "delete from orders where false", "done"),
+        ("create temp table scratch (id int)", "insert into scratch values (1)", "done"),
+    ],
+)
+def test_changed_rows_decide_rather_than_the_text(pipeline, db, first, sql, state):
+    pipeline.start(flow_of(db, sql, first=first, sleeps=True))
+
+    assert pipeline.finish().state == state
+    assert bool(pipeline.doubts) == (state == "dead")
+
+
+@on(("postgres", atomic))
+@pytest.mark.parametrize("first", [READ, INSERT])
+def test_a_savepoint_undoes_only_its_own_write(pipeline, db, first):
+    def save():
+        execute(None, first)
+        with transaction.atomic():
+            execute(None, INSERT)
+            transaction.set_rollback(True)
+
+    def flow(context):
+        with db.begin():
+            context.step("save", save)
+
+    assert bool(run_task(pipeline.deploy(flow)).doubts) == (first == INSERT)
+
+
+@on(("postgres", atomic), ("postgres", driver))
+def test_a_copy_is_a_write(pipeline, db):
+    def save(held):
+        with (held or django_project.connection).cursor().copy("copy orders from stdin") as copy:
+            copy.write_row([1])
+
+    def flow(context):
+        with db.begin() as held:
+            context.step("save", save, held)
+
+    assert run_task(pipeline.deploy(flow)).doubts
+
+
+@on(("postgres", atomic), ("postgres", async_session))
+def test_a_retry_warns_that_it_cannot_restore_the_write(pipeline, db, capsys):
+    pipeline.start(flow_of(db, sleeps=True))
+    task = pipeline.finish()
+    capsys.readouterr()
+
+    with click.Context(click.Command("retry")):
+        announce(pipeline.store, [task.task_id], downstream=False, from_failure=False, asks=False)
+
+    *_, task_id, option, step = shlex.split(capsys.readouterr().err.splitlines()[-1])
+    assert option == "--from-step"
+    pipeline.deploy(flow_of(db))
+    pipeline.store.rerun(task_id, from_step=step_key(pipeline.store, task_id, step))
+    pipeline.run()
+    assert saved(db)
+
+
+@on(*(each for each in SYNC + ASYNC if each not in BARE))
 def test_a_replay_stops_after_the_rollback(pipeline, db):
     pipeline.start(flow_of(db, sleeps=True))
     task = pipeline.finish()
@@ -215,6 +298,54 @@ def test_steps_that_only_read_are_left_alone(pipeline, db, first):
     task = pipeline.deploy(flow_of(db, sql, first=first, sleeps=True))
 
     assert run_task(task, check_replay="every_step").doubts == []
+
+
+@on(*BARE, PSYCOPG2, ("postgres", atomic), ("postgres", session), ("postgres", async_session))
+def test_a_step_sets_the_isolation_level_after_a_setting(pipeline, db):
+    flow = flow_of(db, "set transaction isolation level serializable", first="set local my.tenant = a")
+
+    assert pipeline.start(flow).state == "done"
+
+
+@on(*BARE, PSYCOPG2, ("postgres", atomic), ("postgres", session), ("postgres", async_session))
+def test_nothing_is_sent_outside_the_applications_calls(pipeline, db):
+    """Only those hold the application's lock, if other threads or branches share the connection."""
+    seen = []
+
+    def look():
+        others = "datname = current_database() and state = 'idle in transaction'"
+        with driver(db) as own:
+            seen.append(
+                own.execute(f"select query, query_start from pg_stat_activity where {others}").fetchall()
+            )
+
+    def save(held):
+        look()
+        execute(held, INSERT)
+        look()
+
+    def flow(context):
+        with db.begin() as held:
+            execute(held, READ)
+            look()
+            context.step("save", save, held)
+            look()
+
+    async def save_async(held):
+        look()
+        await execute_async(held, INSERT)
+        look()
+
+    async def async_flow(context):
+        async with db.begin() as held:
+            await execute_async(held, READ)
+            look()
+            await context.step("save", save_async, held)
+            look()
+
+    run_task(pipeline.deploy(async_flow if db.is_async else flow), check_replay=False)
+
+    assert seen[0] == seen[1] != seen[2] == seen[3]
 
 
 @on(*SYNC)

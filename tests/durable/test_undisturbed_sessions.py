@@ -6,6 +6,7 @@ import asyncpg
 import psycopg
 import pytest
 from django.db import DataError, connection, transaction
+from django.db.backends.utils import CursorWrapper
 
 import tessera
 from tessera.testing import run_task
@@ -120,3 +121,32 @@ def test_run_task_alone_stays_outside_the_tests_transaction(db):
     with transaction.atomic():
         run(flow)
         assert hooks == ["ran"]
+
+
+def test_a_cursor_wrapper_may_assign_its_connection(db):
+    def flow(context):
+        cursor = CursorWrapper(None, connection)
+        cursor.connection = "own"
+        return cursor.connection
+
+    assert run(flow).result == "own"
+
+
+def test_an_inner_step_keeps_the_session_of_the_outer_one(db):
+    def flow(context):
+        def outer():
+            before = query("select pg_backend_pid()")
+            context.step("inner", str)
+            return query("select pg_backend_pid()") == before
+
+        return context.step("outer", outer)
+
+    assert run(flow).result
+
+
+def test_the_functions_of_the_orm_do_not_hold_a_session(db):
+    def flow(context):
+        context.step("read", query, "select TRIM(LPAD('a', 2)), FLOOR(1.5)")
+        return connection.connection is None
+
+    assert run(flow).result

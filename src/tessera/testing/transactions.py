@@ -9,7 +9,7 @@ from tessera.storage.app_connections import is_sqlalchemy
 
 
 def watch(connection: Any, on_commit: Callable[[], None]) -> Callable[[], bool]:
-    """Call `on_commit` if a write made now commits. Return a function that tells whether it is pending.
+    """Call `on_commit` if a write made now commits. Return a function that checks if it is pending.
 
     A bare driver reports neither commits nor rollbacks, so its writes count as committed.
     """

@@ -47,7 +47,7 @@ class Policy:
 
     Attributes:
         on_change: What happens to a call that differs from the recorded one.
-        will_retry: Tells whether an exception, after this many counted failures, leads to another attempt.
+        will_retry: Returns True if an exception, after this many counted failures, leads to another attempt.
         function: The undecorated task function.
         encode_arguments: Converts positional and keyword arguments to a brief.
         takes_context: True if the function has a parameter for its context.
@@ -115,7 +115,7 @@ class Execution:
         unfunded: Those of them that a spent budget holds back.
         lines: The steps that wait for limits, by their resources.
         awaits_limit: True if the task is being suspended while a step waits for a limit.
-        is_shared: Tells whether other tasks may use an object too.
+        is_shared: Returns True if other tasks may use an object too.
         postponed: The setbacks whose clean-up steps were skipped, so that they can be retried first.
         postponed_at: The length of the history when that first happened.
         skippable: The clean-up calls that return None if they are postponed, instead of raising.

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
+from tessera.core.names import LOST_WRITE_PREFIX
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.running.execution import Execution
+from tessera.durable.transactions.statements import Listener
 from tessera.durable.transactions.tracker import NO_ID
 from tessera.durable.transactions.watches import Watch
 from tessera.durable.transactions.writes import Write
@@ -30,6 +32,7 @@ class StepWrites:
         self._execution = execution
         self._step = step
         self._watches = watches
+        self._listener = Listener([each.observer for each in watches])
         self._write: Write | None = None
 
     @staticmethod
@@ -45,20 +48,19 @@ class StepWrites:
         """What the step's entry records about its uncommitted write, or "" if it has none."""
         return (self._write.transaction or NO_ID) if self._write else ""
 
-    async def start(self) -> None:
+    def start(self) -> None:
         """Note the state before the step's first try."""
         for watch in self._watches:
-            await watch.enter(self, self._execution.journal)
+            watch.enter(self, self._execution.journal)
         self._execution.settle_transactions(self._step)
 
     async def finish(self) -> None:
         """Find out whether the step, which has succeeded, leaves a write uncommitted."""
-        for watch in self._watches:
-            write = await watch.finish(self)
-            if write and write.is_certain:
-                self._write = write
-            elif write and not self._execution.transactions.open:
-                self._step.run_state.doubts.add(self._step.name, _UNCOMMITTED.format("may have left"))
+        found = [write for watch in self._watches for write in await watch.finish(self, self._listener)]
+        if certain := [each for each in found if each.is_certain]:
+            self._write = max(certain, key=lambda write: bool(write.transaction))
+        elif found and not self._execution.transactions.open:
+            self._step.run_state.doubts.add(self._step.name, _UNCOMMITTED.format("may have left"))
 
     def report(self, entry: Entry) -> None:
         """Store the doubt about a write after the step's entry, so that a rerun from the step drops both."""
@@ -66,13 +68,14 @@ class StepWrites:
             return
         execution = self._execution
         problem = _UNCOMMITTED.format("left")
-        execution.transactions.open[entry.key] = self._write, self._watches
+        execution.transactions.open[entry.key] = self._write
         self._step.run_state.doubts.add(entry.name, problem)
         if execution.probe:
             execution.probe.after_uncommitted_write(f"step {entry.name!r} {problem}")
 
     def leave(self) -> None:
         """Note that the step has ended in any way."""
+        self._listener.close()
         for watch in self._watches:
             watch.leave(self)
 
@@ -82,6 +85,8 @@ async def stop_if_lost(execution: Execution, step: Call, entry: Entry, *, is_asy
     if execution.history.cancellation:
         return
     if await execution.transactions.is_lost(entry, _watches_of(execution, step, is_async)):
+        key = f"{LOST_WRITE_PREFIX}{execution.held.lease.claimed_at}"
+        execution.journal.add({"key": key, "name": "transaction", "kind": "internal", "output": entry.key})
         message = _LOST.format(step.name, execution.held.lease.task_id, entry.key)
         execution.interrupt(Failed(message, retry=False))
 

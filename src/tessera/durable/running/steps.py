@@ -166,7 +166,7 @@ class StepCall(Call):
         with self._occupying(task):
             try:
                 if writes:
-                    await writes.start()
+                    writes.start()
                 value = await (self._until_stopped() if self._options.stoppable else self._attempts())
                 if writes:
                     await writes.finish()
@@ -204,7 +204,7 @@ class StepCall(Call):
         writes = self._writes = StepWrites.of(execution, self, is_async=False)
         try:
             if writes:
-                immediately(writes.start())
+                writes.start()
             value = self._until_stopped_blocking() if self._options.stoppable else self._attempts_blocking()
             if writes:
                 immediately(writes.finish())
@@ -521,7 +521,8 @@ class StepCall(Call):
             key, self.name, self._idempotency_key, meter.usage, emit, execution.history, self._replies
         )
         prices.load_soon()
-        django_db.release()
+        if running_step.get() is None:  # an outer step may rely on its session
+            django_db.release()
         records = (
             execution.policy.records_inputs
             if self._options.record_inputs is None
@@ -542,7 +543,8 @@ class StepCall(Call):
             activity.current.reset(tokens[1])
             execution.worker.activity.steps.remove(self._activity)
             self._seconds = (execution.elapsed_us() - start_us) / SECOND_US
-            django_db.release()
+            if running_step.get() is None:
+                django_db.release()
 
     def _emit(self, meter: Meter, chunk: bytes) -> None:
         """Stream a chunk, or stop a thread whose result is no longer wanted."""

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import replace
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from django.db import connections
 
 from tessera.durable.running.interception import interceptor
-from tessera.durable.transactions.libraries import observer_of
-from tessera.durable.transactions.writes import Observer, Write
+from tessera.durable.transactions import postgres
+from tessera.durable.transactions.libraries import Wrapper
 
 
 def depths() -> dict[Any, int]:
@@ -37,33 +36,31 @@ def _has_autocommit(connection: Any) -> bool:
     return bool(connection.autocommit if connection.connection else connection.settings_dict["AUTOCOMMIT"])
 
 
-class DjangoConnection(Observer):
-    """Observes the driver's connection, which Django may replace or return to its pool."""
+class DjangoConnection(Wrapper):
+    """Observes a connection through an execute wrapper."""
 
     def __init__(self, connection: Any) -> None:
+        super().__init__(lambda: connection.connection)
         self._connection = connection
-        self._driver = None
-        self._observer = Observer()
-
-    async def start(self) -> None:
-        """Note the state before the step runs."""
-        await self._current().start()
-
-    async def finish(self) -> Write | None:
-        """Return what the step has left uncommitted."""
-        write = await self._current().finish()
-        if write is None:
-            return None
-        driver = self._driver
-        return replace(write, is_open=lambda: self._connection.connection is driver and write.is_open())
+        if connection.vendor == "postgresql" and _execute not in connection.execute_wrappers:
+            connection.execute_wrappers.insert(0, _execute)  # Django removes temporary wrappers from the end
 
     async def was_aborted(self, transaction: str) -> bool:
-        """Ask the server, on a connection that is released again if it had to be opened."""
-        with self._connection.temporary_connection():
-            return await self._current().was_aborted(transaction)
+        """Ask the server on a new connection, outside Django's pool."""
+        if self._connection.vendor != "postgresql":
+            return False
+        own = self._connection.Database.connect(**self._connection.get_connection_params())
+        return postgres.was_aborted(own, transaction)
 
-    def _current(self) -> Observer:
-        if self._driver is not self._connection.connection:
-            self._driver = self._connection.connection
-            self._observer = observer_of(self._driver)
-        return self._observer
+
+def _execute(execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any) -> Any:
+    connection = context["connection"]
+    driver = connection.connection
+    if connection.needs_rollback or (many and not params):  # nothing will be sent
+        return execute(sql, params, many, context)
+    with connection.wrap_database_errors:
+        text = sql.as_string(driver) if hasattr(sql, "as_string") else str(sql)
+        after_statement = postgres.before_statement(driver, driver, text)
+        result = execute(sql, params, many, context)
+        after_statement()
+    return result

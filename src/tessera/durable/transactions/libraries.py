@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 from functools import lru_cache
 from importlib import import_module
 from operator import attrgetter
@@ -10,18 +11,19 @@ from typing import Any, Final
 
 from tessera.durable.inputs.objects import attributes_of, is_own_module
 from tessera.durable.inputs.snapshot import Snapshot
-from tessera.durable.transactions.writes import Observer
+from tessera.durable.transactions.writes import Observer, Write
 
 # By the package and name of a class or one of its bases.
 _OBSERVERS: Final = {
     "aiosqlite.Connection": "sqlite.Sqlite",
-    "asyncpg.Connection": "postgres.Asyncpg",
-    "asyncpg.PoolConnectionProxy": "postgres.Asyncpg",
+    "asyncpg.Connection": "drivers.Asyncpg",
+    "asyncpg.PoolConnectionProxy": "drivers.Asyncpg",
     "django.BaseDatabaseWrapper": "django.DjangoConnection",
-    "psycopg.AsyncConnection": "postgres.AsyncPsycopg",
-    "psycopg.Connection": "postgres.Psycopg",
-    "psycopg2.connection": "postgres.Psycopg2",
+    "psycopg.AsyncConnection": "drivers.Psycopg",
+    "psycopg.Connection": "drivers.Psycopg",
+    "psycopg2.connection": "drivers.Psycopg2",
     "sqlalchemy.AsyncSession": "sqlalchemy.OrmSession",
+    "sqlalchemy.Connection": "sqlalchemy.CoreConnection",
     "sqlalchemy.Session": "sqlalchemy.OrmSession",
     "sqlite3.Connection": "sqlite.Sqlite",
 }
@@ -29,8 +31,7 @@ _HOLDERS: Final[dict[str, Callable[[Any], object]]] = {
     "psycopg.BaseCursor": attrgetter("connection"),
     "psycopg.BaseTransaction": attrgetter("connection"),
     "psycopg2.cursor": attrgetter("connection"),
-    "sqlalchemy.AsyncConnection": lambda held: _driver_of(held.sync_connection),
-    "sqlalchemy.Connection": lambda held: _driver_of(held),
+    "sqlalchemy.AsyncConnection": attrgetter("sync_connection"),
     "sqlalchemy.async_scoped_session": lambda scoped: scoped() if scoped.registry.has() else None,
     "sqlalchemy.scoped_session": lambda scoped: scoped() if scoped.registry.has() else None,
     "sqlite3.Cursor": attrgetter("connection"),
@@ -57,9 +58,40 @@ def observer_of(connection: object) -> Observer:
     return getattr(import_module(f"{__package__}.{module}"), name)(connection) if path else Observer()
 
 
-def _driver_of(connection: Any) -> object:
-    is_usable = connection is not None and not (connection.closed or connection.invalidated)
-    return connection.connection.driver_connection if is_usable else None
+class Wrapper(Observer):
+    """Observes a library's connection, which may replace the driver's or return it to a pool."""
+
+    def __init__(self, driver: Callable[[], object]) -> None:
+        self._find_driver = driver
+        self._driver = driver()
+        self._observer = observer_of(self._driver)
+
+    def drivers(self) -> list[object]:
+        """Return the driver's connection, if it leads to PostgreSQL."""
+        return self._current().drivers()
+
+    def in_transaction(self) -> bool:
+        """Return True if the driver has a transaction."""
+        return self._current().in_transaction()
+
+    def start(self) -> None:
+        """Note the state of SQLite. For PostgreSQL, the library reports the statements."""
+        if not self.drivers():
+            self._observer.start()
+
+    async def finish(self) -> Write | None:
+        """Return what the step has left uncommitted in SQLite."""
+        write = None if self.drivers() else await self._observer.finish()
+        if write is None:
+            return None
+        driver = self._driver
+        return replace(write, is_open=lambda: self._find_driver() is driver and write.is_open())
+
+    def _current(self) -> Observer:
+        if self._driver is not (driver := self._find_driver()):
+            self._observer = observer_of(driver)
+            self._driver = driver
+        return self._observer
 
 
 def _known_name(value: object) -> str:

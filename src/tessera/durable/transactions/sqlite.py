@@ -24,7 +24,7 @@ class Sqlite(Observer):
             return bool(self._connection.in_transaction)
         return False
 
-    async def start(self) -> None:
+    def start(self) -> None:
         """Note the state before the step, which may commit this transaction and begin another."""
         self._rows = self._connection.total_changes
         self._witness = self._new_witness() if self.in_transaction() else None

@@ -27,12 +27,12 @@ class Transactions:
     """The application's transactions in one run. Create it in the function's thread, before that starts.
 
     Attributes:
-        open: The writes that have not been settled, with their watches, by the key of their step's entry.
+        open: The writes that have not been settled, by the key of their step's entry.
     """
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
-        self.open: dict[str, tuple[Write, list[Watch]]] = {}
+        self.open: dict[str, Write] = {}
         self._outside = _module("django").depths() if django_db.is_in_use() else {}
         if "sqlalchemy.orm" in sys.modules:
             with suppress(ImportError):  # before version 2
@@ -45,17 +45,17 @@ class Transactions:
         with suppress(Exception):  # looking at an arbitrary object can raise anything
             for connection in connections_in(inputs, package):
                 watches[Watch.of(connection)] = None
-        return [each for each in watches if is_async or not each.is_async]
+        return [each for each in watches if is_async or not each.observer.is_async]
 
     def settle(self) -> None:
         """Note that the function carries on, so it has chosen the outcome of each transaction that ended."""
-        for key, (write, _) in list(self.open.items()):
+        for key, write in list(self.open.items()):
             if not write.is_open():
                 self._record(_SETTLED, key)
 
     def close(self, *, has_returned: bool) -> None:
         """Record what the end of the run has done to the remaining writes."""
-        for key, (write, _) in list(self.open.items()):
+        for key, write in list(self.open.items()):
             with suppress(Exception):  # then the outcome is unknown
                 if has_returned:
                     self._record(_SETTLED, key)

@@ -1,15 +1,16 @@
-"""Observe a connection only while no step uses it, because most drivers run one statement at a time."""
+"""Combine what a step's statements and the state of a connection show."""
 
 from __future__ import annotations
 
-import asyncio
 import threading
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
 from typing import Final
 from weakref import WeakValueDictionary
 
 from tessera.durable.transactions.libraries import observer_of
+from tessera.durable.transactions.statements import Listener
 from tessera.durable.transactions.writes import Write
 from tessera.worker.reports import log
 
@@ -21,58 +22,59 @@ class Watch:
 
     def __init__(self, connection: object) -> None:
         self._connection = connection  # keeps its id in use
-        self._observer = observer_of(connection)
-        self.is_async = self._observer.is_async
+        self.observer = observer_of(connection)
         self._steps: set[object] = set()
         self._run: object = None  # to which all those steps belong, if the state before them is known
-        self._lock = asyncio.Lock() if self.is_async else threading.Lock()
+        self._lock = threading.Lock()
 
     @staticmethod
     def of(connection: object) -> Watch:
-        """Return the process's watch for a connection or a session."""
-        return _watches.get(id(connection)) or _watches.setdefault(id(connection), Watch(connection))
+        """Return a step's watch for a connection or a session."""
+        watch = _watches.get(id(connection)) or Watch(connection)
+        return _watches.setdefault(id(connection), watch) if watch.observer.compares_state else watch
 
-    async def enter(self, step: object, run: object) -> None:
+    def enter(self, step: object, run: object) -> None:
         """Note that a step of a run is about to start."""
-        async with self._observing():
+        with self._lock, _logging_errors():
             self._steps.add(step)
             if len(self._steps) == 1:
                 self._run = None
-                await self._observer.start()
+                self.observer.start()
                 self._run = run
             elif self._run is not run:
                 self._run = None
 
-    async def finish(self, step: object) -> Write | None:
-        """Return what a step, or one that overlapped it, has left uncommitted."""
-        write = None
-        async with self._observing():
-            self.leave(step)
-            if self._run and not self._steps:
-                write = await self._observer.finish()
-        return write
+    async def finish(self, step: object, listener: Listener) -> list[Write]:
+        """Return what a step has left uncommitted."""
+        with self._lock:
+            self._steps.discard(step)
+            is_last = self._run and not self._steps
+        found = []
+        with _logging_errors():
+            if is_last and (write := await self.observer.finish()):
+                found.append(write)
+            sent = [each for driver in self.observer.drivers() for each in listener.writes_on(driver)]
+            if sent and self.observer.has_flushed_others():
+                sent = [replace(each, is_certain=False) for each in sent]
+            found += sent
+        return found
 
     def leave(self, step: object) -> None:
         """Note that a step has ended in any way."""
         self._steps.discard(step)
+        with _logging_errors():
+            self.observer.stop()
 
     async def was_aborted(self, transaction: str) -> bool:
         """Return True if the server confirms that a transaction was rolled back."""
-        was_aborted = False
-        async with self._observing():
-            if not self._steps:
-                was_aborted = await self._observer.was_aborted(transaction)
-        return was_aborted
+        with _logging_errors():
+            return await self.observer.was_aborted(transaction)
+        return False
 
-    @asynccontextmanager
-    async def _observing(self) -> AsyncIterator[None]:
-        if isinstance(self._lock, asyncio.Lock):
-            await self._lock.acquire()
-        else:
-            self._lock.acquire()
-        try:
-            yield
-        except Exception as error:  # the application will meet a broken connection by itself
-            log.debug("could not inspect the application's transaction: %r", error)
-        finally:
-            self._lock.release()
+
+@contextmanager
+def _logging_errors() -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:  # the application will meet a broken connection by itself
+        log.debug("could not inspect the application's transaction: %r", error)

@@ -11,10 +11,10 @@ class Write:
     """A write that a step has left uncommitted.
 
     Attributes:
-        is_open: Tells whether its transaction may still be open, without a query.
-        is_lost: Tells whether it has certainly been rolled back, without a query on its connection.
+        is_open: Returns True if its transaction may still be open, without a query.
+        is_lost: Returns True if it has certainly been rolled back, without a query on its connection.
         transaction: The id with which a replay can ask the server for the outcome, if any.
-        is_certain: False if it may be the task function's write, which the step has only flushed.
+        is_certain: False if it may be no write, or not the step's.
     """
 
     is_open: Callable[[], bool]
@@ -28,22 +28,33 @@ class Observer:
 
     Attributes:
         is_async: True if its coroutines need an event loop.
-        begins_lazily: True if a library begins each transaction together with its first statement.
+        compares_state: True if it cannot distinguish overlapping steps, which then share it.
     """
 
     is_async = False
-    begins_lazily = False
+    compares_state = True
+
+    def drivers(self) -> list[object]:
+        """Return the drivers' connections to PostgreSQL that it currently uses."""
+        return []
+
+    def has_flushed_others(self) -> bool:
+        """Return True if the step has sent changes that were made before it."""
+        return False
 
     def in_transaction(self) -> bool:
         """Return True if a transaction is known to be open."""
         return False
 
-    async def start(self) -> None:
+    def start(self) -> None:
         """Note the state before the step runs."""
 
     async def finish(self) -> Write | None:
-        """Return what has been written since `start`, if it is not committed."""
+        """Return an uncommitted write since `start` that no reported statement shows."""
         return None
+
+    def stop(self) -> None:
+        """Undo what `start` has set up."""
 
     async def was_aborted(self, transaction: str) -> bool:
         """Return True if the server confirms that an earlier transaction was rolled back."""
