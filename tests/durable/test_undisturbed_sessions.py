@@ -5,10 +5,13 @@ from contextlib import suppress
 import asyncpg
 import psycopg
 import pytest
+import sqlalchemy
 from django.db import DataError, connection, transaction
 from django.db.backends.utils import CursorWrapper
+from sqlalchemy.orm import Session
 
 import tessera
+from tessera.durable.transactions import postgres
 from tessera.testing import run_task
 from tests.durable.django_project import postgres_settings, project, query, sqlite_settings
 
@@ -150,3 +153,45 @@ def test_the_functions_of_the_orm_do_not_hold_a_session(db):
         return connection.connection is None
 
     assert run(flow).result
+
+
+def test_rows_need_no_truth_value(db):
+    class Array:
+        def __iter__(self):
+            return iter([(1,), (2,)])
+
+        def __bool__(self):
+            raise ValueError("ambiguous")
+
+    def insert():
+        with connection.cursor() as cursor:
+            cursor.executemany("insert into orders values (%s)", Array())
+
+    def flow(context):
+        with transaction.atomic():
+            context.step("insert", insert)
+
+    run(flow)
+    assert db.execute(COUNT).fetchone() == (2,)
+
+
+def test_a_transaction_that_a_failed_count_has_aborted_cannot_seem_to_commit(db, dsn, monkeypatch):
+    def failing_count(dbapi, driver, sql):
+        return lambda: sql == INSERT and driver.execute("select 1 / 0")
+
+    def insert(session):
+        with suppress(Exception):
+            session.execute(sqlalchemy.text(INSERT))
+        with pytest.raises(sqlalchemy.exc.PendingRollbackError):
+            session.commit()
+        return "refused"
+
+    def flow(context):
+        with Session(engine) as session:
+            return context.step("insert", insert, session)
+
+    monkeypatch.setattr(postgres, "before_statement", failing_count)
+    engine = sqlalchemy.create_engine(
+        "postgresql+psycopg://", creator=lambda: psycopg.connect(dsn), poolclass=sqlalchemy.NullPool
+    )
+    assert run(flow).result == "refused"

@@ -30,6 +30,7 @@ from tessera.durable.running.execution import Policy
 from tessera.durable.running.interception import interceptor
 from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.stored import results
+from tessera.durable.transactions import tracker
 from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit, error_text
 from tessera.worker.outcomes import Suspend
 
@@ -51,6 +52,7 @@ class TaskHandler:
         `attempts` maps a queue's name to the number of attempts that `task` gets in that queue. In any other
         queue, the queue's `max_attempts` applies.
         """
+        tracker.add_listeners()
         self._task = task
         self._limits = limits
         self._attempts = attempts

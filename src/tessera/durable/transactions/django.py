@@ -56,7 +56,8 @@ class DjangoConnection(Wrapper):
 def _execute(execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any) -> Any:
     connection = context["connection"]
     driver = connection.connection
-    if connection.needs_rollback or (many and not params):  # nothing will be sent
+    has_no_rows = many and isinstance(params, list | tuple | None) and not params
+    if connection.needs_rollback or has_no_rows:  # nothing will be sent
         return execute(sql, params, many, context)
     with connection.wrap_database_errors:
         text = sql.as_string(driver) if hasattr(sql, "as_string") else str(sql)

@@ -93,6 +93,7 @@ def _wrap_wait(kind: Any) -> None:
 @contextmanager
 def _noting(connection: Any, operation: Any) -> Iterator[None]:
     is_readable = statements.is_followed(connection) and inspect.isgenerator(operation)
+    is_readable = is_readable and "fetch" not in operation.__name__  # a stream waits for every row
     cursor = inspect.getgeneratorlocals(operation).get("self") if is_readable else None
     yield
     if is_readable:

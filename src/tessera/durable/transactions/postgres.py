@@ -11,14 +11,12 @@ from tessera.durable.transactions import sql_text, statements
 
 # A transaction also gets an id by locking rows, so the changed rows are counted. Lower oids are the system's.
 _PROGRESS: Final = """
-select (select oid from pg_database where datname = current_database()) || ':' || txid_current_if_assigned(),
+select hashtext(current_database()) || ':' || txid_current_if_assigned(),
   coalesce(sum(pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid)
     + pg_stat_get_xact_tuples_deleted(oid)), 0)::bigint
 from pg_class where oid >= 16384 and relkind = 'r' and relpersistence <> 't'
 """
-_OUTCOME: Final = (
-    "select (select txid_status({1:d}) from pg_database where oid = {0:d} and datname = current_database())"
-)
+_OUTCOME: Final = "select (select txid_status({1:d}) where hashtext(current_database()) = {0:d})"
 
 
 def before_statement(dbapi: Any, driver: object, sql: str) -> Callable[[], None]:

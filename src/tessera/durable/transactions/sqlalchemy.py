@@ -136,7 +136,11 @@ def _before_statement(cursor: object, sql: str, *arguments: Any) -> None:
 
 def _after_statement(context: Any, **_: object) -> None:
     if context and (after := vars(context).pop("tessera_after", None)):
-        after()
+        try:
+            after()
+        except BaseException as error:  # SQLAlchemy 2.0 would let a bulk insert's aborted transaction commit
+            context.root_connection.invalidate(error)
+            raise
 
 
 def _note_connection(session: Session, transaction: Any, connection: Any) -> None:

@@ -34,9 +34,7 @@ class Transactions:
         self._journal = journal
         self.open: dict[str, Write] = {}
         self._outside = _module("django").depths() if django_db.is_in_use() else {}
-        if "sqlalchemy.orm" in sys.modules:
-            with suppress(ImportError):  # before version 2
-                _module("sqlalchemy")
+        add_listeners()
 
     def watches(self, inputs: Iterable[Snapshot], package: str, *, is_async: bool) -> list[Watch]:
         """Return the watches of the connections that a step with these inputs may write to."""
@@ -79,6 +77,13 @@ class Transactions:
     def _record(self, prefix: str, key: str) -> None:
         self.open.pop(key, None)
         self._journal.add({"key": prefix + key, "name": "transaction", "kind": "internal"})
+
+
+def add_listeners() -> None:
+    """Observe SQLAlchemy if it is loaded. Call this early: adding a listener can disturb a running one."""
+    if "sqlalchemy.orm" in sys.modules:
+        with suppress(ImportError):  # before version 2
+            _module("sqlalchemy")
 
 
 def immediately(coroutine: Coroutine[Any, Any, T]) -> T:
