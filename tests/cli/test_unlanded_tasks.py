@@ -37,12 +37,12 @@ def task_id(store: Tessera, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     return task.task_id
 
 
-def test_cancel_stops_the_landing_and_retry_names_it(any_cli: Cli, store: Tessera, task_id: str) -> None:
+def test_cancel_stops_the_landing_and_retry_resumes_it(any_cli: Cli, store: Tessera, task_id: str) -> None:
     any_cli("cancel", task_id, "unwanted")
     assert store.task(f"land:{task_id}").state == "cancelled"
-    assert f"tessera retry land:{task_id}" in any_cli("up", "plan.md", "--dry-run").stdout
+    assert f"tessera retry {task_id}" in any_cli("up", "plan.md", "--dry-run").stdout
 
-    any_cli(*suggestion(any_cli("retry", task_id, code=1).stderr))
+    any_cli("retry", task_id)
     assert store.task(f"land:{task_id}", follow=True).state == "ready"
 
 

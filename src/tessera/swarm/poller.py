@@ -33,12 +33,13 @@ from tessera.swarm.blockers import Kind
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
 from tessera.swarm.issues.conversation import Conversation
 from tessera.swarm.issues.source import CANCEL, IssueSource
+from tessera.swarm.levels import Detail
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.pull_requests.watcher import Watcher
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
-from tessera.worker import Context, Stopped, Worker
+from tessera.worker import Context, Stopped, Worker, reports
 from tessera.worker.worker import survive_pauses
 
 KIND: Final = "poll"
@@ -97,7 +98,15 @@ def running(
     queue = queue_for(spec.queues)
     with suppress(Forbidden, ScopeDenied):
         store.define_queue(queue, heartbeat_seconds=10, miss_limit=6, backoff_cap_seconds=30, max_attempts=20)
-    worker = Worker(queue, store, name=spec.name, wait_seconds=0, poll_seconds=SOON_SECONDS, runtime=runtime)
+    worker = Worker(
+        queue,
+        store,
+        name=spec.name,
+        wait_seconds=0,
+        poll_seconds=SOON_SECONDS,
+        listener=_Interruptions(say),
+        runtime=runtime,
+    )
 
     async def offer() -> float:
         task = {"queue": queue, "kind": KIND, "brief": {}, "title": f"Watch {forge.repository}"}
@@ -181,6 +190,22 @@ class _Question:
             self._asked = self._post(text)
             self._say(f"{blockers.NEEDS_ANSWER}: {text}")
         return None
+
+
+class _Interruptions:
+    """Reports the end of a turn at polling, without naming the internal task that holds the turn."""
+
+    def __init__(self, say: Callable[[str], object]) -> None:
+        self._say = say
+
+    def settled(self, report: reports.Report) -> None:
+        if report.word == reports.FAILED:
+            self._say(f"warning: polling the forge failed: {report.why}\n{report.traceback}".rstrip())
+        elif report.word == reports.LOST:
+            self._say(Detail("polling the forge was interrupted, and starts again"))
+
+    def cannot_claim(self, trouble: TesseraError) -> None:
+        self._say(f"could not start polling the forge ({trouble}); retrying")
 
 
 class _Poller:

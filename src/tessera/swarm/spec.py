@@ -26,3 +26,4 @@ class WorkerSpec(Struct, frozen=True):
     review: Review = Review()
     forge: Forge | None = None
     provenance: Provenance = Provenance(publish=False)
+    state: str = ""  # the state directory, in which a supervised worker logs

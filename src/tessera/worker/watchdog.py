@@ -29,6 +29,7 @@ TICK_SECONDS: Final = 0.2  # a loop that takes longer to run a callback counts a
 WARN_SECONDS: Final = 2.0
 CLAIMS_SECONDS: Final = 1.0  # between searches for leases that the blocked loop has not received
 _ADVICE: Final = "Use an async client, `asyncio.to_thread`, or `def` instead of `async def`"
+_OVERLOADED: Final = "The machine may be overloaded"
 _WRITE: Final = activity.Activity("the worker is writing to the store")
 _OUTSIDE: Final = activity.Activity("code outside any task")
 _THREADS: Final = "too many threads are still running after their timeouts, so no more tasks are claimed"
@@ -115,7 +116,8 @@ class Watchdog:
             while self._is_blocked():
                 attempts = self._attempts.copy()
                 (culprit, code) = self._culprit()
-                advice = _ADVICE
+                runs_programs = link.survives_pauses  # a swarm's worker, which has none of the user's Python
+                advice = _OVERLOADED if runs_programs else _ADVICE
                 transport = self._link.store.door
                 if isinstance(transport, OwnLoopTransport) and transport.is_blocking:
                     code = _WRITE
@@ -127,6 +129,9 @@ class Watchdog:
                 where = _WRITE.name if code is _WRITE else (code or _OUTSIDE).position(self._thread)
                 task = f"{culprit.lease.task_id} ({culprit.lease.kind}): " if culprit else ""
                 what = f"{where}, and has blocked the event loop for {seconds:.0f} s"
+                if runs_programs:
+                    task = ""
+                    what = f"a worker has not responded for {seconds:.0f} s"
                 if before < WARN_SECONDS <= seconds and attempts:
                     _log(log.warning, f"{task}{what}, which delays all other tasks. {advice}")
                 for step in (step for each in attempts for step in each.context.activity.steps.copy()):

@@ -28,6 +28,7 @@ from tessera.cli.common.text_layout import (
 )
 from tessera.cli.handover.views import answer_command
 from tessera.cli.monitoring import team_rows
+from tessera.cli.monitoring.own_names import OwnNames
 from tessera.cli.monitoring.rows import ROWS_MAX, Problem, Row, Section, short
 from tessera.cli.queues.limit_views import timed_pause
 from tessera.cli.queues.views import ADD_A_TASK
@@ -38,9 +39,14 @@ from tessera.core.system.host_name import host_name
 from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import visible
 from tessera.core.times.timestamps import instant_us, rfc3339
-from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, helper_queues, with_landings
+from tessera.features.user_tasks.names import (
+    LANDING_QUEUE_SUFFIX,
+    POLLING_QUEUE_SUFFIX,
+    helper_queues,
+    with_landings,
+)
 from tessera.features.user_tasks.problems import idle_since
-from tessera.features.user_tasks.stored import waiting_text
+from tessera.features.user_tasks.stored import Awaited, waiting_text
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
@@ -61,6 +67,7 @@ if TYPE_CHECKING:
 
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
 COST_SECONDS: Final = 24 * 3_600
+_PULL_REQUESTS: Final = "Pull requests"
 
 
 class Status(Struct, frozen=True):
@@ -89,6 +96,8 @@ class Dashboard(Struct, frozen=True):
     sections: tuple[Section, ...]
     paused: frozenset[str]
     status: Status
+    names: OwnNames
+    reviews: Sequence[Problem]  # pull requests that wait for a person, which are no reason for an alert
 
     @property
     def rows(self) -> list[Row]:
@@ -107,6 +116,7 @@ def read_dashboard(
     url: str | None = None,
     *,
     with_report: bool = False,
+    for_people: bool = True,
 ) -> Dashboard:
     """Build the dashboard from a store. If `root` is given, include that repository's live agent sessions.
 
@@ -114,7 +124,8 @@ def read_dashboard(
     refreshes the dashboard should pass the same instance each time.
 
     Given the store's `url`, the dashboard includes the agents that have joined its queues.
-    `with_report` adds the report of the latest `tessera up` in `root`, which runs git.
+    `with_report` adds the report of the latest `tessera up` in `root`, which runs git. With `for_people`,
+    its commands name the user's own tasks.
     """
     counts = store.counts()
     queues = store.queues()
@@ -142,7 +153,9 @@ def read_dashboard(
     suspended = {name: each.suspended for name, each in health.items() if each.suspended}
     swarms = {name: reported.of_queue(store, name) for name in with_landings(totals)}
     tasks = [task for own in swarms.values() for task in own]
-    found = _report(store, root, swarms) if with_report and swarms else None
+    names = OwnNames(swarms)
+    advice = Advice(own_ids=names.ids if for_people else {})
+    found = _report(store, root, swarms, advice) if with_report and swarms else None
     tallied = [name for name, own in swarms.items() if own and not (found and name in found.totals)]
     team = team_rows.read(store, url, store_health, paused, workers) if url else team_rows.TeamRows()
     unexplained = {name: each for name, each in stalled.items() if name not in team.explained}
@@ -164,7 +177,9 @@ def read_dashboard(
     ]
     joined = {agent.name for agent in team.agents}  # they respond, even if one of their leases expired
     shown = [worker for worker in workers if worker.tasks or worker.worker not in joined]
-    running = [*islice(_running(store, shown, now_us), ROWS_MAX), *_sessions(idle, waiting=False)]
+    polling = {name + POLLING_QUEUE_SUFFIX for name in swarms}
+    at_work = (names.row(row) for row in _running(store, shown, now_us, polling))
+    running = [*islice(at_work, ROWS_MAX), *_sessions(idle, waiting=False)]
     if approvals.QUEUE in totals:
         running += _paused_accounts(store, now_us)
     attention = [row.problem for row in problems if row.problem] + [
@@ -184,7 +199,12 @@ def read_dashboard(
         f"{total_text(f'{costs.total_usd:.2f} USD', costs.unpriced)} in 24 h, {time}"
         + "".join(f"\n{name}: {task_status.tally(swarms[name])}" for name in tallied),
         sections=(
-            Section("Needs attention", ("", "what", "age", "worker", "queue"), problems, "Nothing."),
+            Section(
+                "Needs attention",
+                ("", "what", "age", "worker", "queue"),
+                [*map(names.row, problems)],
+                "Nothing.",
+            ),
             Section(
                 "Running",
                 ("worker", "what", "time", "progress", "USD", "queue"),
@@ -201,6 +221,8 @@ def read_dashboard(
             ),
         ),
         paused=paused,
+        names=names,
+        reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
         status=Status(
             counts.as_of,
             [each for each in attention if each.type != "doubt"],
@@ -216,13 +238,17 @@ def read_dashboard(
     )
 
 
-def _report(store: Tessera, root: Path | None, swarms: dict[str, list[UserTask]]) -> Report | None:
+def _report(
+    store: Tessera, root: Path | None, swarms: dict[str, list[UserTask]], advice: Advice
+) -> Report | None:
     """Report the repository's latest run. If none is recorded, report all tasks of `swarms`."""
     run, target = last_run.find(root)
     run = run or Run(tuple(swarms))
     if root is None or not swarms.keys() >= set(run.queues):
         return None
-    return report.read(store, run, target, tasks=[task for queue in run.queues for task in swarms[queue]])
+    return report.read(
+        store, run, target, advice, tasks=[task for queue in run.queues for task in swarms[queue]]
+    )
 
 
 def _without_suffix(row: Row, suffix: str) -> Row:
@@ -416,15 +442,18 @@ def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
             yield Row(f"account {account}", (account, text, "", "", "", ""))
 
 
-def _running(store: Tessera, workers: Sequence[models.WorkerView], now_us: int) -> Iterator[Row]:
-    """Yield a row for each leased task and each unresponsive worker. A task's row shows its cost so far."""
+def _running(
+    store: Tessera, workers: Sequence[models.WorkerView], now_us: int, hidden: Container[str]
+) -> Iterator[Row]:
+    """Yield a row for each leased task and each unresponsive worker, except tasks in `hidden` queues."""
     for worker in workers:
         name = worker.worker
-        for number, task in enumerate(worker.tasks, 1):
+        tasks = [task for task in worker.tasks if task.queue not in hidden]
+        for number, task in enumerate(tasks, 1):
             percent = "" if task.fraction is None else f"{task.fraction:.0%} "
             costs = [job.cost_usd for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs]
             cells = (
-                f"{name} #{number}" if len(worker.tasks) > 1 else name,
+                f"{name} #{number}" if len(tasks) > 1 else name,
                 short(task.title or task.kind),
                 _age(task.claimed_at, now_us),
                 short(percent + (task.progress or "")),
@@ -459,14 +488,21 @@ def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> It
         if (link := task.pull_request) and link.waiting_for
     )
     if shown := list(islice(rows, ROWS_MAX)):
-        yield Section("Pull requests", ("what", "age"), shown, "")
+        yield Section(_PULL_REQUESTS, ("what", "age"), shown, "")
+
+
+def _reviews(store: Tessera, tasks: Sequence[UserTask]) -> Iterator[Problem]:
+    for task in tasks:
+        if (link := task.pull_request) and link.waiting_for in (Awaited.REVIEW, Awaited.MERGE):
+            title = read_title(store, task.task_ids[0])
+            yield Problem("review", str(link), "", task.first.queue, task.last.task_id, title=title)
 
 
 def _figures(
     totals: dict[str, models.QueueHealth], swarms: Collection[str], tasks: Sequence[UserTask]
 ) -> str:
     """Count running, ready, waiting and failed tasks. In `swarms`, only the user's `tasks` count."""
-    plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms)}]
+    plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms), approvals.QUEUE}]
     states = Counter(map(_plain_state, tasks))
     running = sum(each.leased for each in plain) + states["leased"]
     ready = sum(each.ready for each in plain) + states["ready"]
@@ -485,26 +521,29 @@ def _queues(
 ) -> list[Row]:
     """Return one row per queue, starting with the queue that has the most unfinished tasks.
 
-    Tessera's internal queue, which tracks the agents' budgets, always comes last. A swarm's queue counts the
-    user's tasks, and stands for its merge queue too, unless that is paused or stalled.
+    A swarm's queue counts the user's tasks, and stands for its internal queues too. Those are listed only
+    while they are paused, so that they can be resumed.
     """
     totals = totals | {name: _user_counts(totals[name], own) for name, own in swarms.items()}
     spent = {each.name: [each] for each in costs.queues}
     for name in swarms:
         landings = name + LANDING_QUEUE_SUFFIX
-        if landings not in paused and landings not in stalled:
-            del totals[landings]
+        if landings not in paused:
             spent.setdefault(name, []).extend(spent.pop(landings, ()))
+    hidden = {*helper_queues(swarms), approvals.QUEUE} - paused
     cost = {
         name: _dollars(sum(each.cost_usd for each in parts), sum(each.unpriced for each in parts))
         for name, parts in spent.items()
     }
     backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}
     rows = []
-    for name in sorted(totals, key=lambda name: (name == approvals.QUEUE, -backlog[name], name)):
+    for name in sorted(
+        totals.keys() - hidden, key=lambda name: (name == approvals.QUEUE, -backlog[name], name)
+    ):
         counts = totals[name]
         numbers = map(str, (counts.leased, counts.ready, counts.waiting, counts.dead, counts.done))
-        state = "paused" if name in paused else "stalled" if name in stalled else ""
+        is_stalled = name in stalled or name + LANDING_QUEUE_SUFFIX in stalled
+        state = "paused" if name in paused else "stalled" if is_stalled else ""
         rows.append(Row(f"queue {name}", (name, state, *numbers, cost.get(name, "")), name))
     return rows
 
@@ -533,10 +572,10 @@ def _dollars(amount: float, unpriced: int) -> str:
 
 
 def _report_lines(found: Report, pull_requests: Container[str]) -> Iterator[Text]:
-    """Lay out a report, without the tasks that only wait for `pull_requests`, which have their own table."""
+    """Lay out a report, without the `pull_requests` that need nothing, which have their own table."""
     if found.started_at:
         yield Text(f"The latest run started at {moment(found.started_at)}.")
-    rows = [row for row in found.tasks if row.commands or row.task_id not in pull_requests]
+    rows = [row for row in found.tasks if row.commands or row.needs_you or row.task_id not in pull_requests]
     for line in summary.lines(structs.replace(found, tasks=rows), Advice(), summary.width_of(sys.stdout)):
         yield Text(*line)
 
@@ -551,15 +590,16 @@ def _status(dashboard: Dashboard) -> Renderable:
     width = text_layout.terminal_width() or NATURAL_WIDTH
     parts: list[Renderable] = [*map(Text, wrapped(dashboard.headline, width))]
     found = dashboard.status.report
-    problems = dashboard.status.attention + dashboard.status.doubts
-    covered = {row.last_id for row in found.tasks if row.commands} if found else set()
+    problems = [*dashboard.status.attention, *dashboard.reviews, *dashboard.status.doubts]
+    covered = {row.last_id for row in found.tasks if row.commands or row.needs_you} if found else set()
     problems = [each for each in problems if each.task_id not in covered or each.count > 1]
     if found:
-        parts += _report_lines(found, {row.shown_id for row in dashboard.rows})
+        tables = (section for section in dashboard.sections if section.title == _PULL_REQUESTS)
+        parts += _report_lines(found, {row.shown_id for table in tables for row in table.rows})
     if problems or not covered:
         parts += [Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()
-    for problem in problems:
+    for problem in map(dashboard.names.problem, problems):
         seen[problem.type] += 1
         if seen[problem.type] <= STATUS_ROWS_MAX:
             where = f" [{problem.queue}]" if problem.queue and problem.type != "paused" else ""

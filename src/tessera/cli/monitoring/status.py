@@ -35,7 +35,10 @@ def status(store: Tessera, emit: Any) -> None:
     from tessera.swarm.open_session import root_of
 
     url = click.get_current_context().params["url"]
-    dashboard = read_dashboard(store, root_of(Path.cwd()), url=url, with_report=True)
+    dashboard = read_dashboard(
+        store, root_of(Path.cwd()), url=url, with_report=True, for_people=not options.wants_json()
+    )
     emit(dashboard, wire=dashboard.status)
     problems = dashboard.status.attention
-    hint_at_redo(store, (each.task_id for each in problems if each.type == "dead" and each.task_id))
+    dead = (each.task_id for each in problems if each.type == "dead" and each.task_id)
+    hint_at_redo(store, (dashboard.names.task(task_id) for task_id in dead))

@@ -83,7 +83,8 @@ def requeue_many(
     replays the failure. The command lists those steps first, also with --dry-run. --from-failure discards
     them and keeps the earlier work; in a terminal, it asks for confirmation.
 
-    `tessera retry` exits 1 if a task that you named was skipped.
+    `tessera retry` exits 1 if a task that you named was skipped. Given a coding task that could not land, it
+    retries the step that failed.
 
     Three options also run a finished task again, and take exactly one task. --message gives a coding task
     back to its agent with your comment. --copy leaves the task as it is, and repeats all its steps with their
@@ -138,6 +139,11 @@ def requeue_many(
             from_failure=from_failure,
             progress=partial(_report_progress, len(task_ids)),
         )
+        if result.passed_over and click.get_current_context().info_name == "retry":
+            parts = landing_hints.failed_parts(store, result.passed_over)
+            for task_id in parts:
+                del result.passed_over[task_id]
+            result = _apply("retry", requeue, list(parts.values()), result)
         result.passed_over.update(replaced)
         if result.requeued and store.questions(open=True, limit=1).questions:
             from tessera.swarm.dependencies import blocked

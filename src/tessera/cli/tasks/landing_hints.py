@@ -28,6 +28,21 @@ def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
     return found
 
 
+def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
+    """Return the id of the later round or landing at which each coding task has stopped, if there is one."""
+    from tessera.features.user_tasks.names import with_landings
+    from tessera.swarm.lifecycle.resolution import State, resolve
+
+    found = {}
+    with suppress(TesseraError):  # the command reports its own result
+        swarms = with_landings({queue.name for queue in store.queues()})
+        for task_id in task_ids if swarms else ():
+            work = resolve(store, task_id)
+            if work and work.task and work.task.queue in swarms and work.state is State.FAILED:
+                found[task_id] = work.retry_id
+    return {task_id: part for task_id, part in found.items() if part and part != task_id}
+
+
 def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
     """Suggest `tessera retry TASK -m COMMENT` for the first of some dead tasks that is a coding agent's."""
     from tessera.library.user_tasks.steering import is_coding_task

@@ -37,6 +37,7 @@ from tessera.swarm.dependencies import task_status
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.processes import STOP_SECONDS, Signals
+from tessera.swarm.supervisor.run_reporter import STILL_RUNNING, WAITING
 from tessera.swarm.supervisor.up import STARTED
 
 PAUSE_SECONDS: Final = 1.2  # after each step of an agent
@@ -114,6 +115,7 @@ class Console:
         self._is_paced = is_paced
         self._partial_line = ""
         self._has_invited = False
+        self._is_in_report = False
 
     def follow(self, runtime: Runtime) -> bool:
         """Show output and handle questions until the agents finish or the demo is stopped.
@@ -145,10 +147,12 @@ class Console:
             return statuses == {task_status.Status.LANDED}
 
     def show_output(self) -> None:
-        """Print the new lines from `tessera up`."""
+        """Print the new lines from `tessera up`, except interim reports: the demo asks its own way."""
         *lines, self._partial_line = (self._partial_line + self._log.read()).split("\n")
         for line in lines:
-            if not _HINT.search(line):
+            if line in (WAITING, STILL_RUNNING):
+                self._is_in_report = line == WAITING
+            elif not (self._is_in_report or _HINT.search(line)):
                 click.echo(line)
 
     def _has_tasks(self) -> bool:

@@ -99,7 +99,7 @@ def up(
     from tessera.swarm.sandbox.sandbox import Sandbox
     from tessera.swarm.supervisor import default_store, processes, units, validation
     from tessera.swarm.supervisor.advice import Advice
-    from tessera.swarm.supervisor.progress import say
+    from tessera.swarm.supervisor.console import Console
     from tessera.swarm.supervisor.report import Run
     from tessera.swarm.supervisor.target_check import Target
     from tessera.swarm.supervisor.up import RunningSwarm
@@ -129,6 +129,8 @@ def up(
         previewed.preview(url, _service_key(url, key_file), advice)
         return
     runtime = options.awake_runtime()
+    console = Console(runtime)
+    say = console.say
     checkout = Checkout(Path.cwd(), runtime)
     swarm = config.read(checkout.root / config.FILE)
     plan = None if tasks is None else read_plan(tasks, swarm.queues[0], checkout=checkout)
@@ -156,6 +158,7 @@ def up(
         checkout.ignore_store(env["TESSERA_STORE"])
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
         repository = Repository(checkout, runtime, swarm.landing, say, swarm.forge)
+        console.open_log(repository.clone.state)
         with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
             if plan:
                 target = Target.fetched(repository)

@@ -14,6 +14,7 @@ from tessera.swarm.forges.client import Client
 from tessera.swarm.forges.gitea import Gitea
 from tessera.swarm.forges.github import GitHub
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
+from tessera.swarm.levels import Detail
 
 
 def open_forge(settings: config.Forge, env: Mapping[str, str], runtime: Runtime) -> Forge:
@@ -41,7 +42,7 @@ def check(
         try:
             access.run(landing or config.Landing(), env, pushes_with_token=pushes_with_token)
             account = forge.login() or "an App"
-            yield f"forge: {settings.url} as {account}, with the token from {client.token.source}"
+            yield Detail(f"forge: {settings.url} as {account}, with the token from {client.token.source}")
         except ForgeUnavailable as error:
             access.warnings.append(f"could not check the forge's token: {error}")
         except ForgeError as error:

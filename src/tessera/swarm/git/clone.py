@@ -26,6 +26,7 @@ from tessera.swarm.git import ref_files, settings, stale_locks, state_directory
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES, Checkout
 from tessera.swarm.git.command import Config, Git, GitError
 from tessera.swarm.git.settings import Setting
+from tessera.swarm.levels import Detail
 
 EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an earlier release's worktree
 _INHERITED_CONFIG: Final = "inherited.config"
@@ -81,7 +82,7 @@ class Clone:
         self.inherited_config = self.git_dir / (_PUBLIC_CONFIG if hides_credentials else _INHERITED_CONFIG)
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():
-                say(f"agents work in a private clone of this repository, in {self.areas[0]}")
+                say(Detail(f"agents work in a private clone of this repository, in {self.areas[0]}"))
                 self._create(lock)
             self._copy_settings(checkout.initial_config)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from signal import SIGKILL
 from typing import Final
@@ -19,6 +19,7 @@ from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.landing import passed_trees
+from tessera.swarm.levels import step
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
@@ -124,19 +125,19 @@ class Checker:
         in_sandbox = self._workspaces.sandbox is not None
         try:
             submodules.check_out(worktree, commit, base=commit)
-            self._announce(label, "the setup", self._workspaces.settings.setup)
-            self._workspaces.prepare(worktree, should_stop=should_stop, again=True)
+            with self._announced(label, "the setup", self._workspaces.settings.setup):
+                self._workspaces.prepare(worktree, should_stop=should_stop, again=True)
             if not settings.check:
                 return None
-            self._announce(label, "the check", settings.check)
             launcher = self._workspaces.launcher(worktree)
-            result = launcher.run(
-                settings.check,
-                timeout=settings.timeout_seconds,
-                should_stop=should_stop,
-                label="check",
-                say=lambda text: self._say(f"{label}: the check {text}"),
-            )
+            with self._announced(label, "the check", settings.check):
+                result = launcher.run(
+                    settings.check,
+                    timeout=settings.timeout_seconds,
+                    should_stop=should_stop,
+                    label="check",
+                    say=lambda text: self._say(f"{label}: the check {text}"),
+                )
         except SetupFailed as failure:
             return CheckFailure("setup fails", failure.cause, in_setup=True, in_sandbox=in_sandbox)
         finally:
@@ -149,9 +150,11 @@ class Checker:
         failed = CheckFailure(f"`{settings.check}` fails", result.output, result.code, in_sandbox=in_sandbox)
         return failed if result.code else None
 
-    def _announce(self, label: str, phase: str, command: str | None) -> None:
-        if command:
-            self._say(f"{label}: running {phase} `{shortened(command, SHOWN_CHARS)}`")
+    def _announced(self, label: str, phase: str, command: str | None) -> AbstractContextManager[None]:
+        if not command:
+            return nullcontext()
+        text = f"{label}: running {phase} `{shortened(command, SHOWN_CHARS)}`"
+        return step(self._say, text, f"{label}: still running")
 
     def _reset(self, commit: str) -> Worktree:
         worktrees = self._repository.worktrees

@@ -35,6 +35,7 @@ from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.target_watch import TargetWatch
 from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
+from tessera.swarm.levels import Detail
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed, Redundant
 from tessera.swarm.transcript import recording
@@ -313,7 +314,7 @@ class MergeQueue:
             self._schedule = self._schedule.target_checked(group, None, now, now)
         self._schedule = self._schedule.failed(group, failure, batch.started, now)
         if len(group) > 1 and self._schedule.target_failure is None:
-            self._say(f"the check fails on {len(group)} branches together: bisecting")
+            self._say(Detail(f"the check fails on {len(group)} branches together: bisecting"))
 
     def _advance(self, batch: _Batch) -> None:
         group = list(batch.tips)

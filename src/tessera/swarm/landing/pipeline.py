@@ -10,7 +10,6 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from tessera.core.errors import TesseraError
-from tessera.core.failures.causes import error_summary
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
 from tessera.core.text.money import total_text
@@ -22,7 +21,7 @@ from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import included, worth_reading
+from tessera.swarm.landing import failure_line, included, worth_reading
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import checkpoint, delivery, resolution, tasks
 from tessera.swarm.lifecycle.listing import with_id
@@ -201,8 +200,10 @@ class Pipeline:
         causes = candidate.causes
         is_spent = cause is Cause.MERGE_QUEUE and causes.count(cause) >= SENT_BACK_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
+            if len(why) > failure_line.LINE_CHARS_MAX:  # displays keep only the start and the end
+                why = "\n".join([failure_line.of(why), *why.splitlines()[1:]])
             raise Failed(
-                f"{work.branch} was sent back to an agent {len(causes)} times and still cannot land: {why}"
+                f"the work was sent back to an agent {len(causes)} times and still cannot land: {why}"
             )
         earlier = split_brief(candidate.task.brief)[1]
         failed = (needs.commit or work.commit,) if needs.has_failed else ()
@@ -226,9 +227,7 @@ class Pipeline:
         else:
             round_id = tasks.send_back(context.store, candidate.task, returned, candidate.title, locks)
             tasks.pass_on_cancellation(context, round_id)
-        headline, _, details = why.partition("\n")
-        reason = f"{headline} {error_summary(details)}" if headline.endswith(":") else headline
-        self._say(f"sent back to an agent: {candidate.title}: {reason}")
+        self._say(f"sent back to an agent: {candidate.title}: {failure_line.of(why)}")
         return output
 
     def _clean_up(self, candidate: Candidate, pushed_to: str | None, task_ids: Iterable[str]) -> None:

@@ -14,6 +14,7 @@ from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.destinations import Base
+from tessera.swarm.levels import Detail
 
 LOCAL_POLL_SECONDS: Final = 1.0
 REMOTE_POLL_SECONDS: Final = 20.0
@@ -55,7 +56,7 @@ class TargetWatch:
         """Report that a change of the target has outdated a check after `seconds`."""
         target = self._repository.target
         self._losses += 1
-        self._say(f"{target} has changed: merging and checking again")
+        self._say(Detail(f"{target} has changed: merging and checking again"))
         if self._losses > 1:
             self.quiet_seconds = min(2 * seconds, QUIET_SECONDS_MAX)
             self._say(

@@ -25,6 +25,7 @@ from tessera.worker import Context
 
 KEY: Final = "pull_request"  # in the checkpoint, which other stages share
 COMMAND_CHARS_MAX: Final = 200
+FROM_PEOPLE: Final = (Awaited.ANSWER, Awaited.MERGE, Awaited.REVIEW)
 _NO_CI: Final = "No job has started. If the repository has no CI, set ci = false under [forge.pull_requests]"
 
 

@@ -7,6 +7,7 @@ import threading
 from typing import Final
 
 from tessera.core.limits import SECOND_US
+from tessera.features.user_tasks.names import original_id
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Strategy
 from tessera.swarm.forges.model import MergeRefused, PullRequest
@@ -153,7 +154,7 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
             Kind.REMOTE,
             f"{url} was merged as {commit[:12]}, but {repository.target} on {repository.remote.label} lacks"
             " that commit. Push the commit to that branch again. If it was removed on purpose, cancel this"
-            f" merge task: tessera tasks cancel {visit.candidate.context.lease.task_id} --reason removed",
+            f" task: tessera tasks cancel {original_id(visit.candidate.task.task_id)} --reason removed",
         )
     approvals = feedback.approvals(forge, forge.reviews(pull_request.number), head)
     checked = [Checked(check.name, head, check.state) for check in forge.checks(head)]

@@ -25,6 +25,7 @@ from tessera.swarm.forges.model import Forge, PullRequest
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.landing.candidate import Candidate
+from tessera.swarm.levels import Detail
 from tessera.swarm.lifecycle import pull_request_state as state
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, Postponed
@@ -158,7 +159,9 @@ class Visit:
         saved.waiting_for = awaited
         saved.detail = shortened(detail, DETAIL_CHARS_MAX)
         if before != (awaited, saved.detail):
-            self.services.say(f"{self.candidate.title}: {saved.link}")
+            line = f"{self.candidate.title}: {saved.link}"
+            is_routine = awaited is Awaited.CI and before[0] is not None
+            self.services.say(Detail(line) if is_routine else line)
         idle_us = self.now_us - saved.changed_at
         seconds = activity.pause_seconds(idle_us, poll_seconds)
         # The watcher needs an admin key to end the delay, and does not read issues.

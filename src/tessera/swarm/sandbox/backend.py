@@ -43,6 +43,10 @@ class Backend(ABC):
     def describe(self) -> list[str]:
         """Return short sentences for the user about what this sandbox does and does not enforce."""
 
+    def warnings(self) -> list[str]:
+        """Return the sentences of `describe` that say how a command could leave the sandbox."""
+        return []
+
     def isolates_sockets(self) -> bool:
         """Return True if sandboxed processes cannot connect to Unix sockets outside their allowed paths."""
         return True

@@ -17,6 +17,7 @@ import msgspec
 from tessera.core.system.atomic_write import atomic_write
 from tessera.swarm import config
 from tessera.swarm.git.state_directory import SANDBOX_FILE
+from tessera.swarm.levels import Detail
 from tessera.swarm.sandbox.sandbox import Sandbox
 
 NOTICE: Final = (
@@ -83,4 +84,7 @@ def missing_paths(settings: config.Sandbox, root: Path) -> list[str]:
 
 def summary(sandbox: Sandbox) -> str:
     """Return the backend's name, and an indented line for each thing that it enforces."""
-    return "\n  ".join([f"sandbox: {sandbox.backend.name}", *sandbox.describe()])
+    name = f"sandbox: {sandbox.backend.name}"
+    is_open = sandbox.settings.network == "open" and not sandbox.settings.wrapper
+    short = [f"{name}, with an open network" if is_open else name, *sandbox.backend.warnings()]
+    return Detail("\n  ".join([name, *sandbox.describe()]), "\n  ".join(short))

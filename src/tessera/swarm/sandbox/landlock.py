@@ -79,7 +79,12 @@ class Landlock(Backend):
             lines.append(
                 "Processes: others are visible but cannot be signalled. A task's processes end with it."
             )
-        else:
+        return [*lines, *self.warnings(), "Network: open, including services on this machine."]
+
+    def warnings(self) -> list[str]:
+        """Return what this kernel is too old to enforce."""
+        lines = []
+        if self._abi < kernel.ABI_SCOPES:
             lines.append(
                 "Not enforced before Linux 6.12: commands can signal your processes and outlive a task."
             )
@@ -87,7 +92,7 @@ class Landlock(Backend):
             lines.append(
                 "Not enforced before Linux 7.1: commands can leave the sandbox through Unix sockets."
             )
-        return [*lines, "Network: open, including services on this machine."]
+        return lines
 
     def isolates_sockets(self) -> bool:
         """Return True if the kernel can restrict Unix sockets by path."""

@@ -70,6 +70,10 @@ class Wrapper(Backend):
         wrapper = [self._program, *_expand(self.settings.wrapper[1:], grants)]
         return Command([*_OUTSIDE, *wrapper, "/usr/bin/env", *unset, *_INSIDE, *argv], outer)
 
+    def warnings(self) -> list[str]:
+        """Return the whole description, because Tessera cannot tell what the wrapper enforces."""
+        return self.describe()
+
     def describe(self) -> list[str]:
         """Return a notice that Tessera leaves isolation to the configured wrapper, such as `docker`."""
         program = self.settings.wrapper[0]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Final
 
 LINES_MAX: Final = 10  # for one list in a summary
@@ -14,10 +15,13 @@ class Advice:
     """Formats the `tessera` commands that are suggested to the user as next steps.
 
     `store_flags` are the flags with which the user selected the store. They are appended to each command.
+    `own_ids` has the id of the user's task for each round or landing that a command could name.
     """
 
     store_flags: tuple[str, ...] = ()
+    own_ids: Mapping[str, str] = field(default_factory=dict)
 
     def command(self, *args: str) -> str:
         """Return the command line for `tessera` with these arguments."""
-        return shlex.join(("tessera", *args, *self.store_flags))
+        words = (self.own_ids.get(word, word) for word in args)
+        return shlex.join(("tessera", *words, *self.store_flags))

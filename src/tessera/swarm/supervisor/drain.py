@@ -78,6 +78,11 @@ class Drain:
                 return True
         return False
 
+    @property
+    def is_giving_up(self) -> bool:
+        """True while `is_stuck` leaves the user time to fix a problem."""
+        return self._blocked_since_us is not None
+
     def is_stuck(self) -> bool:
         """Return True if every remaining task is blocked or depends on a blocked task.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import cached_property
+from typing import Final
 
 from msgspec import Struct
 
@@ -17,6 +18,8 @@ from tessera.swarm.dependencies import blocked
 from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
 from tessera.swarm.permissions.rules import ALLOW
 from tessera.swarm.supervisor.advice import Advice
+
+RESTART: Final = "No work is lost. Once this is fixed"
 
 
 class NextStep(Struct, frozen=True):
@@ -44,7 +47,7 @@ class NextSteps:
             step = self._blockage(task.blockage)
         elif task.status is Status.BLOCKED:
             first_line, _, details = task.reason.partition("\n")  # the first line names the task
-            commands = {"No work is lost. Once this is fixed": self._command("up", "--drain")}
+            commands = {RESTART: self._command("up", "--drain")}
             step = NextStep(details.rpartition("\n")[0] or first_line, commands, needs_you=True)
         elif task.status in UNFINISHED and (asked := self._questions.get(task.last.task_id)):
             step = self._question(asked)

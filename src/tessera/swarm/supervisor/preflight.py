@@ -23,12 +23,14 @@ from tessera.swarm.git.worktree import SIGNING_SECONDS
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.landing import passed_trees
 from tessera.swarm.landing.check import Checker, CheckFailure
+from tessera.swarm.levels import Detail, step
 from tessera.swarm.processes import included_files
 from tessera.swarm.supervisor.processes import Signals
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Failed, Stopped
 
 OUTPUT_CHARS_MAX: Final = 2_000
+SILENT_SECONDS_MAX: Final = 2  # before a terminal shows why no agent has started yet
 _STALE_LOCK: Final = re.compile(r"--locked`?\s+was\s+(provided|passed)")
 _MISSING_DEPENDENCY: Final = re.compile(
     r"No module named|Cannot find (module|package)|not found|No such file or directory|ENOENT"
@@ -75,9 +77,9 @@ class Preflight:
         remote = self._repository.remote
         tip = None
         if remote is not None:
-            self._say(f"fetching {target} from {remote.label}")
             try:
-                tip = remote.fetch(target)
+                with step(self._say, f"fetching {target} from {remote.label}", seconds=SILENT_SECONDS_MAX):
+                    tip = remote.fetch(target)
             except GitError as error:
                 raise InvalidRequest(
                     f"cannot fetch {target} from {remote.label}, so no agent was started:\n{error}\n"
@@ -142,7 +144,7 @@ class Preflight:
                 " To avoid that, set XDG_STATE_HOME to a path in which no name starts with a dot"
             )
         if not repository.signs:
-            self._say("commits are not signed")
+            self._say(Detail("commits are not signed"))
             return
         try:
             args = ("commit-tree", "--gpg-sign", "-m", "Test the signer", f"{commit}^{{tree}}")
@@ -158,7 +160,7 @@ class Preflight:
                 f"To require signatures, set sign = true under [landing] in {FILE}"
             )
         else:
-            self._say("commits are signed")
+            self._say(Detail("commits are signed"))
 
     def _check(self, commit: str, should_stop: Callable[[], bool]) -> None:
         """Run the `setup` and `check` commands in a fresh worktree of `commit`.
@@ -169,14 +171,15 @@ class Preflight:
         landing = repository.landing
         target = repository.target
         if landing.check and passed_trees.contains(self._workspaces, commit):
-            self._say(f"preflight: skipped, because this commit of {target} has passed before")
+            self._say(Detail(f"preflight: skipped, because this commit of {target} has passed before"))
             return
-        self._say(f"preflight: creating a fresh worktree of {target}")
+        text = f"preflight: creating a fresh worktree of {target}"
+        short = f"preflight: checking {target} before any agent starts"
+        checker = Checker(repository, self._workspaces, self._say)
         started_us = self._runtime.elapsed_us()
         try:
-            failure = Checker(repository, self._workspaces, self._say).run(
-                commit, should_stop, label="preflight"
-            )
+            with step(self._say, text, short, SILENT_SECONDS_MAX):
+                failure = checker.run(commit, should_stop, label="preflight")
         except Failed as error:
             failure = CheckFailure("the check does not finish", str(error))
         if failure is not None:
@@ -185,7 +188,9 @@ class Preflight:
         if not landing.check:
             self._say(f"warning: nothing was tested: set `check` under [landing] in {FILE}")
             return
-        self._say(f"preflight: passed in {(self._runtime.elapsed_us() - started_us) / SECOND_US:.0f} s")
+        self._say(
+            Detail(f"preflight: passed in {(self._runtime.elapsed_us() - started_us) / SECOND_US:.0f} s")
+        )
 
     def _explain(self, failure: CheckFailure) -> None:
         """Report a failed preflight run, as an error or as a warning.

@@ -26,12 +26,15 @@ STOP_SECONDS: Final = 30.0  # for a worker to release its tasks
 _WORKER: Final = (sys.executable, "-P", "-m", "tessera.swarm.supervisor.worker_process")
 
 
-def supervised_worker(spec: WorkerSpec, env: Mapping[str, str], runtime: Runtime) -> SupervisedProcess:
-    """Return a supervised process that runs the worker described by `spec`.
+def supervised_worker(
+    spec: WorkerSpec, state: Path, env: Mapping[str, str], runtime: Runtime
+) -> SupervisedProcess:
+    """Return a supervised process that runs the worker described by `spec`, and logs in `state`.
 
     The worker reads `spec` from stdin. Its command-line argument (`work` or `land`) is only a label for
     `ps`.
     """
+    spec = msgspec.structs.replace(spec, state=str(state))
     role = "land" if spec.agents is None else "work"
     return SupervisedProcess(spec.name, (*_WORKER, role), env, runtime, msgspec.json.encode(spec))
 

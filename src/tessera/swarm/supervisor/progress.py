@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -22,6 +23,7 @@ from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler
 
 REASON_CHARS: Final = 300
+_ERROR_CODE: Final = re.compile(r"^[a-z_]+: ")  # with which the worker introduces the store's rejection
 
 
 def say(text: str) -> None:
@@ -37,7 +39,8 @@ class TaskProgress:
     Successful merges are not printed here, because the merge worker prints them itself.
     """
 
-    def __init__(self, store: Tessera, spec: WorkerSpec) -> None:
+    def __init__(self, store: Tessera, spec: WorkerSpec, say: Callable[[str], object] = say) -> None:
+        self._say = say
         self._store = store
         self._is_lander = spec.agents is None
         self._titles: dict[str, str] = {}  # of running tasks, by id
@@ -53,7 +56,7 @@ class TaskProgress:
             if open_kinds <= {None, blockers.Kind.DEPENDENCY}:  # a blocked task is retried every few seconds
                 has_only_waited = bool(lease.dependencies) and context.handover.checkpoint is None
                 has_run = lease.attempts > 1 and (self._is_lander or not has_only_waited)
-                say(f"started: {title}{_occasion(lease, is_agent=is_agent, has_run=has_run)}")
+                self._say(f"started: {title}{_occasion(lease, is_agent=is_agent, has_run=has_run)}")
             outcome = await handler(lease, context)
             if isinstance(outcome, Release) and not context.stopping:
                 await asyncio.to_thread(self._report_release, lease, title)
@@ -72,23 +75,26 @@ class TaskProgress:
         message = self._unchanged.pop(lease.task_id, None)
         if report.word == reports.FAILED:
             what = "landing failed" if self._is_lander else "failed"
-            say(f"{what}: {title} {_failure(report)}")
+            self._say(f"{what}: {title} {_failure(report)}")
         elif report.word == reports.LOST:
-            say(f"stopped: {title}: {shortened(report.why, REASON_CHARS) or 'its lease has ended'}")
+            why = _ERROR_CODE.sub("", report.why)
+            self._say(f"stopped: {title}: {shortened(why, REASON_CHARS) or 'its lease has ended'}")
         elif report.word == reports.DONE and not self._is_lander and lease.kind != JOIN_KIND:
             line = (
                 f"finished{'' if message is None else ' without changes'}: {title} ({report.seconds:.0f} s)"
             )
-            say(f"{line}: {message}" if message else line)
+            self._say(f"{line}: {message}" if message else line)
 
     def cannot_claim(self, trouble: TesseraError) -> None:
         """Print that a claim failed and will be retried."""
-        say(f"could not claim a task ({trouble.code}: {trouble}); retrying")
+        self._say(f"could not claim a task ({trouble}); retrying")
 
     def cannot_hand_in(self, lease: Lease, seconds: float) -> None:
         """Print that a result could not be submitted and that the worker is retrying."""
-        title = self._titles.get(lease.task_id, lease.task_id)
-        say(f"could not submit {title} (the store is not responding); retrying for up to {seconds:.0f} s")
+        title = self._titles.get(lease.task_id, landing_tasks.original_id(lease.task_id))
+        self._say(
+            f"could not submit {title} (the store is not responding); retrying for up to {seconds:.0f} s"
+        )
 
     def _report_release(self, lease: Lease, title: str) -> None:
         """Print a line if a released task is now waiting for an answer or was split into subtasks."""
@@ -96,9 +102,11 @@ class TaskProgress:
             task = self._store.task(lease.task_id)
             if task.attempts == lease.attempts and task.parks > lease.parks:
                 if task.park_reason is not None:  # otherwise the question has been answered already
-                    say(f"{blockers.NEEDS_ANSWER}: {title}: {shortened(task.park_reason, REASON_CHARS)}")
+                    self._say(
+                        f"{blockers.NEEDS_ANSWER}: {title}: {shortened(task.park_reason, REASON_CHARS)}"
+                    )
             elif task.attempts == lease.attempts and task.pending_children:
-                say(f"split: {title} (subtasks: {task.pending_children})")
+                self._say(f"split: {title} (subtasks: {task.pending_children})")
 
 
 class OpenQuestions:

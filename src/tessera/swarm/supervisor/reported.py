@@ -5,6 +5,7 @@ These details cost extra queries per task, so the frequently polled `task_status
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -30,6 +31,11 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     tasks = task_status.of_queue(store, queue)
     newest = dict(sorted(filter(None, (generation_of(task.task_ids[0]) for task in tasks))))
     return [_detailed(store, task, newest) for task in tasks]
+
+
+def own_ids(tasks: Iterable[UserTask]) -> dict[str, str]:
+    """Return the id that the user knows for the latest retry, round or landing of each task."""
+    return {task.last.task_id: task.task_ids[0] for task in tasks}
 
 
 def _detailed(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:

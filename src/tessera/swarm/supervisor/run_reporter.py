@@ -1,21 +1,33 @@
-"""Compare the store with git when `tessera up` starts, and print the run's report when it ends."""
+"""Compare the store with git when `tessera up` starts, and print the run's report when it waits or ends."""
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
 
 from msgspec import structs
 
+from tessera.core.credentials.redaction import redact
+from tessera.features.queue.models import Question
 from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.supervisor import last_run, report, summary
+from tessera.swarm.lifecycle.listing import read_title
+from tessera.swarm.permissions.rules import ALLOW
+from tessera.swarm.runners.agent_limits import approvals
+from tessera.swarm.supervisor import last_run, report, reported, summary
 from tessera.swarm.supervisor.advice import Advice
-from tessera.swarm.supervisor.report import Run
+from tessera.swarm.supervisor.next_steps import RESTART
+from tessera.swarm.supervisor.report import Report, Row, Run
 from tessera.swarm.supervisor.target_check import Target
+
+# The first and the last line of an interim report.
+WAITING: Final = "Nothing more can run without you. So far:"
+STILL_RUNNING: Final = "Still running: work continues as soon as you respond."
 
 
 class RunReporter:
@@ -60,15 +72,41 @@ class RunReporter:
         last_run.write(self._state, last_run.Record(run, branch, missing=self._reported))
         return run
 
-    def end(self, run: Run, tasks: Sequence[UserTask]) -> None:
+    def interim(self, run: Run, questions: Iterable[Question]) -> None:
+        """Print the report of a run that waits for people, with the `questions` that belong to no task."""
+        tasks = [task for queue in run.queues for task in reported.of_queue(self._store, queue)]
+        found = self._read(run, tasks, questions)
+        for row in found.tasks:
+            row.commands.pop(RESTART, None)
+        self._say("\n".join(["", WAITING, *self._lines(found), STILL_RUNNING]))
+
+    def end(self, run: Run, tasks: Sequence[UserTask], questions: Iterable[Question] = ()) -> None:
         """Print the report of `run`, given all `tasks` of its queues."""
-        found = report.read(self._store, run, self._target, self._advice, tasks)
-        has_styles = sys.stderr.isatty() and not os.environ.get("NO_COLOR")
-        for line in summary.lines(found, self._advice, summary.width_of(sys.stderr)):
-            self._say(_styled(line) if has_styles and line.style else line.text)
+        found = self._read(run, tasks, questions)
+        self._say("\n".join(self._lines(found)))
         missing = {row.last_id for row in found.tasks if row.status is Status.MISSING}
         record = last_run.Record(run, self._target.branch, has_ended=True, missing=self._reported | missing)
         last_run.write(self._state, record)
+
+    def _read(self, run: Run, tasks: Sequence[UserTask], questions: Iterable[Question]) -> Report:
+        advice = replace(self._advice, own_ids=reported.own_ids(tasks))
+        found = report.read(self._store, run, self._target, advice, tasks)
+        return structs.replace(found, tasks=[*found.tasks, *map(self._row_of, questions)])
+
+    def _row_of(self, asked: Question) -> Row:
+        if asked.queue == approvals.QUEUE:
+            title = "Agents have stopped taking tasks"
+            commands = {"To continue": self._advice.command("answer", asked.question_id, ALLOW)}
+        else:
+            title = read_title(self._store, asked.task_id)
+            commands = {"To answer": self._advice.command("answer", asked.question_id, "ANSWER")}
+        row = Row(asked.task_id, asked.task_id, asked.queue, title, Status.WAITING, needs_you=True)
+        return structs.replace(row, detail=redact(asked.question), commands=commands)
+
+    def _lines(self, found: Report) -> Iterator[str]:
+        has_styles = sys.stderr.isatty() and not os.environ.get("NO_COLOR")
+        for line in summary.lines(found, self._advice, summary.width_of(sys.stderr)):
+            yield _styled(line) if has_styles and line.style else line.text
 
 
 def _styled(line: summary.Line) -> str:

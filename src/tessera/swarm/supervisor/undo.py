@@ -14,7 +14,7 @@ from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.swarm.git.remote import FETCHED_REFS, WORK_REFS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
-from tessera.swarm.supervisor import default_store, leftovers
+from tessera.swarm.supervisor import console, default_store, leftovers
 from tessera.swarm.workspace.workspaces import Workspaces
 
 
@@ -40,6 +40,8 @@ def clear(
         _remove_worktrees(repository, Workspaces(repository, workspace, say))
         repository.clone.import_commit(head)
         leftovers.delete_merged(repository, head)
+        for name in (console.LOG, console.OLDER_LOG):
+            (repository.clone.state / name).unlink(missing_ok=True)
         has_worktrees = bool(repository.worktrees.all())
     if not has_worktrees:
         state_directory.remove(checkout)

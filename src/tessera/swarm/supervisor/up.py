@@ -27,7 +27,7 @@ from tessera.swarm.lifecycle import other_clones, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.sandbox import choice
-from tessera.swarm.supervisor import job_control, last_target, leftovers, parts, reported, web_ui_key
+from tessera.swarm.supervisor import console, job_control, last_target, leftovers, parts, reported, web_ui_key
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
@@ -36,6 +36,7 @@ from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.supervisor.queues import define_queues
 from tessera.swarm.supervisor.report import Run
 from tessera.swarm.supervisor.run_reporter import RunReporter
+from tessera.swarm.supervisor.waiting import PeopleWatch
 from tessera.swarm.workspace.workspaces import Workspaces
 
 if TYPE_CHECKING:
@@ -92,8 +93,13 @@ class RunningSwarm:
         self._drain = Drain(store, swarm.queues, runtime, app_queues)
         self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
-        self._agents = [supervised_worker(spec, env, runtime) for spec in parts.agent_specs(swarm, root)]
-        lander = supervised_worker(parts.lander_spec(swarm, root), env, runtime)
+        agents = sum(block.count for block in swarm.agents)
+        self._people = PeopleWatch(store, swarm.queues, root, agents, runtime, app_queues)
+        state = repository.clone.state
+        self._agents = [
+            supervised_worker(spec, state, env, runtime) for spec in parts.agent_specs(swarm, root)
+        ]
+        lander = supervised_worker(parts.lander_spec(swarm, root), state, env, runtime)
         self._processes = [*self._services(env), *self._agents, lander, *workflows]
         self._exited: set[str] = set()  # the names of processes that have not been cleaned up after
         self._other_clones: set[str] = set()
@@ -134,11 +140,15 @@ class RunningSwarm:
         )
         run = reporter.begin(run)
         self._say(f"{STARTED}: {self._advice.command('top')}")
+        if log := console.log_in(self._repository.clone.state):
+            self._say(f"The full log is in {log}")
         try:
             while not signals.stop.is_set():
                 try:
                     if self._supervise(finish=signals.finish, drain=drain):
                         break
+                    if not (signals.finish or self._drain.is_giving_up) and self._people.has_news():
+                        reporter.interim(run, self._people.other_questions())
                 except (Unavailable, RateLimited, GitError) as error:
                     self._say(f"retrying: {error}")
                 signals.stop.wait(POLL_SECONDS)
@@ -270,5 +280,5 @@ class RunningSwarm:
         repository.branches.collect_garbage()
         for line in leftovers.report(repository.checkout, target, tasks, with_pull_requests=False):
             self._say(line)
-        reporter.end(run, tasks)
+        reporter.end(run, tasks, self._people.other_questions())
         return is_success(tasks, run.listed, self._drain.started_at) and not run.is_incomplete

@@ -10,6 +10,8 @@ import atexit
 import gc
 import os
 import sys
+from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -21,7 +23,9 @@ from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times import awake_time
 from tessera.library import Tessera
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor.console import Console, WorkerWarnings
 from tessera.swarm.supervisor.progress import TaskProgress, say
+from tessera.worker import reports
 from tessera.worker.circuit_breaker import ImmediateBreaker
 from tessera.worker.command_handler import run_worker, store_environment
 
@@ -49,8 +53,18 @@ def main() -> None:
         sys.exit(f"error: {error}")
 
 
+def _open_console(spec: WorkerSpec, runtime: Runtime) -> Callable[[str], None]:
+    if not spec.state:  # the supervisor was started before an upgrade
+        return say
+    console = Console(runtime)
+    console.open_log(Path(spec.state))
+    return console.say
+
+
 def _run(spec: WorkerSpec, store: Tessera, store_env: dict[str, str], runtime: Runtime) -> None:
-    progress = TaskProgress(store, spec)
+    say = _open_console(spec, runtime)
+    reports.log.addHandler(WorkerWarnings(say))
+    progress = TaskProgress(store, spec, say)
     if spec.agents is None:
         from tessera.swarm import lander
 

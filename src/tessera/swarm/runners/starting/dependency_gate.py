@@ -220,7 +220,8 @@ class Gate:
             with suppress(Forbidden, ScopeDenied):  # the parent's agent deals with failed subtasks
                 self._store.cancel(lease.task_id, f"It {cause}.")
                 return Release()
-        command = f"retry {failed.retry_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
+        own_id = failed.task_id if failed.landing else landing_tasks.original_id(failed.retry_id or "")
+        command = f"retry {own_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
         fix = f" To continue: tessera {command}"
         failed_id = failed.retry_id or failed.task_id
         if failed_id not in self._reported:

@@ -12,6 +12,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339
+from tessera.features.user_tasks.names import original_id
 from tessera.swarm import blockers
 from tessera.swarm.config import Agents
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -91,4 +92,4 @@ class Watchdog:
                 purpose="problem",
                 subject={"kind": blockers.Kind.IDLE.value, "seconds": f"{self._idle_seconds:.0f}"},
             )
-            self.say(f"idle: {text}. To see its last steps: tessera logs {lease.task_id}")
+            self.say(f"idle: {text}. To see its last steps: tessera logs {original_id(lease.task_id)}")
