@@ -44,7 +44,7 @@ class ForgeSwarm(Swarm):
 
     Attributes:
         landing: The settings of the `[landing]` section.
-        rules: The settings of the `[forge.pull_requests]` section.
+        rules: The settings of the `[forge.pull_requests]` section, or None to land without them.
         label: The label of the issues that become tasks, or None.
         url: The address at which the swarm reaches the forge's API.
         lander_store: The store with the key of the lander and the watcher.
@@ -56,7 +56,7 @@ class ForgeSwarm(Swarm):
         self.team = team
         self.url = team.url
         self.landing: dict[str, Any] = {"push": "origin", "strategy": "squash", "into": "main"}
-        self.rules: dict[str, Any] = {}
+        self.rules: dict[str, Any] | None = {}
         self.label: str | None = None
         self.lander_store = project.store
         self.messages = self._messages
@@ -93,6 +93,17 @@ class ForgeSwarm(Swarm):
             poller.Mirror(forge, self.lander_store, spec, self.messages.append, real_runtime()).poll(
                 lambda _: False
             )
+
+    def move_to(self, project: Project) -> None:
+        """Continue in another clone, with that project's store."""
+        if "origin" not in project.git("remote"):
+            project.env |= self.team.env
+            project.git("remote", "add", "origin", self.team.fetch_url())
+            project.git("config", "remote.origin.pushurl", self.team.git_url())
+            project.store.define_queue(QUEUES[1], backoff_base_seconds=0)
+        self.checkout = project.path
+        self._project = project
+        self._store = self.lander_store = project.store
 
     def issue(self, title: str, *scripts: str) -> tuple[int, str]:
         """Open a labelled issue whose task runs `scripts`. Return its number and the id of that task."""
@@ -148,7 +159,7 @@ class ForgeSwarm(Swarm):
         return result.output
 
     def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
-        rules = config.PullRequests(**self.rules)
+        rules = None if self.rules is None else config.PullRequests(**self.rules)
         issues = config.Issues(self.label) if self.label else None
         forge = self.team.settings(url=self.url, poll_seconds=0.001, pull_requests=rules, issues=issues)
         return msgspec.structs.replace(super()._spec(agents, landing), forge=forge, is_supervised=True)

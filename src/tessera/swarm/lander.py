@@ -75,7 +75,7 @@ def create_worker(
     """Create the worker that merges the finished branches of all queues in `spec`.
 
     Set `once` if the worker will merge only one branch, so that it does not wait for a batch to fill. `forge`
-    is required if `spec` uses pull requests.
+    is required if `spec` uses issues or pull requests.
     """
     repository = Repository(Path(spec.repository), runtime, spec.landing, say, spec.forge)
     if not spec.is_supervised:  # `tessera up` has created it, so it can only be missing on purpose
@@ -90,13 +90,22 @@ def create_worker(
     repairs = Repairs(store, runtime, say, has_agents=spec.is_supervised)
     # A pull request can stay open for days, so no other waits for it.
     hold: Hold = (lambda *_: None) if repository.uses_pull_requests else repairs.hold
+    comments = None
+    if forge is not None and spec.forge is not None:
+        from tessera.swarm.issues.unread import UnreadComments
+
+        comments = UnreadComments(forge, spec.forge)
     if repository.uses_pull_requests:
         from tessera.swarm.pull_requests.target import PullRequestTarget
 
         assert forge is not None
+        assert comments is not None
         target: MergeTarget = PullRequestTarget(
-            spec, forge, repository, checker, destination, review, say, runtime
+            spec, forge, repository, checker, destination, review, comments, say, runtime
         )
+    elif comments is not None:
+        stages += [partial(substance.hold, repository), comments.hold_early, review]
+        target = MergeQueue(repository, checker, destination, turns, hold, say, runtime, comments.hold)
     else:
         stages += [partial(substance.hold, repository), review]
         target = MergeQueue(repository, checker, destination, turns, hold, say, runtime)

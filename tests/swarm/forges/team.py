@@ -152,7 +152,7 @@ class Team(ABC):
         self,
         number: int,
         verdict: Verdict,
-        body: str = "Reviewed.",
+        body: str | None = None,
         lines: Sequence[LineComment] = (),
         *,
         by: str = "maintainer",
@@ -162,6 +162,8 @@ class Team(ABC):
         approve = "APPROVED" if self.kind == "gitea" else "APPROVE"
         event = {"approved": approve, "changes_requested": "REQUEST_CHANGES", "commented": "COMMENT"}[verdict]
         commit = commit or self.pull(number)["head"]["sha"]
+        if body is None:
+            body = "LGTM" if verdict == "approved" else "Reviewed."
         fields = dict(event=event, body=body, commit_id=commit, comments=self._line_comments(lines))
         return self.call("POST", f"pulls/{number}/reviews", by, **fields)["id"]
 

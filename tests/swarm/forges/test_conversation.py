@@ -110,7 +110,9 @@ def test_a_failure_is_explained_and_can_be_retried_with_advice(thread, store):
     assert store.claim(QUEUE, "agent") is None
     assert "runs again" in thread.reply("/tessera retry Use the test key.")
     lease = store.claim(QUEUE, "agent")
-    assert [note.text for note in store.handover(lease.task_id).notes] == ["Use the test key."]
+    thread.poll()
+    messages = {note.text.splitlines()[-1]: note for note in store.handover(lease.task_id).notes}
+    assert messages.keys() == {"Retry when the key is there.", "Use the test key."}
 
 
 def test_a_task_without_changes_is_explained_and_accepted(thread):

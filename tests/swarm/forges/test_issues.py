@@ -482,7 +482,7 @@ def test_a_comment_on_a_pull_request_is_not_repeated_from_another_machines_accou
     assert len(team.comments(number)) == 1
 
 
-def test_an_edit_reaches_a_task_until_it_starts_and_is_then_reported(issues, store):
+def test_an_edit_reaches_a_task_until_it_starts_and_is_then_a_message(issues, store):
     team = issues.team
     first = team.open_issue("One", label=LABEL)
     second = team.open_issue("Two", f"Depends on #{first}", label=LABEL)
@@ -497,7 +497,8 @@ def test_an_edit_reaches_a_task_until_it_starts_and_is_then_reported(issues, sto
     team.edit_issue(first, body="Too late")
     team.edit_issue(second, body=f"Depends on #{first}, #{team.open_issue('Another')}")
     issues.settle()
-    assert all("keeps the earlier text" in issues.status(number) for number in (first, second))
+    assert store.notes(issues.id(first)).notes[-1].text.endswith("It now reads:\n\nOne\n\nToo late")
+    assert ["new dependency" in issues.status(number) for number in (first, second)] == [False, True]
 
 
 def test_undoing_a_mass_withdrawal_one_issue_at_a_time_cancels_nothing(issues):

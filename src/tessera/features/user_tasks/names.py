@@ -54,6 +54,7 @@ def next_round_id(task_id: str) -> str:
 class Cause(StrEnum):
     """The source of a request to change an agent's branch. Each source has its own retry limit."""
 
+    COMMENTS = "comments"  # on the task's issue, while it has no pull request
     CONFLICT = "conflict"  # with what has landed since the round began, which has no limit
     GATES = "gates"
     MERGE_QUEUE = "merge-queue"

@@ -110,7 +110,8 @@ def _receipt(store: Tessera, task: TaskView) -> Receipt | None:
 
 def _approvals(candidate: Candidate, landed: Landed) -> tuple[Approval, ...]:
     reviewers = () if landed.left_out else approvals.of(candidate)
+    earlier = candidate.reply.approved if candidate.reply else None
     return (
-        *(Approval(name, "tessera", candidate.work.commit) for name in reviewers),
+        *(Approval(name, "tessera", earlier or candidate.work.commit) for name in reviewers),
         *(Approval(name, "forge", landed.head) for name in landed.approvers),
     )

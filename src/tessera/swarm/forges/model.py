@@ -79,6 +79,7 @@ class Comment(Struct, frozen=True):
     is_on_old_side: bool = False  # `line` counts in the file as it was before the pull request
     hunk: str = ""  # the part of the diff that ends at `line`
     reply_to: int | None = None  # the id of the line comment that began the thread
+    updated_at: str = ""
 
 
 Verdict = Literal["approved", "changes_requested", "commented", "dismissed"]

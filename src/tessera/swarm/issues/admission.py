@@ -11,6 +11,7 @@ from typing import Final
 
 from tessera.swarm.forges.model import Forge, ForgeNotFound, Issue
 from tessera.swarm.issues import status_comment, text
+from tessera.swarm.issues.other_swarms import OtherSwarms
 from tessera.swarm.issues.status_comment import Report
 from tessera.swarm.issues.tasks import IssueTasks
 
@@ -28,6 +29,7 @@ class Decision:
     report: Report
     is_admitted: bool = False
     awaited: tuple[int, ...] = ()  # the issues without a task that keep it from being admitted
+    is_foreign: bool = False  # another store has its task, and so its status comment
 
 
 @dataclass
@@ -41,6 +43,7 @@ class Admission:
     ended: Mapping[int, str]  # the ids of tasks from before an issue was closed or lost its label
     cleared: set[int]  # the listed issues that may be admitted now
     room: int  # how many more may be admitted
+    others: OtherSwarms | None  # None if the swarm uses no pull requests
     decisions: dict[int, Decision] = field(default_factory=dict)
 
     def consider(self, number: int, depth: int = 0) -> None:
@@ -52,6 +55,8 @@ class Admission:
 
     def _decide(self, issue: Issue, depth: int) -> Decision | None:
         comments = self.forge.comments(issue.number)
+        if self.others and (why := self.others.hold(issue.number, comments, self.ended.get(issue.number))):
+            return Decision(Report(why), is_foreign=True)
         described = text.read(self.forge, issue, comments)
         if described is None:
             return Decision(Report(_UNTRUSTED))

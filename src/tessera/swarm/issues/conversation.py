@@ -22,13 +22,13 @@ from tessera.swarm.issues import topics
 from tessera.swarm.issues.topics import Topic
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import find_all
-from tessera.swarm.lifecycle.origin import origin_in
+from tessera.swarm.lifecycle.origin import issue_of
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.pull_requests import addressing, texts
 from tessera.swarm.spec import WorkerSpec
 
-_TOPIC: Final = "topic"
-_READS: Final = 2  # after each change, because a thread's time of change has a resolution of one second
+_KEPT: Final = "The agent receives other comments if the task continues."
+READS: Final = 2  # after each change, because a thread's time of change has a resolution of one second
 
 
 @dataclass
@@ -69,7 +69,7 @@ class Conversation:
             if place.read != (number, threads[number]):
                 place.read = (number, threads[number])
                 place.reads = 0
-            if place.reads < _READS:
+            if place.reads < READS:
                 try:
                     self._converse(number, topic)
                 except ForgeUnavailable:
@@ -101,22 +101,16 @@ class Conversation:
             link = link_of(self._store, task)
             place.pull_request = link.number if link else None
             task = self._store.task(task.brief["task"]) if task.kind == landing_tasks.KIND else task
-            while not (source := origin_in(task.brief)):
-                task = self._store.task(landing_tasks.attempts_of(task)[0])
-                if task.parent_id is None:
-                    return place
-                task = self._store.task(task.parent_id)
-            place.issue = (
-                source.number if source.repository.lower() == self._forge.repository.lower() else None
-            )
+            if found := issue_of(self._store, task, self._forge.repository):
+                place.issue = found[0]
         return place
 
     def _converse(self, number: int, topic: Topic) -> None:
         forge = self._forge
         comments = forge.comments(number)
-        posted = texts.own_comments(forge, comments, _TOPIC, topic.key)
+        posted = texts.own_comments(forge, comments, topics.KEY, topic.key)
         if not posted:
-            texts.comment_once(forge, number, _TOPIC, topic.key, topic.text)
+            texts.comment_once(forge, number, topics.KEY, topic.key, topic.text)
             return
         used = texts.answer_ids(forge, comments)
         for reply in comments[comments.index(posted[0]) + 1 :]:
@@ -127,16 +121,20 @@ class Conversation:
     def _use(self, number: int, topic: Topic, reply: Comment, comments: list[Comment]) -> bool:
         """Give a reply to the topic, and acknowledge it. Return True if that has settled the topic."""
         text = without_untrusted(reply, comments, self._forge.is_trusted)
+        is_command = addressing.word_in(text).isalpha()  # anything longer is kept for the agent
         try:
-            outcome = topic.respond(text, f"{reply.author} (on the forge)") if topic.respond else None
-            response = outcome or topic.hint
+            outcome = topic.respond(text, topics.on_the_forge(reply.author)) if topic.respond else None
+            response = outcome or f"{topic.hint} {_KEPT}"
         except (Unavailable, RateLimited):
             raise
         except TesseraError as error:
             outcome = None
+            is_command = True
             response = f"That reply could not be used:\n\n{texts.quotation(error.detail)}"
-        if outcome or addressing.has_prefix(reply.body):
-            texts.comment_once(self._forge, number, texts.ANSWERED, str(reply.id), response, reply.id)
+        if outcome or (is_command and addressing.has_prefix(reply.body)):
+            texts.comment_once(
+                self._forge, number, texts.ANSWERED, texts.version_of(reply), response, reply.id
+            )
         elif not topic.is_problem:  # once, because the replies may be a discussion
             texts.comment_once(self._forge, number, "hint", topic.key, response)
         if outcome:

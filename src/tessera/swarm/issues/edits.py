@@ -2,30 +2,36 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.library import Tessera
 from tessera.swarm.dependencies.task_status import UserTask
-from tessera.swarm.forges.model import Forge, Issue
+from tessera.swarm.forges.model import Comment, Forge, Issue
 from tessera.swarm.issues import text
+from tessera.swarm.runners.prompts import issue_messages
 
 
-def apply(forge: Forge, store: Tessera, issue: Issue, task: UserTask) -> bool:
-    """Give `task` the current text of `issue` if possible. Return False if an edit was left out."""
-    described = text.read(forge, issue, forge.comments(issue.number))
+def apply(forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment], task: UserTask) -> bool:
+    """Give `task` the current text of `issue` if possible. Otherwise `relay` sends the changes as messages.
+
+    Return False if the issue names a new dependency, which the store cannot add to a task.
+    """
+    described = text.read(forge, issue, comments)
     last = task.last
-    with suppress(NotFound):
-        brief = store.task(task.task_ids[-1]).brief
-        if described is None or described.text == (before := str(brief.get("do"))):
+    with suppress(NotFound, Forbidden, ScopeDenied):
+        stored = store.task(task.task_ids[-1])
+        if described is None or described.text == (before := str(stored.brief.get("do"))):
             return True
-        has_started = len(task.task_ids) > 1 or last.task_id != task.task_ids[0] or last.failures
-        # The store cannot add a dependency to a task.
-        is_possible = {*described.depends_on} <= {*text.dependencies_in(before)} and not has_started
-        if is_possible and store.handover(last.task_id).checkpoint is None:
-            with suppress(Forbidden, ScopeDenied):
-                edit = {**brief, "do": described.text}
-                if store.edit_tasks([last.task_id], brief=edit, title=described.title or None).edited:
-                    return True
-        return text.description_in(described.text) == text.description_in(before)
+        if not {*described.depends_on} <= {*text.dependencies_in(before)}:
+            return False
+        has_started = (
+            len(task.task_ids) > 1 or last.task_id != task.task_ids[0] or last.failures or stored.parks
+        )
+        if has_started or store.handover(last.task_id).checkpoint is not None:
+            return True
+        if not issue_messages.received(store, stored):  # the new text would repeat them
+            edit = {**stored.brief, "do": described.text}
+            store.edit_tasks([last.task_id], brief=edit, title=described.title or None)
     return True

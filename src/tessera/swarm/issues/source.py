@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
@@ -22,8 +22,10 @@ from tessera.library import Tessera
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.dependencies.task_status import UNFINISHED, UserTask
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable, Issue
-from tessera.swarm.issues import edits, status_comment
+from tessera.swarm.issues import edits, relay, status_comment, topics, unread
 from tessera.swarm.issues.admission import Admission, read
+from tessera.swarm.issues.conversation import READS
+from tessera.swarm.issues.other_swarms import OtherSwarms
 from tessera.swarm.issues.status_comment import Report
 from tessera.swarm.issues.tasks import IssueTasks, id_of, latest_id
 from tessera.swarm.lifecycle import resolution
@@ -31,6 +33,7 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import is_wanted, origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
 from tessera.swarm.lifecycle.resolution import State
+from tessera.swarm.pull_requests import texts
 from tessera.swarm.spec import WorkerSpec
 
 CANCEL: Final = "cancel"
@@ -51,7 +54,10 @@ class _Memory:
     held: object = None  # while this equals `_version_of`, the issue is left alone
     held_until_us: int = 0
     may_have_landed: bool = False
-    compared: Issue | None = None  # with its task's text
+    compared: object = None  # the issue and the state of its task, when its comments were last read
+    reads: int = 0
+    announced: set[str] = field(default_factory=set)  # the messages for which a landing was woken
+    must_wake: bool = False
     is_edit_ignored: bool = False
     warning: str = ""
 
@@ -71,6 +77,7 @@ class IssueSource:
         self._store = store
         self._say = say
         self._runtime = runtime
+        self._settings = spec.forge
         self._label = spec.forge.issues.label
         self._poll_us = int(spec.forge.poll_seconds * SECOND_US)
         self._tasks = IssueTasks(
@@ -132,8 +139,16 @@ class IssueSource:
             return
         active = {number: task_ids[number] for number in self._active if number in self.listed}
         cleared = set(filter(self._is_cleared, new))
+        others = OtherSwarms(self._forge, self._store, self._tasks) if self._settings.pull_requests else None
         admission = Admission(
-            self._forge, self._tasks, self.listed, active, task_ids, cleared, min(room, ADMISSIONS_MAX)
+            self._forge,
+            self._tasks,
+            self.listed,
+            active,
+            task_ids,
+            cleared,
+            min(room, ADMISSIONS_MAX),
+            others,
         )
         for number in new:
             with self._isolating(number):
@@ -143,8 +158,11 @@ class IssueSource:
                 decision = admission.decisions.pop(decided)
                 if decision.is_admitted:
                     self._say(f"issue #{decided} is now the task {decision.report.task_id}")
-                with self._isolating(decided):
-                    self._report(decided, decision.report)
+                if decision.is_foreign:
+                    self._warn(decided, f"no task is started. {decision.report.text}")
+                else:
+                    with self._isolating(decided):
+                        self._report(decided, decision.report)
                 self._memory[decided].awaited = decision.awaited
                 if not decision.is_admitted:
                     self._hold(decided)
@@ -169,9 +187,8 @@ class IssueSource:
         issue = self.listed.get(number)
         if issue and self._tasks.is_overruled(task):
             self._tasks.mark(task, has_ended=False)
-        if issue and issue != memory.compared and task.status in UNFINISHED:
-            memory.is_edit_ignored = not edits.apply(self._forge, self._store, issue, task)
-            memory.compared = issue
+        if issue:
+            self._follow(issue, task)
         is_ignored = memory.is_edit_ignored and task.status in UNFINISHED
         state = (
             task.status,
@@ -196,6 +213,38 @@ class IssueSource:
             self._is_settled = False
         if task.blockage and task.blockage.question.task_id == task.last.task_id:
             self._start_if_unblocked(number, task.blockage)
+
+    def _follow(self, issue: Issue, task: UserTask) -> None:
+        """Pass on new text. An issue costs requests only after it or its task has changed."""
+        memory = self._memory[issue.number]
+        last = task.last
+        version = (issue, last.task_id, last.wait_reason, task.status in UNFINISHED)
+        if version != memory.compared:
+            memory.compared = version
+            memory.reads = 0
+        if memory.reads < READS:
+            self._relay(issue, task)
+            memory.reads += 1
+            memory.must_wake = True
+        if memory.must_wake:
+            memory.must_wake = not unread.wake_landings(self._store, latest_id(task), memory.announced)
+
+    def _relay(self, issue: Issue, task: UserTask) -> None:
+        """Give an issue's new text to its task. If that has ended, say so on the issue."""
+        forge = self._forge
+        store = self._store
+        comments = forge.comments(issue.number)
+        if task.status in UNFINISHED:
+            self._memory[issue.number].is_edit_ignored = not edits.apply(forge, store, issue, comments, task)
+        relay.relay(forge, store, issue, comments, latest_id(task), self._settings.trusted)
+        if task.status in UNFINISHED or texts.own_comments(forge, comments, topics.KEY, task.last.task_id):
+            return  # the conversation about a failure responds itself
+        if status_comment.final_landing(store, task):
+            why = "the work has landed. If they ask for a change, open a new issue."
+        else:
+            why = "the task has stopped. The status above says how to continue, and the agent then gets them."
+        if unread.refuse(forge, store, issue, comments, latest_id(task), why):
+            self._warn(issue.number, "its task has ended without the latest comments")
 
     def _was_reopened(self, number: int, landing: TaskView) -> bool:
         """Return True if issue `number` was reopened after its work was merged by the task `landing`."""
@@ -271,6 +320,8 @@ class IssueSource:
             self._say(f"cancelled: {id_of(task)}: issue #{number} {reason}")
         elif task and status_comment.final_landing(self._store, task):
             status = status_comment.describe(self._store, task)
+            if issue:
+                self._relay(issue, task)
         elif task:
             self._tasks.cancel(latest_id(task))  # its subtasks may still be landing
         if issue and (task or reported):
@@ -334,6 +385,9 @@ class IssueSource:
             raise
         except (ForgeError, TesseraError) as error:
             self._hold(number)
-            if self._memory[number].warning != str(error):
-                self._memory[number].warning = str(error)
-                self._say(f"warning: issue #{number}: {error}")
+            self._warn(number, str(error))
+
+    def _warn(self, number: int, warning: str) -> None:
+        if self._memory[number].warning != warning:
+            self._memory[number].warning = warning
+            self._say(f"warning: issue #{number}: {warning}")

@@ -25,7 +25,7 @@ from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.pull_requests import texts
 
 RESTART: Final = "To start over, remove the label, wait for this comment to change, and add the label again."
-EDIT_IGNORED: Final = f"\n\nThe issue was edited, but its task keeps the earlier text. {RESTART}"
+EDIT_IGNORED: Final = f"\n\nThe issue has a new dependency, but its task cannot wait for that. {RESTART}"
 PAUSED: Final = (
     "Paused, because the label is gone or many issues were withdrawn together. Undo that to continue, or"
     " confirm the cancellation in Tessera: `tessera status` shows how."

@@ -16,7 +16,8 @@ from tessera.swarm.pull_requests import addressing, texts
 
 ADOPT: Final = addressing.PREFIX  # starts a comment that takes the place of an untrusted description
 TEXT_BYTES_MAX: Final = 400_000
-_COMMENT: Final = "\n\nComment by "
+TRUNCATED: Final = "\n[The remaining comments are too long to include.]"
+COMMENT: Final = "\n\nComment by "
 _OWN_COMMENT: Final = re.compile(r"^<!-- tessera\b", re.MULTILINE)
 _ADOPTION: Final = re.compile(rf"\s*{ADOPT}\s+(\S.*)", re.DOTALL)
 _HIDDEN: Final = re.compile(r"^ {0,3}(```|~~~).*?^ {0,3}\1|<!--.*?-->", re.DOTALL | re.MULTILINE)
@@ -38,10 +39,7 @@ class TaskText:
 def read(forge: Forge, issue: Issue, comments: Sequence[Comment]) -> TaskText | None:
     """Build a task's text like `of`, without the comments that were answers or commands for Tessera."""
     answers = texts.answer_ids(forge, comments)
-    commands = (addressing.RETRY, addressing.ACCEPT)
-    kept = [
-        each for each in comments if each.id not in answers and addressing.word_in(each.body) not in commands
-    ]
+    kept = [each for each in comments if each.id not in answers and not is_for_tessera(each)]
     return of(issue, kept, forge.is_trusted)
 
 
@@ -64,17 +62,28 @@ def of(issue: Issue, comments: Sequence[Comment], is_trusted: Callable[[str], bo
     parts = [description.strip()]
     quotable = [Comment(0, issue.author, issue.body, ""), *comments]
     for each in trusted:
-        parts.append(f"{_COMMENT}{each.author}:\n{without_untrusted(each, quotable, is_trusted).strip()}")
-    text = "".join(parts).replace("\r\n", "\n").replace("\0", "")
+        parts.append(f"{COMMENT}{each.author}:\n{without_untrusted(each, quotable, is_trusted).strip()}")
+    text = cleaned("".join(parts))
     start = fitted(text, TEXT_BYTES_MAX)
     if start != text:
-        text = f"{start}\n[The remaining comments are too long to include.]"
+        text = start + TRUNCATED
     return TaskText(shortened(text.partition("\n")[0], TITLE_CHARS), text, dependencies_in(description))
+
+
+def is_for_tessera(comment: Comment) -> bool:
+    """Return True if `comment` is a command such as `retry`, or one of Tessera's own comments."""
+    is_command = addressing.word_in(comment.body) in (addressing.RETRY, addressing.ACCEPT)
+    return is_command or bool(_OWN_COMMENT.search(comment.body))
+
+
+def cleaned(text: str) -> str:
+    """Return `text` with plain line ends, and without the characters that a store rejects."""
+    return text.replace("\r\n", "\n").replace("\0", "")
 
 
 def description_in(text: str) -> str:
     """Return a task's text without the issue's comments."""
-    return text.partition(_COMMENT)[0]
+    return text.partition(COMMENT)[0]
 
 
 def dependencies_in(description: str) -> tuple[int, ...]:

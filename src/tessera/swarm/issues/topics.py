@@ -27,6 +27,7 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.pull_requests.addressing import PREFIX, RETRY, has_prefix, without_prefix, word_in
 
+KEY: Final = "topic"  # the tag of a topic's comment
 QUESTION_CHARS_MAX: Final = 4_000
 _APPROVAL: Final = "This task needs an approval that can only be given in Tessera: `tessera status` shows it."
 _RETRY: Final = f"`{PREFIX} {RETRY}` to try again, with advice for the agent after it if you have any"
@@ -63,10 +64,9 @@ def of_question(store: Tessera, asked: Question) -> Topic | None:
         hint = "Tessera keeps trying, and continues as soon as the problem is fixed."
         return topic(f"{text}\n\n{hint}", hint, is_problem=True)
     is_acceptance = asked.kind == landing_tasks.KIND and asked.purpose == "acceptance"
-    is_approval = asked.purpose not in ("general", "acceptance", "dependency", "empty_dependency")
-    if is_approval or (asked.kind == landing_tasks.KIND and not is_acceptance):
+    if _is_approval(asked):
         return topic(_APPROVAL, _APPROVAL)
-    choices = [blocked.RUN] if kind else schema.get("enum") if isinstance(schema, dict) else None
+    choices = _choices_of(asked)
     if choices:
         hint = f"Reply {' or '.join(f'`{PREFIX} {choice}`' for choice in choices)}"
     else:
@@ -76,7 +76,7 @@ def of_question(store: Tessera, asked: Question) -> Topic | None:
     def respond(text: str, author: str) -> str | None:
         if is_acceptance and (retried := _retry(store, asked.task_id, text, author)):
             return retried
-        answers = _answers_in(text, schema, choices)
+        answers = answers_to(asked, text)
         if not answers:
             return None
         store.answer(asked.question_id, answers[0], worker=author)
@@ -96,22 +96,50 @@ def of_failure(store: Tessera, task: FoundTask) -> Topic:
     return Topic(task.task_id, task.task_id, text, hint, partial(_retry, store, task.task_id))
 
 
-def _retry(store: Tessera, task_id: str, text: str, author: str) -> str | None:
-    """Start a task again if `text` is that command, and return an acknowledgement."""
+def on_the_forge(login: str) -> str:
+    """Return the name under which an account's answers and messages are stored."""
+    return f"{login} (on the forge)"
+
+
+def advice_in(text: str) -> str | None:
+    """Return what follows the command to retry, which may be nothing, or None for any other `text`."""
     word, *advice = without_prefix(text).split(maxsplit=1) or [""]
     if word_in(word.rstrip(":,")) != RETRY or (advice and not has_prefix(text)):
         return None
+    return "".join(advice).replace("\r\n", "\n")
+
+
+def _is_approval(asked: Question) -> bool:
+    if asked.kind == landing_tasks.KIND:
+        return asked.purpose != "acceptance"
+    return asked.purpose not in ("general", "acceptance", "dependency", "empty_dependency")
+
+
+def _choices_of(asked: Question) -> list[Any] | None:
+    if blockers.kind_of(asked):
+        return [blocked.RUN]
+    return asked.answer_schema.get("enum") if isinstance(asked.answer_schema, dict) else None
+
+
+def _retry(store: Tessera, task_id: str, text: str, author: str) -> str | None:
+    """Start a task again if `text` is that command, and return an acknowledgement."""
+    advice = advice_in(text)
+    if advice is None:
+        return None
     if advice or store.task(task_id).state != "dead":
-        steering.redo(store, task_id, advice[0] if advice else "Try again.", author)
+        steering.redo(store, task_id, advice or "Try again.", author)
     else:
         store.requeue_tasks([task_id])
     return "The task runs again."
 
 
-def _answers_in(text: str, schema: Any, choices: list[Any] | None) -> list[Any]:
+def answers_to(asked: Question, text: str) -> list[Any]:
     """Return the answer that a reply stands for, or an empty list."""
+    if _is_approval(asked):
+        return []
+    schema = asked.answer_schema
     own_words = without_prefix(_QUOTATION.sub("", text))
-    if choices:
+    if choices := _choices_of(asked):
         return [each for each in choices if word_in(own_words) == word_in(str(each))]
     kind = schema.get("type") if isinstance(schema, dict) else None
     if kind == "boolean" and word_in(own_words) in _BOOLEANS:

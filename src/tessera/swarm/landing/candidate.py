@@ -5,13 +5,24 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from msgspec import Struct
+
 from tessera.features.queue.models import TaskView
 from tessera.swarm.dependencies import own_change
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import delivery, tasks
+from tessera.swarm.lifecycle.outcomes import Checked
 from tessera.swarm.lifecycle.pull_request_state import inherited
 from tessera.swarm.lifecycle.work import Cause, Work, split_brief
 from tessera.worker import Context
+
+
+class Reply(Struct, frozen=True):
+    """What a round keeps from the earlier ones, because its agent has changed nothing."""
+
+    message: str  # of the commit
+    approved: str | None = None  # the commit whose review still applies
+    checked: Checked | None = None  # the pull request's last local check that passed
 
 
 @dataclass(frozen=True, eq=False)
@@ -25,6 +36,7 @@ class Candidate:
     context: Context  # of the landing task
     is_redundant: bool = False  # the target branch got the same changes in another way
     passed: set[str] = field(default_factory=set)  # the trees that have passed the check during this attempt
+    reply: Reply | None = None
 
     @property
     def is_unchanged(self) -> bool:

@@ -29,7 +29,7 @@ from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.judging import Trial
-from tessera.swarm.landing.pipeline import Hold
+from tessera.swarm.landing.pipeline import Hold, Stage
 from tessera.swarm.landing.schedule import Action, Schedule
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.landing.target_watch import TargetWatch
@@ -73,6 +73,7 @@ class MergeQueue:
         hold: Hold,
         say: Callable[[str], object],
         runtime: Runtime,
+        last_stage: Stage = lambda _: None,
     ) -> None:
         self._repository = repository
         self._checker = checker
@@ -82,6 +83,7 @@ class MergeQueue:
         self._watch = TargetWatch(repository, say, runtime)
         self._turns = turns
         self._hold = hold
+        self._last_stage = last_stage  # between the check and the merge
         self._say = say
         self._runtime = runtime
         self._stepping = threading.Lock()
@@ -283,8 +285,18 @@ class MergeQueue:
         unjudged = [
             each for each in group if self._repository.landing.gates and verdicts.reopen(each.context)
         ]
-        if not unjudged:
+        if not unjudged and all(map(self._passes_last_stage, group)):
             self._advance(batch)
+
+    def _passes_last_stage(self, candidate: Candidate) -> bool:
+        result: Outcome | Exception | None
+        try:
+            result = None if candidate in self._unticked else self._last_stage(candidate)
+        except (Blocked, Failed) as error:
+            result = error
+        if result is not None:
+            self._decide([candidate], result)
+        return result is None
 
     def _passes(self, batch: _Batch, chosen: Sequence[Candidate]) -> bool:
         """Check `batch`, unless the same files have passed since the last landing, or in a branch's trial."""

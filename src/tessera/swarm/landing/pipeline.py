@@ -21,7 +21,7 @@ from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import failure_line, included, worth_reading
+from tessera.swarm.landing import failure_line, included, replies, worth_reading
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import checkpoint, delivery, resolution, tasks
 from tessera.swarm.lifecycle.listing import with_id
@@ -124,6 +124,7 @@ class Pipeline:
                 return self._conclude(candidate, self._accept(candidate))
             if postponed := self._hold(candidate, ()):
                 return self._conclude(candidate, postponed)
+            candidate = replies.recognize(self._repository, candidate)
             for stage in self._stages:
                 outcome = stage(candidate)
                 if outcome is not None:

@@ -19,6 +19,8 @@ from tessera.swarm.plans.identity import source_in
 
 def hold(repository: Repository, candidate: Candidate) -> NeedsApproval | Refused | None:
     """Return None if a branch may continue to land, because it delivers something or was accepted."""
+    if candidate.reply:  # the same work has passed here before
+        return None
     if not repository.landing.gates or not (what := _shortfall(repository, candidate, candidate.work)):
         return None
     if returned := split_brief(candidate.task.brief)[1]:

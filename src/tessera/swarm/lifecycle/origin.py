@@ -14,13 +14,15 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.documents import lenient
-from tessera.core.errors import NotFound
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX
+from tessera.features.queue.models import TaskView
 from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.features.user_tasks.names import original_id
 from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.library import Tessera
 from tessera.swarm.forges.model import Issue
+from tessera.swarm.lifecycle.tasks import attempts_of
 
 ORIGIN: Final = "forge_issue"  # the key of `Origin` in a brief
 _ISSUE_TASK: Final = re.compile(r"(.+-issue-\d+)(?:\.(\d+))?")
@@ -37,6 +39,19 @@ class Origin(Struct, frozen=True):
 def origin_in(brief: Any) -> Origin | None:
     """Return the issue reference in `brief`, the task's input, or None if there is none."""
     return lenient.convert(brief, Origin, key=ORIGIN)
+
+
+def issue_of(store: Tessera, task: TaskView, repository: str) -> tuple[int, str] | None:
+    """Return the issue in `repository` that a task or subtask works on: its number, and its own task's id."""
+    with suppress(NotFound, Forbidden, ScopeDenied):
+        while not (source := origin_in(task.brief)):
+            task = store.task(attempts_of(task)[0])
+            if task.parent_id is None:
+                return None
+            task = store.task(task.parent_id)
+        if source.repository.lower() == repository.lower():
+            return source.number, task.task_id
+    return None
 
 
 def is_wanted(issue: Issue, label: str) -> bool:

@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from tessera.swarm.forges.model import Check, Comment, Forge, Review
+from tessera.core.times.timestamps import instant_us
+from tessera.features.queue.models import Note
+from tessera.swarm.forges.model import Check, Comment, Forge, Review, Verdict
 from tessera.swarm.forges.quotations import without_untrusted
 from tessera.swarm.pull_requests import addressing, texts
 from tessera.swarm.pull_requests.activity import Activity
-from tessera.swarm.runners.prompts.task_prompt import quoted
+from tessera.swarm.runners.prompts.task_prompt import MAY_NEED_NO_CHANGE, quoted
 
-COMMENT_CHARS_MAX: Final = 10_000
+COMMENT_CHARS_MAX: Final = 65_536  # GitHub's own limit
 REQUESTS_CHARS_MAX: Final = 60_000  # in one round; the remaining comments wait for the next
 HUNK_LINES_MAX: Final = 8
 LOG_CHARS_MAX: Final = 6_000
 LOGS_MAX: Final = 8
-_PLEASANTRY: Final = re.compile(
-    r"\b(?:lgtm|looks good(?: to me)?|thanks|thank you|approved?|ship it|nice|great|ok(?:ay)?)\b|\+1|:\w+:",
-    re.IGNORECASE,
+PURPOSE: Final = "address review comments"  # of a round, as in a commit's subject
+HOW_TO_REPLY: Final = (
+    f"{MAY_NEED_NO_CHANGE} That message is posted where the comment was written. If you change nothing, your"
+    " work may be merged as it is. So if a comment asks to wait, or for a change that you do not make, ask a"
+    " person instead of finishing."
 )
 
 
@@ -29,6 +32,8 @@ class Feedback:
     """The trusted comments that Tessera has not acted on, by a key that changes if one is edited."""
 
     requests: dict[str, str] = field(default_factory=dict)  # quoted for an agent
+    remarks: set[str] = field(default_factory=set)  # the requests after which a reply needs no new approval
+    dismissed: dict[str, Comment] = field(default_factory=dict)  # with their review, before they were read
     commands: dict[str, str] = field(default_factory=dict)  # "retry" or "accept"
     withheld: list[Comment] = field(default_factory=list)  # requests that reply to an untrusted comment
 
@@ -44,18 +49,30 @@ def unhandled(
     room = REQUESTS_CHARS_MAX
     comments = dict(sorted(_comments(activity), key=lambda entry: entry[1].created_at))
     answers = texts.answer_ids(forge, activity.comments)
+    approving = _names(activity, "approved")
+    dismissed = _names(activity, "dismissed")
     for name, comment in comments.items():
         # Bots update their summaries after each push, so their edits do not count.
-        key = name if addressing.is_bot(comment.author) else f"{name}:{texts.digest(comment.body)[:6]}"
-        is_old = key in handled or name in handled or (name.startswith("c") and comment.id in answers)
-        if is_old or not _asks_for_something(comment.body) or not addressing.is_heard(forge, comment, listed):
+        version = "" if addressing.is_bot(comment.author) else texts.digest(comment.body)[:6]
+        # An approval's bare name records that its verdict was seen, not its text.
+        is_approval = name in approving and name.startswith("r")
+        key = f"{name}:{version}" if version or is_approval else name
+        is_old = f"{name}:{version}" in handled or (name in handled and not is_approval)
+        is_answer = name.startswith("c") and comment.id in answers
+        if is_old or is_answer or not addressing.reaches_agent(forge, comment, listed):
             continue
+        if name in dismissed:
+            found.dismissed[key] = comment
+            continue
+        if name in approving or addressing.is_for_others(forge, comment):
+            found.remarks.add(key)
         word = addressing.word_in(comment.body)
         if word in (addressing.RETRY, addressing.ACCEPT):
             found.commands[key] = word
             continue
         is_edited = any(each.startswith(f"{name}:") for each in handled)
-        parts = _quotation(forge, comment, "replaced an earlier comment" if is_edited else "wrote", comments)
+        verb = "approved, and wrote" if is_approval else "wrote"
+        parts = _quotation(forge, comment, "replaced an earlier comment" if is_edited else verb, comments)
         if comment.hunk:
             hunk = "\n".join(comment.hunk.splitlines()[-HUNK_LINES_MAX:])[-LOG_CHARS_MAX:]
             parts += "\n\n" + quoted("The comment is on the last line of this part of the diff:", hunk)
@@ -84,6 +101,29 @@ def approvals(forge: Forge, reviews: Sequence[Review], head: str) -> list[Review
     Only each account's latest verdict counts.
     """
     return [each for each in verdicts(forge, reviews) if each.verdict == "approved" and each.commit == head]
+
+
+def earlier_approvals(forge: Forge, activity: Activity, listed: Collection[str]) -> list[str]:
+    """Return the keys of the approvals that precede a comment, which may have been "do not merge yet"."""
+    approving = _names(activity, "approved")
+    comments = (
+        comment
+        for name, comment in _comments(activity)
+        if name not in approving and addressing.reaches_agent(forge, comment, listed)
+    )
+    last_us = max((instant_us(each.updated_at or each.created_at) for each in comments), default=0)
+    approved = approvals(forge, activity.reviews, activity.pull_request.head)
+    return [f"r{review.id}" for review in approved if instant_us(review.submitted_at) <= last_us]
+
+
+def describe_messages(notes: Sequence[Note]) -> str:
+    """Point an agent to the unread messages from the issue, which are elsewhere in its prompt."""
+    which = (
+        "message from the issue below is"
+        if len(notes) == 1
+        else f"{len(notes)} messages from the issue below are"
+    )
+    return f"The last {which} new since your work was finished."
 
 
 def objectors(forge: Forge, reviews: Sequence[Review]) -> list[str]:
@@ -116,12 +156,15 @@ def _quotation(forge: Forge, comment: Comment, verb: str, comments: dict[str, Co
 def _comments(activity: Activity) -> Iterator[tuple[str, Comment]]:
     for comment in activity.comments:
         yield f"c{comment.id}", comment
-    for review in (each for each in activity.reviews if each.verdict != "dismissed"):
-        if review.verdict != "approved":
-            yield f"r{review.id}", Comment(review.id, review.author, review.body, review.submitted_at)
-        for comment in review.comments:
-            yield f"l{comment.id}", comment
+    for review in activity.reviews:
+        yield from _comments_in(review)
 
 
-def _asks_for_something(text: str) -> bool:
-    return bool(re.search(r"[\w?]", _PLEASANTRY.sub("", text)))
+def _comments_in(review: Review) -> Iterator[tuple[str, Comment]]:
+    yield f"r{review.id}", Comment(review.id, review.author, review.body, review.submitted_at)
+    for comment in review.comments:
+        yield f"l{comment.id}", comment
+
+
+def _names(activity: Activity, verdict: Verdict) -> set[str]:
+    return {name for each in activity.reviews if each.verdict == verdict for name, _ in _comments_in(each)}

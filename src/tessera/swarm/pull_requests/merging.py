@@ -10,7 +10,7 @@ from tessera.core.limits import SECOND_US
 from tessera.features.user_tasks.names import original_id
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Strategy
-from tessera.swarm.forges.model import MergeRefused, PullRequest
+from tessera.swarm.forges.model import MergeRefused, PullRequest, Review, Rules
 from tessera.swarm.git import provenance
 from tessera.swarm.landing import advances
 from tessera.swarm.landing.history import message_of
@@ -21,6 +21,7 @@ from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.reconcile import Action
 from tessera.swarm.pull_requests.visit import WATCHED_SECONDS_MAX, Visit
 from tessera.swarm.runners.committing.commit_message import with_trailers
+from tessera.swarm.runners.starting.attempts import ALREADY_LANDED
 
 WAKE_SECONDS: Final = 0.2
 REFUSAL_BACKOFF: Final = 4  # each try may run the check
@@ -71,6 +72,8 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
         return Postponed()
     # People may have commented during the check, or during the wait for other merges.
     if visit.read(visit.forge.pull_request(pull_request.number)).fingerprint != seen.fingerprint:
+        return Postponed()
+    if visit.read_issue():
         return Postponed()
     state.earlier_entry = seen.queue_entry.id if seen.queue_entry else None
     visit.save()
@@ -156,7 +159,9 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
             " that commit. Push the commit to that branch again. If it was removed on purpose, cancel this"
             f" task: tessera tasks cancel {original_id(visit.candidate.task.task_id)} --reason removed",
         )
-    approvals = feedback.approvals(forge, forge.reviews(pull_request.number), head)
+    reviews = forge.reviews(pull_request.number)
+    _report_unread(visit, pull_request, reviews)
+    approvals = feedback.approvals(forge, reviews, head)
     checked = [Checked(check.name, head, check.state) for check in forge.checks(head)]
     is_complete = (
         visit.earlier is None
@@ -183,6 +188,22 @@ def conclude(visit: Visit, pull_request: PullRequest) -> Landed | Refused:
         checked=(*filter(None, [visit.state.checked]), *checked),
         left_out=None if is_complete else work.commit,
     )
+
+
+def _report_unread(visit: Visit, pull_request: PullRequest, reviews: list[Review]) -> None:
+    """Say so if a pull request was merged with comments that no agent has read."""
+    forge = visit.forge
+    seen = Activity(pull_request, [], forge.comments(pull_request.number), reviews, Rules(), None)
+    found = feedback.unhandled(forge, seen, visit.handled, visit.services.settings.trusted)
+    was_skipped = (
+        visit.state.record.purpose == feedback.PURPOSE
+        and visit.candidate.output.get("answer") == ALREADY_LANDED
+    )
+    if found.requests or found.dismissed or was_skipped:
+        problem = "was merged before an agent had read its latest comments"
+        text = f"This {problem}. If they ask for a change, it needs a new task."
+        texts.comment_if_allowed(forge, pull_request.number, texts.UNREAD, "merged", text)
+        visit.services.say(f"warning: {visit.candidate.title}: {pull_request.url} {problem}")
 
 
 def _keep_later_work(visit: Visit, pull_request: PullRequest) -> None:

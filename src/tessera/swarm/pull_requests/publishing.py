@@ -17,7 +17,7 @@ from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import message_of
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
 from tessera.swarm.lifecycle import delivery, tasks
-from tessera.swarm.lifecycle.origin import origin_in
+from tessera.swarm.lifecycle.origin import issue_of, origin_in
 from tessera.swarm.lifecycle.outcomes import (
     Accepted,
     Landed,
@@ -95,6 +95,9 @@ def _push(visit: Visit) -> Outcome | None:
     head = branches.fetch(record.branch)
     if head is not None:
         visit.set_head(head)
+        if candidate.reply and visit.earlier:
+            visit.state.is_unchanged = True
+            return None
         is_old = visit.earlier is not None and git.is_ancestor(work.commit, head)
         if not is_old and provenance.landed_as(git, work.commit, head, *work.bases):
             return None  # an earlier lease has pushed it
@@ -160,20 +163,22 @@ def report_round(visit: Visit, seen: Activity) -> None:
     if record is None or visit.is_resumed or not (record.purpose or record.has_requests):
         return
     reply = texts.inert(summary_of(str(visit.candidate.output.get("answer") or "")))
+    if state.is_unchanged:  # only a later approval is a reaction
+        state.handle(*feedback.earlier_approvals(visit.forge, seen, visit.services.settings.trusted))
+    approved = feedback.approvals(visit.forge, seen.reviews, seen.pull_request.head)
+    is_approved = any(f"r{review.id}" not in visit.handled for review in approved)
     if not state.is_unchanged:
-        reply = f"Pushed {state.record.head} to {record.purpose or 'address review comments'}.\n\n{reply}"
-    elif record.has_requests and visit.services.rules.merge:
+        reply = f"Pushed {state.record.head} to {record.purpose or feedback.PURPOSE}.\n\n{reply}"
+    elif record.has_requests and visit.services.rules.merge and not is_approved:
         reply += f"\n\n_Nothing has changed. To have this merged, approve it or reply `{PREFIX} {ACCEPT}`._"
     task_id = visit.candidate.task.task_id
     texts.comment_once(
         visit.forge, number, "reply", task_id, reply.strip() or "The agent has changed nothing."
     )
-    if state.is_unchanged:
-        approved = feedback.approvals(visit.forge, seen.reviews, seen.pull_request.head)
-        state.handle(*(f"r{review.id}" for review in approved))  # only a later approval is a reaction
     if record.has_requests and (objectors := feedback.objectors(visit.forge, seen.reviews)):
         visit.forge.request_reviews(number, objectors)
-    state.update(purpose="", replies=record.replies + (state.is_unchanged and record.has_requests))
+    had_comments = record.has_requests or record.purpose == feedback.PURPOSE
+    state.update(purpose="", replies=record.replies + (state.is_unchanged and had_comments))
 
 
 def _landed_without_pull_request(visit: Visit, commit: str) -> Landed:
@@ -217,6 +222,7 @@ def _section(visit: Visit) -> str:
         facts.append(f"Approved in Tessera by {' and '.join(approvers)}")
     origin = origin_in(candidate.task.brief)
     if origin is None:
-        return texts.description(summary, None, facts)
+        parent = issue_of(store, candidate.task, visit.forge.repository)
+        return texts.description(summary, f"#{parent[0]}" if parent else None, facts, texts.PART_OF)
     is_local = origin.repository.lower() == visit.forge.repository.lower()
     return texts.description(summary, f"{'' if is_local else origin.repository}#{origin.number}", facts)

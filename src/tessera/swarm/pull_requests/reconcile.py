@@ -16,7 +16,7 @@ from tessera.core.limits import SECOND_US
 from tessera.swarm import config
 from tessera.swarm.forges.model import PullRequest, Rules
 from tessera.swarm.lifecycle.pull_request_state import Awaited
-from tessera.swarm.pull_requests.ci import Jobs, Problem, named
+from tessera.swarm.pull_requests.ci import Jobs, Problem, Target, named
 
 CI_WAIT_US: Final = 600 * SECOND_US  # for the other jobs after one has failed, and for the first job
 CI_START_US: Final = 30 * SECOND_US  # after this, the status says that a job has not started
@@ -34,6 +34,7 @@ class Do(Enum):
     RECORD_MERGE = auto()
     BLOCK = auto()  # report a problem that a person must fix
     PUBLISH = auto()  # review and push the agent's work, and observe `Progress`
+    UPDATE = auto()  # the pull request's branch, by merging the target into it
     SEND_BACK = auto()
     ASK = auto()
     WAIT = auto()
@@ -62,6 +63,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     accepted: frozenset[str] = frozenset()  # the keys of those that a person has accepted
     has_requests: bool = False  # trusted comments that no agent has seen
     has_rounds: bool = True
+    has_spare_round: bool = False  # for remarks, such as an approval's text, that come after the last round
     wants_retry: bool = False  # a person has asked for another round
     has_only_replied: bool = False  # the agent has changed nothing for a comment, and no person has reacted
     wants_changes: bool = False  # by a trusted account's latest review
@@ -108,7 +110,36 @@ def next_action(seen: Situation) -> Action:
         return Action(Do.BLOCK, f"{problem}. Change its base back to {seen.target}, or close it.")
     if pull is None or (now := seen.progress) is None:
         return Action(Do.PUBLISH)
-    return _respond(now) or _await_ci(now) or _conclude(now, pull)
+    return (
+        _defer_to_target(now) or _respond(now) or _await_target(now) or _await_ci(now) or _conclude(now, pull)
+    )
+
+
+def _defer_to_target(now: Progress) -> Action | None:
+    """Return what must come before blaming the agent for a failed job, unless a round is due anyway."""
+    target = now.jobs.target
+    failure = now.jobs.failure()
+    is_due = now.has_requests or now.wants_retry or now.problems
+    if failure is None or failure.key in now.accepted or is_due or now.is_queued:
+        return None
+    if target.is_repaired:
+        return Action(Do.UPDATE)
+    is_unknown = len(target.pending) == len(now.jobs.own_failures()) and failure.kind not in now.sent
+    if is_unknown and now.failure_age_us < CI_WAIT_US:
+        return _poll_target(target, f"{failure.text}, and {target.name} has no result to compare yet")
+    return None
+
+
+def _await_target(now: Progress) -> Action | None:
+    """Return a wait if a job fails on both the pull request and its target."""
+    inherited = now.jobs.inherited()
+    if inherited is None or (inherited.is_waivable and inherited.key in now.accepted):
+        return None
+    return _poll_target(now.jobs.target, f"{inherited.text} on {now.jobs.target.name} too. Repair it there")
+
+
+def _poll_target(target: Target, text: str) -> Action:
+    return Action(Do.WAIT, text, Awaited.CI, int(target.poll_seconds * SECOND_US))
 
 
 def _respond(now: Progress) -> Action | None:
@@ -116,9 +147,12 @@ def _respond(now: Progress) -> Action | None:
     jobs = now.jobs
     is_running = bool(now.jobs.having("pending"))
     failure = jobs.failure()
+    inherited = jobs.inherited()
     doubts = [*jobs.doubts()]
     # Jobs get cancelled because another has failed, so they matter only without a failure.
-    found = [*now.problems, *([failure] if failure else () if is_running else jobs.stopped())]
+    found = [*now.problems, *([failure] if failure else () if is_running or inherited else jobs.stopped())]
+    if inherited and now.wants_retry:
+        found.append(inherited)
     if now.wants_retry and (found or doubts or now.has_requests or now.has_only_replied):
         return Action(Do.SEND_BACK, problems=(*found, *doubts))
     if now.is_queued and not now.has_requests:
@@ -132,6 +166,8 @@ def _respond(now: Progress) -> Action | None:
         return Action(Do.WAIT, _unfinished(jobs), Awaited.CI, CI_WAIT_US - now.failure_age_us)
     if now.has_rounds and (now.has_requests or is_new):
         return Action(Do.SEND_BACK, problems=unaccepted)
+    if now.has_spare_round and now.has_requests and not unaccepted:
+        return Action(Do.SEND_BACK)
     if now.has_requests or unaccepted:
         return Action(Do.ASK, problems=unaccepted)
     if left := next((each for each in found if not each.is_waivable), None):

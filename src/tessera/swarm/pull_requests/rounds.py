@@ -11,7 +11,7 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
 from tessera.swarm.lifecycle.pull_request_state import Awaited
 from tessera.swarm.lifecycle.work import Cause, split_brief
-from tessera.swarm.pull_requests import ci, feedback, texts
+from tessera.swarm.pull_requests import ci, feedback, target_ci, texts
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.addressing import ACCEPT, PREFIX, RETRY
 from tessera.swarm.pull_requests.ci import Problem
@@ -42,10 +42,11 @@ class Round:
         self._activity = activity
         self._pull_request = activity.pull_request
         self._suffix = f":{activity.pull_request.head[:12]}"  # of the keys that apply to one commit
-        self._jobs = ci.Jobs(activity.checks, activity.rules, visit.services.rules.ignore_jobs)
+        self._jobs = target_ci.jobs_of(visit, activity)
         self._feedback = feedback.unhandled(
             visit.forge, activity, visit.handled, visit.services.settings.trusted
         )
+        self._messages = visit.read_issue()
         approvals = feedback.approvals(visit.forge, activity.reviews, activity.pull_request.head)
         self.approvals = {f"r{review.id}" for review in approvals}
         self._question = next(
@@ -59,6 +60,9 @@ class Round:
             None,
         )
         self._apply_answers()
+        if dismissed := self._feedback.dismissed:
+            authors = ", ".join(sorted({each.author for each in dismissed.values()}))
+            self._leave_unread([*dismissed], f"the review by {authors}, because it was dismissed")
 
     def progress(self, problems: Sequence[Problem]) -> Progress:
         """Return what is known about the pull request, including `problems` that were found locally."""
@@ -83,8 +87,9 @@ class Round:
             problems=tuple(problems),
             sent=frozenset(keys),
             accepted=frozenset(key.partition(" ")[2] for key in keys if key.startswith(f"{ACCEPT} ")),
-            has_requests=bool(self._feedback.requests),
+            has_requests=bool(self._comment_count),
             has_rounds=self._rounds < services.rules.rounds,
+            has_spare_round=self._rounds == services.rules.rounds and not self._objections,
             wants_retry=bool(self._retries),
             has_only_replied=self._has_only_replied,
             wants_changes=bool(feedback.objectors(visit.forge, activity.reviews)),
@@ -102,13 +107,14 @@ class Round:
         entry = self._activity.queue_entry
         kinds = [each.kind for each in problems if each.kind]
         failed = [*self._jobs.having("failed"), *(entry.failed if entry and QUEUE in kinds else ())]
-        logs = feedback.describe_failures(visit.forge, failed) if problems else ""
+        logs = feedback.describe_failures(visit.forge, failed) if problems or self._jobs.inherited() else ""
+        if not self._retries:
+            logs = f"{self._jobs.target.advice}\n\n{logs}".strip()
         details = [*filter(None, [*(each.details for each in problems), logs]), *requests.values()]
-        if requests:
-            details.append(
-                "Your final message is posted as the reply. If a comment only asks a question, answer it"
-                " there and change nothing."
-            )
+        if self._messages:
+            details.append(feedback.describe_messages(self._messages))
+        if self._comment_count:
+            details.append(feedback.HOW_TO_REPLY)
         if not details:
             returned = split_brief(visit.candidate.task.brief)[1]
             details = [
@@ -125,11 +131,12 @@ class Round:
         if not tasks.is_held(visit.context):
             return Postponed()  # a cancelled landing must not start an agent
         self._state.update(
-            has_requests=bool(requests) or self._has_only_replied,
-            purpose=_PURPOSES[kinds[0]] if kinds and not requests else "address review comments",
+            has_requests=bool(self._objections) or self._has_only_replied,
+            purpose=_PURPOSES[kinds[0]] if kinds and not self._comment_count else feedback.PURPOSE,
         )
         record = visit.record_for_agent(*(kind + self._suffix for kind in kinds), *requests, *self._retries)
-        headline = f"The pull request {self._pull_request.url} needs changes: {self._reasons(problems)}."
+        need = "changes" if problems else "a response"
+        headline = f"The pull request {self._pull_request.url} needs {need}: {self._reasons(problems)}."
         why = "\n\n".join([headline, *details])
         has_failed = bool({*kinds} - {CONFLICT})
         return NeedsChanges(why, Cause.PULL_REQUEST, self._pull_request.head, record, has_failed)
@@ -148,7 +155,7 @@ class Round:
             f"This pull request {situation}\n\nFix, merge or close it. Or reply `{PREFIX} {RETRY}` to give it"
             f" to the agent, or `{PREFIX} {ACCEPT}` to {accepts}."
         )
-        count = min(len(self._feedback.requests), NOTICES_MAX)
+        count = min(self._comment_count, NOTICES_MAX)
         subject = f"{visit.candidate.task.task_id} {keys} {count}"
         texts.comment_once(visit.forge, pull_request.number, "handover", subject, notice)
         if self._question is None:
@@ -187,12 +194,34 @@ class Round:
             state.is_unchanged = False
             state.handle(*self.approvals)
             if asked is not None and self._rounds >= self._visit.services.rules.rounds:
-                state.handle(*self._feedback.requests)
-                self._feedback.requests = {}
+                everything = [*self._feedback.requests, *(note.note_id for note in self._messages)]
+                if waived := everything if accepts else self._objections:
+                    self._leave_unread(waived, "the new comments, because a person has accepted this work")
         state.handle(*accepts)
+        if accepts and asked is None and (inherited := self._jobs.inherited()):
+            state.handle(f"{ACCEPT} {inherited.key}{self._suffix}")
         if accepts and asked is not None:
             state.handle(*(f"{ACCEPT} {key}" for key in state.asked_about))
             self.withdraw_question()
+
+    def _leave_unread(self, keys: list[str], what: str) -> None:
+        """Mark comments as handled, and say on the pull request that they reach no agent."""
+        text = f"No agent will act on {what}."
+        texts.comment_once(self._visit.forge, self._pull_request.number, texts.UNREAD, " ".join(keys), text)
+        self._state.handle(*keys)
+        self._messages = [note for note in self._messages if note.note_id not in keys]
+        for key in keys:
+            self._feedback.requests.pop(key, None)
+
+    @property
+    def _comment_count(self) -> int:
+        """The number of unread comments on the pull request and on its issue."""
+        return len(self._feedback.requests) + len(self._messages)
+
+    @property
+    def _objections(self) -> list[str]:
+        """The keys of the unread comments after which a mere reply does not allow a merge."""
+        return [key for key in self._feedback.requests if key not in self._feedback.remarks]
 
     @property
     def _rounds(self) -> int:
@@ -205,14 +234,14 @@ class Round:
         return self._state.is_unchanged and self._state.record.has_requests
 
     def _reasons(self, problems: Sequence[Problem]) -> str:
-        count = len(self._feedback.requests)
+        count = self._comment_count
         comments = [f"it has {count} new comment{'' if count == 1 else 's'}"] if count else []
         return ", and ".join([*(each.text for each in problems), *comments]) or "it has comments"
 
     def _obstacle(self, problems: Sequence[Problem]) -> str:
         """Return a clause that says why the agent does not deal with the pull request."""
-        if not self._feedback.requests and not any(each.kind for each in problems):
+        if not self._comment_count and not any(each.kind for each in problems):
             return ""
-        if self._state.is_unchanged and not self._feedback.requests:
+        if self._state.is_unchanged and not self._comment_count:
             return ", and the agent has changed nothing"
         return f", and the agent has had {self._rounds} round{'' if self._rounds == 1 else 's'}, the limit"

@@ -30,11 +30,11 @@ from tessera.swarm.landing.pipeline import Stage
 from tessera.swarm.lifecycle import delivery, origin, tasks
 from tessera.swarm.lifecycle.outcomes import Landed, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.pull_request_state import Awaited
-from tessera.swarm.pull_requests import activity, merging, publishing, reviewing, rounds, texts
+from tessera.swarm.pull_requests import activity, merging, publishing, reviewing, rounds, target_ci, texts
 from tessera.swarm.pull_requests.branch import Branches, describe_conflicts
 from tessera.swarm.pull_requests.ci import Problem
 from tessera.swarm.pull_requests.reconcile import Action, Do, Situation, next_action
-from tessera.swarm.pull_requests.visit import Services, Visit
+from tessera.swarm.pull_requests.visit import IssueComments, Services, Visit
 from tessera.swarm.review import approvals
 from tessera.swarm.spec import WorkerSpec
 
@@ -50,6 +50,7 @@ class PullRequestTarget:
         checker: Checker,
         destination: Destination,
         review: Stage,
+        issue_comments: IssueComments,
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
@@ -62,6 +63,7 @@ class PullRequestTarget:
             spec.forge,
             spec.forge.pull_requests,
             say,
+            issue_comments,
         )
         self._destination = destination
         self._review = review
@@ -107,6 +109,9 @@ class PullRequestTarget:
             return publishing.withdraw(visit)
         if not visit.state.is_pushed and (held := substance.hold(self._services.repository, visit.candidate)):
             return publishing.close(visit, held) if isinstance(held, Refused) else held
+        is_unpublished = seen.pull_request is None and visit.state.record.head is None
+        if is_unpublished and (unread := self._services.issue_comments.hold_early(visit.candidate)):
+            return unread
         if outcome := reviewing.hold(visit, self._review, seen.pull_request):
             return outcome
         if approvals.of(visit.candidate):  # the review may have taken long
@@ -161,6 +166,8 @@ class PullRequestTarget:
         if action.do is Do.ASK:
             return current.ask(action.problems)
         current.withdraw_question()
+        if action.do is Do.UPDATE:
+            return target_ci.update(visit, observed)
         return self._perform(visit, seen, action)
 
     def _perform(self, visit: Visit, seen: Situation, action: Action) -> Outcome:

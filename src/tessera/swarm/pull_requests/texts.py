@@ -12,11 +12,14 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.credentials.redaction import MARK
-from tessera.swarm.forges.model import Comment, Forge
+from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeUnavailable
 from tessera.swarm.transcript import recording
 
 CANCELLED: Final = "cancelled"  # starts the key of the comment with which Tessera closes a pull request
 ANSWERED: Final = "answered"  # likewise, of the comment that acknowledges an answer
+UNREAD: Final = "unread"  # likewise, of the notice that no agent will act on a comment
+CLOSES: Final = "Closes"
+PART_OF: Final = "Part of"  # in the description of a subtask's pull request
 REASON_CHARS_MAX: Final = 600
 _MARKER: Final = "<!-- tessera:"
 _JOINER: Final = "\N{WORD JOINER}"  # invisible
@@ -59,11 +62,17 @@ def quotation(text: str, chars_max: int = REASON_CHARS_MAX) -> str:
     return "\n".join(f"> {line}" for line in text.splitlines())
 
 
-def description(summary: str, issue: str | None, facts: Sequence[str]) -> str:
+def description(summary: str, issue: str | None, facts: Sequence[str], relation: str = CLOSES) -> str:
     """Return Tessera's section of a pull request description. `issue` is a reference like "#12"."""
-    paragraphs = [f"Closes {issue}" if issue else "", inert(summary), inert(" · ".join(facts))]
+    paragraphs = [f"{relation} {issue}" if issue else "", inert(summary), inert(" · ".join(facts))]
     text = "\n\n".join(filter(None, paragraphs))
     return f"{_MARKER}begin {digest(text)} -->\n\n{text}\n\n{_MARKER}end -->"
+
+
+def begins_with(body: str, line: str) -> bool:
+    """Return True if `line` is the first line of Tessera's section in the description `body`."""
+    match = _SECTION.search(body)
+    return match is not None and match[2].strip().splitlines()[:1] == [line]
 
 
 def updated(body: str, section: str) -> str:
@@ -97,19 +106,45 @@ def own_comments(forge: Forge, comments: Sequence[Comment], key: str, subject: s
 
 
 def answer_ids(forge: Forge, comments: Sequence[Comment]) -> set[int]:
-    """Return the ids of the comments that Tessera has taken as answers to its questions."""
-    markers = (each.body.partition("-->")[0].split() for each in own_comments(forge, comments, ANSWERED))
+    """Return the ids of the comments that Tessera has taken as answers, unless they were edited since."""
+    ids = ids_in(forge, comments, ANSWERED)
+    return {
+        each.id
+        for each in comments
+        if each.id in ids
+        for subject in (version_of(each), str(each.id))  # earlier releases recorded only the id
+        if own_comments(forge, comments, ANSWERED, subject)
+    }
+
+
+def version_of(comment: Comment) -> str:
+    """Return the subject of a response to `comment`, which changes if that comment is edited."""
+    return f"{comment.id} {comment.body}"
+
+
+def ids_in(forge: Forge, comments: Sequence[Comment], key: str) -> set[int]:
+    """Return the `ids` of the comments that `comment_once` has posted with the tag `key`."""
+    markers = (each.body.partition("-->")[0].split() for each in own_comments(forge, comments, key))
     return {int(word) for marker in markers for word in marker[3:] if word.isdecimal()}
 
 
 def comment_once(forge: Forge, number: int, key: str, subject: str, text: str, *ids: int) -> None:
     """Comment on an issue or a pull request, unless a comment with this `key` and `subject` exists.
 
-    `ids` are the comments to which this one responds.
+    `ids` are the comments or pull requests to which this one responds.
     """
     if not own_comments(forge, forge.comments(number), key, subject):
         tag = " ".join([key, digest(subject), *map(str, ids)])
         forge.add_comment(number, f"{_MARKER}{tag} -->\n\n{inert(text)}")
+
+
+def comment_if_allowed(forge: Forge, number: int, key: str, subject: str, text: str) -> None:
+    """Call `comment_once` for a comment that must not hold up a task, even if its thread is locked."""
+    try:
+        comment_once(forge, number, key, subject, text)
+    except ForgeError as error:
+        if isinstance(error, ForgeUnavailable):
+            raise
 
 
 def digest(text: str) -> str:

@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 import msgspec
 
@@ -18,6 +18,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import SECOND_US
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
+from tessera.features.queue.models import Note
 from tessera.features.user_tasks.stored import BRANCH_PREFIX, Record
 from tessera.library.admin_check import is_admin
 from tessera.swarm import blockers, config
@@ -28,7 +29,7 @@ from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.levels import Detail
 from tessera.swarm.lifecycle import pull_request_state as state
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.lifecycle.outcomes import Checked, Postponed
+from tessera.swarm.lifecycle.outcomes import Checked, NeedsChanges, Postponed
 from tessera.swarm.lifecycle.pull_request_state import Awaited, State
 from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.pull_requests import activity
@@ -43,6 +44,16 @@ DETAIL_CHARS_MAX: Final = 400
 RESTARTS: Final = (Cause.REDO, Cause.TAKE_OVER)  # after these, the earlier pull request is merged or closed
 
 
+class IssueComments(Protocol):
+    """The comments on the issues that tasks come from."""
+
+    def read(self, candidate: Candidate) -> list[Note]:
+        """Read the task's issue now, and return the messages from it that no agent has read."""
+
+    def hold_early(self, candidate: Candidate) -> NeedsChanges | None:
+        """Return the outcome that gives those messages to an agent before a pull request is opened."""
+
+
 @dataclass(frozen=True)
 class Services:
     """The repository, forge client and settings that a merge worker uses for every pull request."""
@@ -53,6 +64,7 @@ class Services:
     settings: config.Forge
     rules: config.PullRequests
     say: Callable[[str], object]
+    issue_comments: IssueComments
 
 
 class Visit:
@@ -76,6 +88,7 @@ class Visit:
         self.is_resumed = candidate.causes[-1:] == (Cause.RESUMED,)
         self.state = saved or State(
             msgspec.structs.replace(record, handled=(), sources=()),
+            checked=candidate.reply.checked if candidate.reply else None,
             is_unchanged=self.is_resumed and record.has_requests,
         )
 
@@ -131,6 +144,13 @@ class Visit:
             saved.changed_at = self.now_us
             saved.refusals = 0
         return seen
+
+    def read_issue(self) -> list[Note]:
+        """Read the task's issue, and return the messages that no agent has read and no person has waived."""
+        handled = self.handled
+        return [
+            note for note in self.services.issue_comments.read(self.candidate) if note.note_id not in handled
+        ]
 
     def check(self, commit: str, tip: str) -> str | None:
         """Run the `[landing]` check command on `commit`, on this machine rather than in CI.

@@ -28,7 +28,7 @@ from tessera.swarm.runners.costs.spending import budget_of, request_for_more
 from tessera.swarm.runners.costs.task_costs import ModelJob
 from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX
 from tessera.swarm.runners.launching.choices import choices_of
-from tessera.swarm.runners.prompts import task_prompt
+from tessera.swarm.runners.prompts import issue_messages, task_prompt
 from tessera.swarm.runners.turns import outages
 from tessera.swarm.runners.turns.usage_limits import is_limit, paused_until
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
@@ -143,12 +143,13 @@ class Reviewer:
             split_brief(task.brief)[1] for task in tasks.lineage_of(candidate.context.store, candidate.task)
         )
         reviewed = [each for each in returns if each and {*each.causes[-1:]} & {Cause.PERSON, Cause.REVIEWER}]
+        comments = [note.text for note in issue_messages.received(candidate.context.store, candidate.task)]
         return prompt.first(
             review_id,
             preview.review,
             preview.diff,
             preamble=self._block.prompt,
-            task=task_prompt.whole_request(brief),
+            task="\n\n".join([task_prompt.whole_request(brief), *comments]),
             conventions=isolation.conventions(git, onto),
             earlier=list(dict.fromkeys(each.why for each in reviewed)),
         )

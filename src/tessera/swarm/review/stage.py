@@ -2,7 +2,7 @@
 
 Each commit is merged by its own task, which also stores the review: the diff, the agent's verdict and the
 approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
-approval carries over.
+approval carries over, unless the agent has only replied to a comment (see `landing.replies`).
 
 Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
 """

@@ -14,12 +14,11 @@ from functools import cached_property
 from typing import Final
 
 from tessera.core.errors import RateLimited, Unavailable
-from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
 from tessera.features.queue.models import Note
 from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.swarm.lifecycle.tasks import attempts_of
 from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.prompts import issue_messages, task_prompt
 from tessera.worker import Context
 
 POLL_SECONDS: Final = 1.0
@@ -44,14 +43,8 @@ class Mailbox:
 
     def unread(self) -> list[Note]:
         """Return the messages that the agent has not heard, from all rounds and requeues, oldest first."""
-        notes = (
-            note
-            for task_id in self._task_ids
-            for page in all_pages(self.context.store.notes, task_id=task_id, limit=PAGE_MAX)
-            for note in page.notes
-            if note.kind == "message" and note.note_id not in self.saved.heard
-        )
-        return sorted(notes, key=lambda note: note.created_at)
+        notes = issue_messages.all_messages(self.context.store, self._task_ids)
+        return [note for note in notes if note.note_id not in self.saved.heard]
 
     def take(self) -> list[str]:
         """Return the unsent instructions and messages as paragraphs of a prompt, and mark them as sent."""
@@ -76,5 +69,10 @@ class Mailbox:
         texts = {
             f"{entry.kind} {entry.version}": f"# Instructions\n\n{entry.text}"
             for entry in self.context.store.handover(self.context.lease.task_id).instructions
-        } | {note.note_id: f"# Message from {note.worker}\n\n{note.text}" for note in self.unread()}
+        } | {note.note_id: _paragraphs(note) for note in self.unread()}
         return {key: text for key, text in texts.items() if key not in self.saved.sent}
+
+
+def _paragraphs(note: Note) -> str:
+    advice = f"\n\n({task_prompt.MAY_NEED_NO_CHANGE})" if issue_messages.is_from_issue(note) else ""
+    return f"# Message from {note.worker}\n\n{note.text}{advice}"

@@ -22,6 +22,8 @@ from tessera.swarm.spec import WorkerSpec
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
 DONE: Final = "DONE"
 COMMANDS_STOPPED: Final = "Any commands that you left running were stopped, so their files may be incomplete."
+MAY_NEED_NO_CHANGE: Final = "A remark or a question may need no change, only a reply in your final message."
+_RESPONSES: Final = (Cause.COMMENTS, Cause.PULL_REQUEST)  # their `why` says whether anything must change
 _PLACE: Final = """\
 You have a git worktree of your own: {path}, on the branch {branch}.
 Change files only there. You need not commit: Tessera commits the remaining changes when you finish.
@@ -127,6 +129,8 @@ def first(
     parts += [request for request in returned.requests if request != returned.why] if returned else []
     if returned is not None and returned.cause == Cause.REDO:
         parts += [returned.why, _KEPT if returned.branch else _RESTARTED]
+    elif returned is not None and returned.cause in _RESPONSES:
+        parts += ["This task was done before, and your worktree has that work.", returned.why]
     elif returned is not None:
         parts.append(
             "This task was done before, and your worktree has that work. But the work could not be merged."
@@ -178,7 +182,9 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
         f"Your worktree was created again at the same path, on the branch {place.branch}."
         f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
     )
-    if returned is not None:
+    if returned is not None and returned.cause in _RESPONSES:
+        parts = [returned.why, worktree]
+    elif returned is not None:
         parts = ["Your work needs changes before it can land.", returned.why, worktree]
     elif call_in(lease.brief).is_read_only:
         worktree = "Your worktree was created again at the same path."

@@ -27,7 +27,7 @@ from tessera.swarm.lifecycle.work import Cause, Work, split_brief
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.committing import ignored_files
 from tessera.swarm.runners.launching.choices import Choice
-from tessera.swarm.runners.prompts import task_prompt
+from tessera.swarm.runners.prompts import issue_messages, task_prompt
 from tessera.swarm.runners.prompts.mailbox import Mailbox
 from tessera.swarm.runners.starting import earlier_work
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
@@ -178,7 +178,8 @@ class Attempts:
         if last.failures and last.last_error:
             situation.append(task_prompt.quoted("The last attempt failed with:", redact(last.last_error)))
         if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
-            old = Mailbox(context, saved).unread()
+            new = issue_messages.unread(context.store, last)
+            old = [note for note in Mailbox(context, saved).unread() if note not in new]
             saved.heard = [*saved.heard, *(note.note_id for note in old if note.task_id != last.task_id)]
         saved.save(context)
         return saved, worktree, [*situation, *notes]

@@ -1,0 +1,68 @@
+"""Let a round that changed nothing for a comment keep what the round before it had passed."""
+
+from __future__ import annotations
+
+import dataclasses
+from contextlib import suppress
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.core.documents import lenient
+from tessera.core.errors import NotFound
+from tessera.features.user_tasks.reviews.verdicts import CHECKPOINT_KEY, review_in
+from tessera.swarm.gates import verdicts
+from tessera.swarm.git.command import GitError
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing.candidate import Candidate, Reply
+from tessera.swarm.lifecycle import checkpoint, pull_request_state, tasks
+from tessera.swarm.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
+
+_KEY: Final = "reply"  # in the landing's checkpoint
+
+
+def recognize(repository: Repository, candidate: Candidate) -> Candidate:
+    """Return `candidate`, with its `reply` and its earlier commit message if its agent has only replied."""
+    returned = split_brief(candidate.task.brief)[1]
+    if candidate.is_unchanged or not returned or returned.cause not in (Cause.COMMENTS, Cause.PULL_REQUEST):
+        return candidate
+    reply = lenient.convert(candidate.context.handover.checkpoint, Reply, key=_KEY)
+    if reply is None and _adds_nothing(repository, candidate.work, returned.commit):
+        with suppress(NotFound):  # retention has removed the earlier round
+            reply = _inherit(candidate)
+    if reply is None:
+        return candidate
+    return dataclasses.replace(candidate, reply=reply, work=replace(candidate.work, message=reply.message))
+
+
+def _adds_nothing(repository: Repository, work: Work, given: str) -> bool:
+    """Return True if `work` has exactly the files of the commit `given`, merged with the target."""
+    git = repository.clone.git
+    if not (work.base and repository.obtain(work.commit) and repository.obtain(given)):
+        return False
+    if git.is_ancestor(work.base, given):
+        return git.tree(given) == git.tree(work.commit)
+    with suppress(GitError):  # a conflict, or git older than 2.38
+        return git.text("merge-tree", "--write-tree", work.base, given) == git.tree(work.commit)
+    return False
+
+
+def _inherit(candidate: Candidate) -> Reply:
+    """Copy the previous landing's results to this one."""
+    context = candidate.context
+    store = context.store
+    work = candidate.work
+    task = store.task(tasks.attempts_of(candidate.task)[-2], follow=True)
+    landing = store.task(tasks.landing_id(task.task_id), follow=True)
+    saved = store.handover(landing.task_id).checkpoint
+    earlier = work_in(stored_output(store, task.task_id)) or work
+    reply = lenient.convert(saved, Reply, key=_KEY) or Reply(earlier.message)
+    if state := pull_request_state.read(saved):
+        reply = replace(reply, checked=state.checked)
+    if review := review_in(saved):
+        checkpoint.save(context, CHECKPOINT_KEY, replace(review, commit=work.commit, branch=work.branch))
+        if review.approvers:
+            reply = replace(reply, approved=reply.approved or review.commit)
+    checkpoint.save(context, verdicts.KEY, verdicts.saved_in(saved))
+    checkpoint.save(context, _KEY, reply)
+    return reply
