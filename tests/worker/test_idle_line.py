@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import psycopg
 import pytest
@@ -24,6 +25,7 @@ class Fleet:
         self.workers = []
         self.serving = []
         self.claims = 0
+        self.polls = 0
         self.started = asyncio.Queue()
         self.may_finish = asyncio.Event()
 
@@ -38,17 +40,25 @@ class Fleet:
             self.workers.append(worker)
             self.serving.append(asyncio.ensure_future(worker.serve()))
         await self.settle()
-        # A notice without details makes all workers claim, after which they know each other.
-        claims = self.claims
-        with psycopg.connect(self.dsn) as connection:
-            connection.execute("notify tessera")
-        while self.claims < claims + len(self.workers):
-            await asyncio.sleep(0.01)
-        await self.settle()
 
     async def settle(self):
-        while sum(line._name in line._waiting for line in self.lines) < len(self.workers):
-            await asyncio.sleep(0.01)
+        """Wait until all workers are in line, and agree about its order.
+
+        A worker that has missed a notice catches up at a poll. These workers never poll, so a notice without
+        details makes them all claim.
+        """
+        while True:
+            for _ in range(100):
+                if len(self.lines) == len(self.workers) and all(map(self.is_agreed, self.lines)):
+                    return
+                await asyncio.sleep(0.01)
+            self.polls += 1
+            with psycopg.connect(self.dsn) as connection:
+                connection.execute("notify tessera")
+
+    def is_agreed(self, line):
+        copies = [other._waiting for other in self.lines if other._group == line._group]
+        return line._name in line._waiting and all(copy == line._waiting for copy in copies)
 
     async def run(self, count, kind="k", **fields):
         self.store.enqueue_batch([dict(queue="q", kind=kind, brief={}, **fields)] * count)
@@ -99,11 +109,12 @@ def test_a_lone_task_wakes_one_of_twelve_workers(running, patient):
     async def main():
         async with running(12) as fleet:
             fleet.may_finish.set()
-            fleet.claims = 0
+            fleet.claims = fleet.polls = 0
             for _ in range(24):
                 await fleet.run(1)
                 await fleet.settle()
-            assert fleet.claims <= 24 * 4  # two each, unless a busy machine makes the listener start again
+            claims = fleet.claims - 12 * fleet.polls
+            assert claims <= 24 * 4  # two each, unless a busy machine makes the listener start again
 
     asyncio.run(main())
 
@@ -120,13 +131,28 @@ def test_a_worker_waits_neither_for_other_kinds_nor_for_stopped_workers(running,
     async def main():
         async with running(3) as fleet:
             await fleet.add(1, kind="rare")
+            fleet.may_finish.set()
             assert await fleet.run(1, kind="rare")
+            await fleet.settle()
             for worker in fleet.workers[:2]:
                 worker.finish()
             await asyncio.gather(*fleet.serving[:2])
-            while fleet.lines[2]._waiting != [fleet.lines[2]._name]:
+            while any(name != line._name for line in fleet.lines for name in line._waiting):
                 await asyncio.sleep(0.01)
             assert await fleet.run(1)
+
+    asyncio.run(main())
+
+
+def test_a_claim_that_outlasts_its_worker_does_not_rejoin_the_line():
+    async def main():
+        notices = Mock()
+        line = idle_line.IdleLine(notices, "worker", ["q"], HOUR, wake=Mock())
+        stopping = asyncio.Event()
+        stopping.set()
+        await line.close_after(stopping)
+        line.join("k")
+        notices.publish.assert_not_called()
 
     asyncio.run(main())
 

@@ -47,6 +47,7 @@ class IdleLine:
         self._called = asyncio.Event()  # since this worker's last claim began
         self._timer: asyncio.TimerHandle | None = None
         self._may_be_listed = False  # by the others
+        self._is_closed = False
         self._announced_at = -inf
         self._heard_at = -inf
         notices.subscribe(self._hear)
@@ -57,6 +58,8 @@ class IdleLine:
 
     def join(self, filters: object) -> None:
         """Announce an empty claim. Workers with equal `filters` must be able to claim the same tasks."""
+        if self._is_closed:  # the claim began before the worker stopped
+            return
         group = sha256(repr((sorted(self._queues), self._poll_seconds, filters)).encode()).hexdigest()[:16]
         if group != self._group:
             self.leave()
@@ -86,6 +89,7 @@ class IdleLine:
     async def close_after(self, stopping: asyncio.Event) -> None:
         """Leave the line for good when the worker stops."""
         await stopping.wait()
+        self._is_closed = True
         if sending := self.leave():
             await asyncio.wait([sending], timeout=PATIENCE_SECONDS)
         self._group = ""

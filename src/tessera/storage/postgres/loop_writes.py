@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
 from typing import Protocol
@@ -34,6 +36,8 @@ class PostgresLoopWrites(RemoteLoopWrites):
         self._channel = channel
         self._calls: WeakValueDictionary[str, asyncio.Event] = WeakValueDictionary()
         self._subscriber: Callable[[CommitSummary], None] | None = None
+        self._unsent: deque[IdleWorker] = deque()
+        self._sending = threading.Lock()
 
     def on_call(self, permit: str, called: asyncio.Event) -> bool:
         self._calls[permit] = called
@@ -46,7 +50,12 @@ class PostgresLoopWrites(RemoteLoopWrites):
     def publish(self, idle: IdleWorker) -> asyncio.Future[None] | None:
         if not self._channel.is_listening:
             return None
-        return self._loop.run_in_executor(self._threads, self._channel.publish, idle)
+        self._unsent.append(idle)
+        return self._loop.run_in_executor(self._threads, self._publish_oldest)
+
+    def _publish_oldest(self) -> None:
+        with self._sending:  # a worker would stay in line if its leaving overtook its joining
+            self._channel.publish(self._unsent.popleft())
 
     def _on_commit(self, news: CommitSummary) -> None:
         if news.called and (called := self._calls.get(news.called)):
