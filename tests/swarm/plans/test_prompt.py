@@ -97,6 +97,49 @@ def test_the_order_applies_to_queued_items_and_is_remembered(project: Project, u
     assert not any(queued(project).values())
 
 
+def stop(project: Project, name: str, how: str = "cancelled") -> None:
+    (task,) = (task for task in project.store.tasks("fixes").tasks if name in task.brief["do"].split())
+    if how == "cancelled":
+        project.store.cancel(task.task_id, "Not needed")
+    while project.store.task(task.task_id).state != how:
+        lease = project.store.claim("fixes", "w")
+        project.store.submit(lease.task_id, lease.fencing_token, {}, str(lease.fencing_token), ok=False)
+
+
+def dependencies(project: Project) -> dict[str, list[str]]:
+    tasks = project.store.tasks("fixes").tasks
+    names = {task.task_id: task.brief["do"].split()[2] for task in tasks}
+    return {names[task.task_id]: [names[each] for each in task.depends_on] for task in tasks}
+
+
+@pytest.mark.parametrize("how", ["cancelled", "dead"])
+def test_the_order_passes_over_items_that_cannot_run(project: Project, up: Up, how: str) -> None:
+    top = "- [ ] Add the home page id=home\n- [ ] Add the help page after=home\n"
+    up("", top=top)
+    stop(project, "home", how)
+    up("news shop", "o", top=top)
+    assert dependencies(project) == {"home": [], "help": ["home"], "news": [], "shop": ["news"]}
+    assert ASKED not in up("news shop", top=top)
+
+
+def test_an_order_continues_before_its_cancelled_end(project: Project, up: Up) -> None:
+    up("home help", "o")
+    stop(project, "help")
+    up("home help news")
+    assert dependencies(project)["news"] == ["home"]
+
+
+def test_a_failure_in_a_chosen_order_keeps_blocking_what_follows(project: Project, up: Up) -> None:
+    up("home help news", "o")
+    stop(project, "home", "dead")
+    assert ASKED not in up("home help news")
+    assert dependencies(project) == {"home": [], "help": ["home"], "news": ["help"]}
+
+
+def test_the_summary_is_printed_once(up: Up) -> None:
+    assert up("home help").count("tasks from plan.md") == 1
+
+
 def test_dropping_spares_other_plans_and_can_be_undone(project: Project, up: Up) -> None:
     up("hmoe help")
     project.store.claim("fixes", "killed")

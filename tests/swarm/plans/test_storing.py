@@ -12,7 +12,7 @@ import tessera
 from tessera import Tessera
 from tessera.core.errors import Unavailable
 from tessera.swarm.dependencies import task_status
-from tessera.swarm.plans import preview, reading, storing, tasks
+from tessera.swarm.plans import comparison, preview, reading, storing, tasks
 from tests.swarm.plans.test_graph import phases
 
 
@@ -277,7 +277,9 @@ def test_joins_survive_progress(lists: Lists) -> None:
     assert lists.work(1) == ["Step 0"]
     plan = phases(102)
     plan.items[1].skipped = "done"
-    assert storing.store(lists.store, plan, tasks.of(plan, "q"), "q").totals == {storing.Status.QUEUED: 203}
+    assert storing.store(lists.store, plan, tasks.of(plan, "q"), "q").totals == {
+        comparison.Status.QUEUED: 203
+    }
     titles = lists.work()
     assert [title for title in titles if title != "(join)"] == [f"Step {n % 102}" for n in range(1, 204)]
     assert titles.count("(join)") == 3

@@ -1,4 +1,4 @@
-"""Expand unique prefixes of task ids, and the names that plans give their items with `id=`.
+"""Expand unique prefixes of task ids, the numbers of plan items, and the names that `id=` gives those.
 
 A command first tries the id exactly as the user typed it, and uses this module only if that attempt fails. An
 exact id therefore costs no extra request.
@@ -41,7 +41,7 @@ def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> di
 def expand(store: Tessera, prefix: str) -> str:
     """Expand an abbreviated task id to the full id.
 
-    Return `prefix` unchanged if it is already a full id, or is neither the start of an id nor a plan's `id=`.
+    Return `prefix` unchanged if it is already a full id, or is neither the start of an id nor a plan item.
 
     Raise `NotFound`, listing the candidates, if `prefix` is ambiguous. For ids that users chose, that
     includes a prefix that ends in the middle of a number, so `job-1` never expands to `job-10`.
@@ -58,7 +58,8 @@ def expand(store: Tessera, prefix: str) -> str:
     first = tasks[0].task_id
     splits_number = first[len(prefix) - 1 : len(prefix) + 1].isdigit() and not _GENERATED.fullmatch(first)
     if len(tasks) == 1 and not (page.tasks and splits_number):
-        click.echo(f"Using task {first}.", err=True)
+        title = "" if page.tasks else f" ({visible(shortened(tasks[0].title, 60))})"
+        click.echo(f"Using task {first}{title}.", err=True)
         return first
     lines = [
         f"  {task.task_id}  {'waiting' if task.wait_reason else state_word(task.state)}  "
@@ -66,23 +67,15 @@ def expand(store: Tessera, prefix: str) -> str:
         for task in tasks
     ]
     more = ["  and more"] if page.next else []
-    which = "these start with it" if page.tasks else "these have it as their `id=` in a plan"
+    which = "these start with it" if page.tasks else "these have it as their number or `id=`"
     raise NotFound("\n".join([f"no task has the id {prefix!r}; {which}:", *lines, *more]))
 
 
 def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
-    """Return the newest task of each plan item that has the setting `id=key`."""
-    from tessera.swarm.plans.identity import ID_PREFIX, source_in
-    from tessera.swarm.plans.matching import StoredTasks
+    """Return the newest task of each plan item that has the setting `id=key`, or the number `key`."""
+    from tessera.swarm.plans import lookup
 
-    found = {
-        source.id: task.task_id
-        for queue in store.queues()
-        if store.find_tasks(limit=1, queue=queue.name, id_prefix=ID_PREFIX).tasks
-        for task in StoredTasks(store, queue.name).by_id.values()
-        if (source := source_in(task.brief)) and source.key == key
-    }
-    return [store.find_tasks(limit=1, id_prefix=task_id).tasks[0] for task_id in found.values()]
+    return [store.find_tasks(limit=1, id_prefix=task_id).tasks[0] for task_id in lookup.task_ids(store, key)]
 
 
 def is_unknown(store: Tessera, task_id: str) -> bool:

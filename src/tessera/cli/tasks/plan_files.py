@@ -95,7 +95,7 @@ def enqueue(
     With `in_words`, items become tasks in words, unless they have the fields of a tracker's export.
     """
     from tessera.cli.common import plan_readings
-    from tessera.swarm.plans import matching, preview, storing, tasks
+    from tessera.swarm.plans import comparison, matching, preview, storing, tasks
     from tessera.swarm.supervisor.advice import Advice
     from tessera.swarm.supervisor.reruns import Reruns
 
@@ -138,7 +138,7 @@ def enqueue(
     click.echo(preview.summary(name, plan, planned, counts), err=True)
     if dry_run:
         return []
-    return [task.task_id for task in planned if counts.statuses[task.item] is not storing.Status.HELD]
+    return [task.task_id for task in planned if counts.statuses[task.item] is not comparison.Status.HELD]
 
 
 def _has_task_fields(head: str) -> bool:

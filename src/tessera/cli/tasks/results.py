@@ -133,7 +133,7 @@ def _named_task(store: Tessera, name: str) -> TaskView | None:
         store.tasks(name, limit=1)
     except (NotFound, Forbidden, InvalidRequest):
         # Only generated ids can be abbreviated, so that a mistyped queue never selects a task.
-        task_id = expand(store, name) if name.startswith("t_") else name
+        task_id = expand(store, name) if name.startswith("t_") or name.lstrip("#").isdigit() else name
         if is_unknown(store, task_id) and not name.startswith("t_"):
             raise
         return retries.current(store, store.task(task_id))

@@ -3,28 +3,51 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 import click
+from msgspec import structs
 
 from tessera.cli.common import options, plan_readings
 from tessera.cli.workers import plan_prompt
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.runtime import Runtime
+from tessera.features.queue.models import TaskView
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.plans import chosen_order, identity, matching, preview, reading, storing, tasks
+from tessera.swarm.plans import (
+    chosen_order,
+    comparison,
+    difference,
+    doubts,
+    identity,
+    matching,
+    preview,
+    reading,
+    storing,
+    tasks,
+)
 from tessera.swarm.plans.model import Item, Plan
 from tessera.swarm.plans.removed_items import was_removed
-from tessera.swarm.supervisor import default_store
+from tessera.swarm.supervisor import default_store, last_run, plan_record
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
+from tessera.swarm.supervisor.plan_record import StoredPlan
 from tessera.swarm.supervisor.report import Run
 from tessera.swarm.supervisor.reruns import Reruns
 from tessera.swarm.supervisor.target_check import Target
+
+
+class Edit(NamedTuple):
+    """How a plan differs from its stored tasks, and the plan's part of the run's report."""
+
+    changes: list[difference.Change]
+    refused: list[str]
+    run: Run
 
 
 class PlanFile:
@@ -40,27 +63,29 @@ class PlanFile:
         sequential: bool,
         rerun: Collection[str] = (),
         checkout: Checkout | None = None,
-        open_store: Callable[[], Tessera] | None = None,
+        open_store: Callable[[], AbstractContextManager[Tessera]] | None = None,
+        may_ask: bool = True,
     ) -> None:
         """Read the plan at `path`. If it is invalid, raise `InvalidRequest` with the line number.
 
         `checkout` is the repository that the agents work on. The plan may be in a different one.
-        `open_store` is called only for a doubtful plan, to find out whether it is already stored.
+        `open_store` is called only for a doubtful plan, to find out whether it is already stored. If it is
+        not, the user is asked how to read it, provided that `may_ask` is set.
         """
         self._path = path
         self._queue = queue
         self._rerun = rerun
-        self._confirmed: Reruns | None = None
+        self._reruns: Reruns | None = None
+        self._shown_summary = ""
+        signature = reading.signature(path)
         plan = reading.read(path, format, encoding)
         plan.is_sequential |= sequential
-        self._plan = plan_readings.settled(
-            plan, lambda: _stored(plan, queue, open_store) if open_store else set()
+        settle = plan_readings.settled if may_ask else doubts.settled
+        self._plan = settle(plan, stored=lambda: _stored(plan, queue, open_store) if open_store else set())
+        self.version = StoredPlan(
+            str(path.resolve()), self._plan.given_format, encoding, sequential, signature
         )
-        self._flags = [
-            *(("--format", self._plan.given_format) if self._plan.given_format else ()),
-            *(("--encoding", encoding) if encoding else ()),
-            *(("--sequential",) if sequential else ()),
-        ]
+        self._flags = self.version.flags()
         self._plan.is_sequential |= sequential
         root = identity.repository_of(path.resolve())
         if checkout is not None and root is not None and root not in checkout.directories():
@@ -98,51 +123,97 @@ class PlanFile:
 
         Nothing is written. Return False if the user quits.
         """
-        self._confirmed = self._recall(store, target, advice)
-        history = self._confirmed.history
-        plan = replace(self._plan, remarks=[*self._plan.remarks])  # comparing modifies a plan and its tasks
-        planned = tasks.of(plan, self._queue)
-        counts = storing.compare(store, plan, planned, self._queue, history)
-        root = target.checkout.root
-        removed = {task.task_id for task in counts.unmatched if was_removed(task, self._path, root)}
+        history = self._recall(store, target, advice).history
+        plan, planned, counts = self._compare(store, history)
+        removed = {task.task_id for task in self._removed(counts.unmatched, target)}
         if not (counts.has_changes or removed):
             return True
         click.echo(preview.proposal(str(self._path), plan, planned, counts, removed), err=True)
-        to_run = sum(status not in storing.NOT_RUN for status in counts.statuses.values())
+        self._shown_summary = preview.summary(str(self._path), plan, planned, counts)
+        to_run = sum(status not in comparison.NOT_RUN for status in counts.statuses.values())
         answer = plan_prompt.ask(
             runtime,
             can_order=to_run > 1 and not plan.is_sequential,
             can_drop=bool(removed) and is_admin(store),
         )
         if answer.orders:
-            self._put_in_order()
+            self._put_in_order(store, history)
         if answer.drops:
             history.dropped = removed
         return answer is not plan_prompt.QUIT
 
     def store(self, store: Tessera, target: Target, advice: Advice, say: Callable[[str], object]) -> Run:
         """Store the tasks, report how many are new, and return the plan's part of the run's report."""
-        reruns = self._confirmed or self._recall(store, target, advice)
-        counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history)
-        say(preview.summary(str(self._path), self._plan, self.tasks, counts))
-        for line in (*preview.warnings(self._plan), *reruns.notices(), *_unlisted(counts, advice)):
+        reruns = self._recall(store, target, advice)
+        with plan_record.exclusive(target.checkout):
+            counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history)
+            kept = frozenset(task.task_id for task in self._removed(counts.unmatched, target))
+            late = self._too_late(counts, target, advice)
+            self.version = structs.replace(self.version, kept=kept, refused=frozenset(counts.refused + late))
+            plan_record.set_stored(target.checkout, self.version)
+        summary = preview.summary(str(self._path), self._plan, self.tasks, counts)
+        if summary != self._shown_summary:
+            say(summary)
+        warnings = [*preview.warnings(self._plan), *(f"warning: {text}" for text in late[:LINES_MAX])]
+        for line in (*warnings, *reruns.notices(), *_unlisted(counts, advice)):
             say(line)
         return reruns.run(self.tasks, counts)
 
-    def _put_in_order(self) -> None:
-        chosen_order.choose(self._plan)
+    def edit(self, store: Tessera, target: Target, advice: Advice) -> Edit:
+        """Compare the plan with its stored tasks. A later `store` makes these changes, including removals."""
+        reruns = self._recall(store, target, advice)
+        _, planned, counts = self._compare(store, reruns.history)
+        removed = self._removed(counts.unmatched, target)
+        refused = counts.refused + self._too_late(counts, target, advice)
+        if removed and not is_admin(store):
+            refused.append(f"only an admin key can cancel the tasks of removed items ({len(removed):,})")
+            removed = []
+        reruns.history.dropped = {task.task_id for task in removed}
+        return Edit(difference.changes_of(planned, counts, removed), refused, reruns.run(planned, counts))
+
+    def apply(self, checkout: Checkout, url: str, key: str | None, advice: Advice) -> None:
+        """Print and store an edit. Raise `InvalidRequest` if no agents have ever run in `checkout`."""
+        run, target = last_run.find(checkout.root)
+        if target is None or not (run or plan_record.stored(checkout.root)):
+            raise InvalidRequest("no agents have run here yet: omit --apply to start them")
+        with options.opened(url, key, makes=False) as store:
+            for line in difference.lines(self.edit(store, target, advice).changes):
+                click.echo(line)
+            self.store(store, target, advice, click.echo)
+        click.echo(f"If no agents are running: {advice.command('up')}")
+
+    def _compare(
+        self, store: Tessera, history: comparison.History
+    ) -> tuple[Plan, list[tasks.PlannedTask], comparison.Counts]:
+        plan = replace(self._plan, remarks=[*self._plan.remarks])  # comparing modifies a plan and its tasks
+        planned = tasks.of(plan, self._queue)
+        return plan, planned, storing.compare(store, plan, planned, self._queue, history)
+
+    def _removed(self, unmatched: list[TaskView], target: Target) -> list[TaskView]:
+        return [task for task in unmatched if was_removed(task, self._path, target.checkout.root)]
+
+    def _too_late(self, counts: comparison.Counts, target: Target, advice: Advice) -> list[str]:
+        return [
+            f"{preview.title_of(task)!r} has left the plan, but its work is about to land. "
+            f"To stop it: {advice.command('cancel', task.task_id)}"
+            for task in self._removed(counts.unmatched_landings, target)
+        ]
+
+    def _put_in_order(self, store: Tessera, history: comparison.History) -> None:
+        chosen_order.choose(store, self._plan, self._queue, history)
         self.tasks = tasks.of(self._plan, self._queue)
 
     def _recall(self, store: Tessera, target: Target | None, advice: Advice) -> Reruns:
         """Apply what earlier runs have left: a chosen order, and finished items that may need `--rerun`."""
-        if chosen_order.was_chosen(store, self._plan, self._queue):
-            self._put_in_order()
-        is_at_root = target is None or target.checkout.root == Path.cwd()
-        arguments = [str(self._path if is_at_root else self._path.absolute()), *self._flags]
-        reruns = Reruns(store, self._plan, self._queue, target, advice, arguments, self._rerun)
-        if reruns.history.ticked:
-            self.tasks = tasks.of(self._plan, self._queue)
-        return reruns
+        if self._reruns is None:
+            is_at_root = target is None or target.checkout.root == Path.cwd()
+            arguments = [str(self._path if is_at_root else self._path.absolute()), *self._flags]
+            self._reruns = Reruns(store, self._plan, self._queue, target, advice, arguments, self._rerun)
+            if chosen_order.was_chosen(store, self._plan, self._queue):
+                self._put_in_order(store, self._reruns.history)
+            elif self._reruns.history.ticked:
+                self.tasks = tasks.of(self._plan, self._queue)
+        return self._reruns
 
 
 def _next_target() -> Target | None:
@@ -166,13 +237,13 @@ def surroundings(url: str) -> tuple[config.Swarm | None, str]:
     return config.read(file) if file.exists() else None, url
 
 
-def _stored(plan: Plan, queue: str, open_store: Callable[[], Tessera]) -> set[Item]:
+def _stored(plan: Plan, queue: str, open_store: Callable[[], AbstractContextManager[Tessera]]) -> set[Item]:
     with suppress(NotFound), open_store() as store:
         return matching.stored_unasked(store, plan, queue)
     return set()
 
 
-def _unlisted(counts: storing.Counts, advice: Advice) -> Iterator[str]:
+def _unlisted(counts: comparison.Counts, advice: Advice) -> Iterator[str]:
     for task in counts.unlisted[:LINES_MAX]:
         title = preview.title_of(task)
         cancel = advice.command("tasks", "cancel", task.task_id, "--reason", "Not needed")

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("tasks", required=False, type=click.Path(exists=True, path_type=Path))
 @click.option("--dry-run", is_flag=True, help="Print the tasks and what is skipped, and exit.")
+@click.option("--apply", is_flag=True, help="Apply the plan for agents that are already running, and exit.")
 @click.option("--sequential", is_flag=True, help="Make each task wait for the one before it.")
 @click.option("--format", metavar="NAME", help="The format of TASKS. Default: detected.")
 @click.option("--encoding", metavar="NAME", help="The encoding of TASKS, if it is not Unicode.")
@@ -46,6 +47,7 @@ def up(
     key_file: str | None,
     tasks: Path | None,
     dry_run: bool,
+    apply: bool,
     sequential: bool,
     format: str | None,
     encoding: str | None,
@@ -68,6 +70,9 @@ def up(
     In a terminal, a new or changed plan is shown first. One key starts it, runs it in order, drops the queued
     items that have left the file, or quits. Without a key, it starts after 30 seconds.
 
+    If you edit the plan while the agents run, the difference is shown, and one key or --apply applies it.
+    That also cancels the tasks of removed items.
+
     \b
     A line of the plan may end with settings:
       after=ID           wait until the task ID has finished
@@ -89,10 +94,11 @@ def up(
     Example:
       tessera up tasks.md --dry-run
       tessera up tasks.md --drain
+      tessera up tasks.md --apply
       tessera up --app migrate.py:migrate
       tessera up
     """
-    from tessera.cli.workers import plan_files
+    from tessera.cli.workers import plan_files, plan_watch
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.repository import Repository
@@ -105,11 +111,13 @@ def up(
     from tessera.swarm.supervisor.up import RunningSwarm
     from tessera.worker.command_handler import store_environment
 
-    if tasks is None and (dry_run or sequential or format or encoding or rerun):
+    if tasks is None and (dry_run or apply or sequential or format or encoding or rerun):
         raise click.UsageError(
-            "--dry-run, --sequential, --rerun, --format and --encoding need a plan file,"
+            "--dry-run, --apply, --sequential, --rerun, --format and --encoding need a plan file,"
             " as in `tessera up tasks.md`"
         )
+    if apply and (drain or app or given or unit or launchd):
+        raise click.UsageError("--apply starts no agents: omit --drain, --app, --unit and --launchd")
     advice = Advice(_store_flags(url, key_file))
     read_plan = partial(
         plan_files.PlanFile,
@@ -136,6 +144,9 @@ def up(
     plan = None if tasks is None else read_plan(tasks, swarm.queues[0], checkout=checkout)
     listed = plan.tasks if plan else []
     validation.require_agents_for(listed, swarm)
+    if plan and apply:
+        plan.apply(checkout, default_store.find(checkout, url), _service_key(url, key_file), advice)
+        return
     env = {**os.environ, **store_environment(url, key_file)}
     workers = _app_workers(app, given, checkout)
     if unit or launchd:
@@ -165,7 +176,8 @@ def up(
                 _confirm(partial(plan.confirm, store, target, advice, runtime), signals, drain=drain)
             running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers)
             run = plan.store(store, target, advice, say) if plan else Run()
-            succeeded = running.run(signals, run, drain=drain)
+            watch = plan_watch.start(plan, swarm, repository, store, advice, say)
+            succeeded = running.run(signals, run, watch, drain=drain)
             if workers and workers.task:
                 if problem := workers.report(store, click.echo):
                     raise click.ClickException(problem)

@@ -7,13 +7,18 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.names import LEFT_PLAN
 from tessera.library import Tessera
-from tessera.swarm.plans import identity, matching, tasks
-from tessera.swarm.plans.model import Plan
+from tessera.swarm.plans import graph, identity, matching, tasks
+from tessera.swarm.plans.comparison import History, Status
+from tessera.swarm.plans.model import Item, Plan
 
 
-def choose(plan: Plan) -> None:
-    """Make each of a plan's tasks wait for the one before it."""
+def choose(store: Tessera, plan: Plan, queue: str, history: History) -> None:
+    """Make each of a plan's tasks wait for the last one before it that can run."""
+    if not plan.is_sequential:
+        plan.out_of_order = _stalled(replace(plan, remarks=[]), matching.StoredTasks(store, queue), history)
     plan.is_sequential = True
     plan.has_chosen_order = True
     plan.remarks = [remark for remark in plan.remarks if remark.text != tasks.UNORDERED]
@@ -33,3 +38,31 @@ def was_chosen(store: Tessera, plan: Plan, queue: str) -> bool:
         return False
     matched, _ = matching.match(replace(plan, remarks=[]), stored)
     return not ordered.isdisjoint(matched.values())
+
+
+def _stalled(plan: Plan, stored: matching.StoredTasks, history: History) -> frozenset[Item]:
+    """Return the items of an unordered plan that have failed or were cancelled, and those that need them.
+
+    An item is omitted if an earlier order has made a task wait for it, because that task may need its work.
+    """
+    matched, _ = matching.match(plan, stored)
+    latest = {item: task for item, task_id in matched.items() if (task := stored.latest(task_id))}
+    items = {task.task_id: item for item, task in latest.items()}
+    stalled: set[graph.PlanStep] = set()
+    awaited: set[Item | None] = set()
+    for step in graph.steps_of(plan):
+        task = latest.get(step.item)
+        if not stalled.isdisjoint(step.after) or (
+            not step.is_join and _has_stopped(step.item, task, history)
+        ):
+            stalled.add(step)
+        if task and not step.is_join and stored.unfinished(task.task_id):
+            before = {items.get(each.task_id) for each in map(stored.latest, task.depends_on) if each}
+            awaited |= before - {each.item for each in step.after}
+    return frozenset(step.item for step in stalled if not step.is_join and step.item not in awaited)
+
+
+def _has_stopped(item: Item, task: TaskView | None, history: History) -> bool:
+    if item in history.statuses:
+        return item in history.holding or history.statuses[item] in (Status.FAILED, Status.CANCELLED)
+    return task is not None and task.state in ("dead", "cancelled") and task.cancel_reason not in LEFT_PLAN

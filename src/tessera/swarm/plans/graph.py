@@ -49,6 +49,7 @@ def steps_of(plan: Plan) -> list[PlanStep]:
     steps: list[PlanStep] = []
     joins: dict[tuple[PlanStep, ...], PlanStep] = {}
     last: dict[_Node, Sequence[PlanStep]] = {}  # the steps that must finish before a node is reached
+    previous: Sequence[PlanStep] = ()
     for node in _in_order(plan, sources):
         item = plan.items[node[0]]
         is_end = node[1]
@@ -57,13 +58,15 @@ def steps_of(plan: Plan) -> list[PlanStep]:
         if is_end and len(before) > 1:
             implied = {earlier for step in after for earlier in step.after}
             after = tuple(step for step in after if step not in implied)
-        if plan.is_sequential:
-            after = steps[-1:]
-        elif len(after) > DEPENDENCIES_PER_TASK_MAX:
+        if plan.is_sequential:  # the previous task stands for all dependencies that are in the order
+            after = (*previous, *(step for step in after if step.is_join or step.item in plan.out_of_order))
+        if len(after) > DEPENDENCIES_PER_TASK_MAX:
             after = _joined(item, after, joins, steps)
         if is_end and item.is_open:
             steps.append(PlanStep(item, after))
             after = (steps[-1],)
+            if item not in plan.out_of_order:
+                previous = after
         last[node] = after
     return _without_unused_joins(steps)
 

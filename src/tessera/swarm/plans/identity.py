@@ -52,6 +52,7 @@ class Source(Struct, frozen=True, omit_defaults=True):
     checkout: str = ""  # the directory that `file` is relative to, unless it is the agents' repository
     was_ticked: bool = False  # the user asked for this task although the item is marked as done
     in_order: bool = False  # the user chose to run the plan in order
+    number: int = 0  # as the preview shows it, counted for each queue; tasks stored before 0.7 have none
 
 
 class Names:
@@ -133,6 +134,12 @@ def replacement_id(planned_id: str, stored_id: str) -> str:
 def source_in(brief: object) -> Source | None:
     """Return the plan item reference stored in a task's input, or None if there is none."""
     return lenient.convert(brief, Source, key=SOURCE)
+
+
+def number_in(brief: object) -> int:
+    """Return the number of the plan item in a task's input, or 0 if it has none."""
+    source = source_in(brief)
+    return source.number if source else 0
 
 
 def text_digest(text: str) -> str:

@@ -96,6 +96,7 @@ class Plan:
     remarks: list[Remark] = field(default_factory=list)
     is_sequential: bool = False  # each item waits for the one before it
     has_chosen_order: bool = False  # it is sequential because the user chose that in a terminal
+    out_of_order: frozenset[Item] = frozenset()  # items that cannot run, which the chosen order passes over
     is_declared_parallel: bool = False
     is_excerpt: bool = False  # an export, whose references may lead to items outside it
     unordered_steps: Place | None = None  # the start of numbered tasks for which the file states no order

@@ -8,8 +8,8 @@ from typing import Final
 
 from tessera.core.text.safe_text import visible
 from tessera.features.queue.models import TaskView
+from tessera.swarm.plans.comparison import NOT_RUN, Counts, Status
 from tessera.swarm.plans.model import Item, Plan, Remark
-from tessera.swarm.plans.storing import NOT_RUN, Counts, Status
 from tessera.swarm.plans.tasks import PlannedTask
 
 WARNINGS_MAX: Final = 10  # in a real run
@@ -21,10 +21,11 @@ _TITLE_CHARS_MAX: Final = 200
 def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = None) -> str:
     """Render the plan's items as an indented tree, followed by all notes and warnings.
 
-    Tasks are numbered in the order in which a single agent would run them.
+    New tasks are numbered in the order in which a single agent would run them, and keep their numbers.
     """
     tasks = {task.item: task for task in planned if not task.is_join}
-    names = {task.task_id: f"#{number}" for number, task in enumerate(tasks.values(), 1)}
+    numbers = counts.numbers if counts else {item: number for number, item in enumerate(tasks, 1)}
+    names = {task.task_id: name_of(task.task_id, numbers.get(item, 0)) for item, task in tasks.items()}
     sizes: dict[str, int] = {}
     for join in (task for task in planned if task.is_join):
         sizes[join.task_id] = sum(sizes.get(name, 1) for name in join.request["depends_on"])
@@ -108,6 +109,11 @@ def proposal(
             lines.append(f"  and {len(others) - _NAMED_MAX:,} more")
     lines.append(summary(file, plan, planned, counts))
     return "\n".join(filter(None, lines))
+
+
+def name_of(task_id: str, number: int) -> str:
+    """Return what commands call a plan item's task: its number if it has one, and otherwise its id."""
+    return f"#{number}" if number else task_id
 
 
 def title_of(task: TaskView) -> str:

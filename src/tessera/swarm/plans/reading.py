@@ -12,6 +12,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.text_decoding import TextReader
 from tessera.swarm.plans.formats import markdown, structured
+from tessera.swarm.plans.identity import digest
 from tessera.swarm.plans.model import Place, Plan, Remark
 
 BYTES_MAX: Final = 16 << 20  # of a file, or of a directory's files together
@@ -40,6 +41,16 @@ def read(path: Path, format: str | None = None, encoding: str | None = None) -> 
     plan = parse(text_of(path, encoding), str(path), format)
     plan.given_encoding = encoding
     return plan
+
+
+def signature(path: Path) -> str:
+    """Return a value that changes whenever a plan's file or directory is edited, or "" if it is missing."""
+    try:
+        files = _markdown_files(_tasks_directory(path)) if path.is_dir() else [path]
+        stats = [(file.name, file.stat()) for file in files]
+    except OSError:
+        return ""
+    return digest(*(f"{name} {stat.st_size} {stat.st_mtime_ns} {stat.st_ctime_ns}" for name, stat in stats))
 
 
 def text_of(path: Path, encoding: str | None = None) -> str:
@@ -88,7 +99,7 @@ def _check_format(format: str | None) -> None:
 
 
 def _read_directory(path: Path, format: str | None, encoding: str | None) -> Plan:
-    directory = next(filter(Path.is_dir, (path / "backlog" / "tasks", path / "tasks")), path)
+    directory = _tasks_directory(path)
     files = _markdown_files(directory)
     listed = path / "tasks.md"
     if listed in files:  # a feature of spec-kit, Kiro or OpenSpec
@@ -109,6 +120,10 @@ def _read_directory(path: Path, format: str | None, encoding: str | None) -> Pla
     if format not in (None, plan.format):
         raise InvalidRequest(f"{path}: a directory cannot be read as {format}. Pass the path of a plan file")
     return plan
+
+
+def _tasks_directory(path: Path) -> Path:
+    return next(filter(Path.is_dir, (path / "backlog" / "tasks", path / "tasks")), path)
 
 
 def _markdown_files(directory: Path) -> list[Path]:

@@ -5,10 +5,7 @@ Every write is idempotent and dependencies are stored first, so an interrupted r
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
-from enum import StrEnum
 from functools import cached_property
 from itertools import groupby
 from typing import Final
@@ -21,80 +18,12 @@ from tessera.features.user_tasks.names import CLOSED_IN_PLAN, LEFT_PLAN, REPLACE
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
 from tessera.swarm.plans import JOIN_KIND, identity, matching
+from tessera.swarm.plans.comparison import ENQUEUED, UNSTARTED, WRITTEN, Counts, History, Status
 from tessera.swarm.plans.model import Item, Plan
 from tessera.swarm.plans.tasks import JOIN_PREFIX, PlannedTask
 
-_UNSTARTED: Final = ("ready", "waiting")
 _FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a swarm's agent saves
 _WORKED_ON: Final = "\n\nEarlier tasks have worked on these steps. Check what the repository already has:"
-
-
-class Status(StrEnum):
-    """The result of comparing a plan item with its stored task. The values are shown to the user."""
-
-    NEW = "new"
-    DONE = "already done"
-    QUEUED = "already queued"
-    UPDATED = "updated"  # its text or priority is edited in place
-    REPLACED = "replaced"  # the store cannot edit dependencies, locks or the effect class
-    FAILED = "failed earlier"
-    CANCELLED = "cancelled earlier"
-    MISSING = "not in the target"
-    UNKNOWN = "of unknown outcome"
-    AGAIN = "to run again"
-    HELD = "held back"  # it needs an item that is not done and has no task, so it gets none either
-
-
-_ENQUEUED: Final = (Status.NEW, Status.REPLACED, Status.AGAIN)
-_WRITTEN: Final = (*_ENQUEUED, Status.UPDATED)
-NOT_RUN: Final = (Status.DONE, Status.FAILED, Status.CANCELLED, Status.MISSING, Status.UNKNOWN, Status.HELD)
-
-
-@dataclass
-class History:
-    """What is known about a plan's items beyond the states of their stored tasks.
-
-    Attributes:
-        statuses: The items that are not done, although their tasks are done or have been removed.
-        holding: Those of them whose dependents must not be enqueued.
-        ticked: The items that run again although the file marks them as done.
-        dropped: The ids of the tasks to cancel, because the user has removed their items.
-    """
-
-    statuses: dict[Item, Status] = field(default_factory=dict)
-    holding: set[Item] = field(default_factory=set)
-    ticked: set[Item] = field(default_factory=set)
-    dropped: set[str] = field(default_factory=set)
-
-
-@dataclass
-class Counts:
-    """The result of comparing a plan with the tasks in a queue.
-
-    Attributes:
-        statuses: The status of each unfinished plan item, such as new or already queued.
-        unmatched: Unfinished tasks in the queue that came from a plan but are not in this one.
-        closed: The ids of the unstarted tasks that are cancelled because their items are no longer open.
-    """
-
-    statuses: dict[Item, Status] = field(default_factory=dict)
-    unmatched: list[TaskView] = field(default_factory=list)
-    closed: set[str] = field(default_factory=set)
-
-    @property
-    def unlisted(self) -> list[TaskView]:
-        """The tasks in `unmatched` that are not running."""
-        return [task for task in self.unmatched if task.state in _UNSTARTED]
-
-    @property
-    def has_changes(self) -> bool:
-        """True if storing the plan enqueues, edits or cancels a task."""
-        return bool(self.closed) or any(status in _WRITTEN for status in self.statuses.values())
-
-    @property
-    def totals(self) -> Counter[Status]:
-        """The number of plan items with each status, such as new or done."""
-        return Counter(self.statuses.values())
 
 
 def compare(
@@ -135,6 +64,7 @@ class _Changes:
         self._cancelled: dict[str, str] = {}  # the reason for each id
         self._fingerprints: dict[str, int] = {}
         self._overtaken: list[str] = []  # in a chosen order, what the previous item does not wait for
+        self._last_number = max((identity.number_in(task.brief) for task in stored.from_plans), default=0)
         self.counts = Counts()
         matched, self._sources = matching.match(plan, stored)
         listed = {*matched.values()}
@@ -146,21 +76,25 @@ class _Changes:
                 self._add_in_place_of(task, matched.get(task.item), parts[task.item])
         for item in (item for item in plan.items if item.skipped):
             # An item that was stored separately keeps its task if the merged text cannot reach an agent.
-            if self.counts.statuses.get(item.merged_into or item) in (None, *_WRITTEN):
+            if self.counts.statuses.get(item.merged_into or item) in (None, *WRITTEN):
                 self._close(item, [matched.get(item), *parts.get(item, {}).values()])
         listed.update(task_id for ids in parts.values() for task_id in ids.values() if task_id)
-        for old in self._unfinished(each.task_id for each in stored.from_plans if each.task_id not in listed):
+        unlisted = [each.task_id for each in stored.from_plans if each.task_id not in listed]
+        self.counts.unmatched_landings = self._landing(unlisted)
+        for old in self._unfinished(unlisted):
             if old.task_id in history.dropped:
                 self._cancelled[old.task_id] = CLOSED_IN_PLAN
-                self.counts.closed.add(old.task_id)
+                self.counts.closed[old.task_id] = old
             else:
                 self.counts.unmatched.append(old)
 
     def write(self) -> None:
-        self._cancel()
+        """Apply the changes. Agents may have started or finished some tasks since those were read."""
+        self._keep(self._cancel())
         for task_id, task in self._edited.items():
             fields = {name: task.request[name] for name in ("brief", "title", "priority")}
-            self._store.edit_tasks([task_id], **fields)
+            if self._store.edit_tasks([task_id], **fields).passed_over:
+                self.counts.statuses[task.item] = self._refuse_change(task.item, task_id)
         needed: set[str] = set()
         for task in reversed(self._new.values()):
             if not task.is_join or task.task_id in needed:
@@ -169,18 +103,43 @@ class _Changes:
             if task.task_id in needed:
                 self._store.enqueue(task.request)
 
-    def _close(self, item: Item, task_ids: Iterable[str | None]) -> None:
+    def _keep(self, ended: set[str]) -> None:
+        """Withdraw the replacements of tasks that ended before they could be cancelled."""
+        kept: dict[str, str] = {}  # from the replacement's id to the stored one
+        for task in list(self._new.values()):
+            old = self.counts.outdated.get(task.item)
+            if old and old.task_id in ended and not task.is_join:
+                kept[task.task_id] = old.task_id
+                del self._new[task.task_id]
+                task.task_id = old.task_id
+                self.counts.statuses[task.item] = self._refuse_change(task.item, old.task_id)
+            elif after := task.request.get("depends_on"):
+                task.request["depends_on"] = [kept.get(each, each) for each in after]
+        for task_id in sorted(ended & self.counts.closed.keys()):
+            self.counts.unmatched_landings.append(self.counts.closed.pop(task_id))
+
+    def _close(self, item: Item, task_ids: Sequence[str | None]) -> None:
         """Cancel the unstarted tasks of an item that was ticked, or is skipped for another reason."""
-        for task in self._unfinished(task_ids):
+        for task in (*self._unfinished(task_ids), *self._landing(task_ids)):
             source = identity.source_in(task.brief)
             if source and source.was_ticked:
                 continue
             if self._may_replace([task]):
                 self._cancelled[task.task_id] = CLOSED_IN_PLAN
-                self.counts.closed.add(task.task_id)
+                self.counts.closed[task.task_id] = task
             else:
-                why = "has already started" if self._may_edit else "can be cancelled only with an admin key"
-                self._plan.warn(item, f"is skipped ({item.skipped}), but its task {task.task_id} {why}")
+                started = f"has already started. To stop it: tessera cancel {task.task_id}"
+                why = started if self._may_edit else "can be cancelled only with an admin key"
+                self._refuse(item, f"is skipped ({item.skipped}), but its task {task.task_id} {why}")
+
+    def _refuse(self, item: Item, why: str) -> None:
+        self._plan.warn(item, why)
+        self.counts.refused.append(self._plan.remarks[-1].text)
+
+    def _refuse_change(self, item: Item, task_id: str) -> Status:
+        command = f"retry {task_id} -m" if self._store.task(task_id).state == "done" else f"tell {task_id}"
+        self._refuse(item, f"has already started, so changes do not reach it. Use: tessera {command} TEXT")
+        return Status.QUEUED
 
     def _add_in_place_of(
         self, task: PlannedTask, stored_id: str | None, parts: dict[Item, str | None]
@@ -205,6 +164,13 @@ class _Changes:
         found = (self._stored.unfinished(task_id) for task_id in task_ids if task_id)
         return [task for task in found if task and task.queue == self._queue]
 
+    def _landing(self, task_ids: Iterable[str | None]) -> list[TaskView]:
+        found = (self._stored.latest(task_id) for task_id in task_ids if task_id)
+        return [task for task in found if task and self._is_landing(task)]
+
+    def _is_landing(self, task: TaskView) -> bool:
+        return task.state == "done" and task.task_id in self._history.landing
+
     def _may_replace(self, tasks: Sequence[TaskView]) -> bool:
         return not tasks or (self._may_edit and not any(map(self._has_started, tasks)))
 
@@ -212,7 +178,7 @@ class _Changes:
         request = task.request
         is_held = not self._holding.isdisjoint(request.get("depends_on", ()))
         after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
-        after += self._overtaken[: DEPENDENCIES_PER_TASK_MAX - 1]
+        after = list(dict.fromkeys([*after, *self._overtaken]))[:DEPENDENCIES_PER_TASK_MAX]
         if "depends_on" in request:
             request["depends_on"] = after
         if task.is_join and is_held:
@@ -228,18 +194,30 @@ class _Changes:
             task_id = request["brief"][identity.SOURCE]["id"] = self._sources[task.item].id
             status = self._history.statuses.get(task.item) or self._status(task, stored_id, after, is_held)
             task_id = self._id_for(task, status, stored_id or task_id)
-            if is_held and status in _ENQUEUED:
+            if is_held and status in ENQUEUED:
                 status = Status.HELD
             if status is Status.HELD or task.item in self._history.holding:
                 self._holding.add(task.task_id)
             if task.item in self._history.ticked:
                 request["brief"][identity.SOURCE]["was_ticked"] = True
-            if status in _ENQUEUED:
+            if status in ENQUEUED:
                 self._new[task_id] = task
             self.counts.statuses[task.item] = status
+            self._number(task, stored_id, status)
         self._register(task, task_id)
-        if self._plan.has_chosen_order:
+        if self._plan.has_chosen_order and task.item not in self._plan.out_of_order:
             self._overtaken = self._overtaken_by(task_id, after)
+
+    def _number(self, task: PlannedTask, stored_id: str | None, status: Status) -> None:
+        """Give an item the number that it had before, so that an old preview never names another task."""
+        old = self._stored.latest(stored_id) if stored_id else None
+        number = identity.number_in(old.brief) if old else 0
+        if not number and status in WRITTEN:
+            self._last_number += 1
+            number = self._last_number
+        if number:
+            task.request["brief"][identity.SOURCE]["number"] = number
+            self.counts.numbers[task.item] = number
 
     def _overtaken_by(self, task_id: str, after: list[str]) -> list[str]:
         """Return the tasks in `after` that are not done, and that `task_id` has started ahead of."""
@@ -276,6 +254,8 @@ class _Changes:
             return Status.NEW
         old = self._stored.latest(stored_id)
         if old is None or old.state == "done":
+            if old and self._is_landing(old) and _has_new_text(task, old):
+                self._refuse_change(task.item, old.task_id)
             return Status.DONE
         if old.state == "cancelled":
             return Status.REPLACED if old.cancel_reason in LEFT_PLAN else Status.CANCELLED
@@ -295,19 +275,16 @@ class _Changes:
             or (source is not None and list(source.alone) != task.item.alone)
             or (source is not None and old.brief.get(REPORT, False) != task.item.is_report)
         )
-        has_new_text = source is not None and request["brief"]["do"] != old.brief.get("do")
-        if not (has_new_rules or has_new_text or request["priority"] != old.priority):
+        if not (has_new_rules or _has_new_text(task, old) or request["priority"] != old.priority):
             return Status.QUEUED
         if self._has_started(old):
-            self._plan.warn(
-                task.item, f"has already started, so changes do not reach it. Add a note to {old.task_id}"
-            )
-            return Status.QUEUED
+            return self._refuse_change(task.item, old.task_id)
         if not self._may_edit:
-            self._plan.warn(
+            self._refuse(
                 task.item, "has changed, but stays as it was stored. Only an admin key can update it"
             )
             return Status.QUEUED
+        self.counts.outdated[task.item] = old
         if has_new_rules:
             self._cancelled[old.task_id] = REPLACED
             return Status.REPLACED
@@ -326,7 +303,7 @@ class _Changes:
         that the task's dependencies are not merged yet. Nor does a checkpoint that a retry has inherited,
         unless it holds an agent's final result, in which case no agent would read the new text.
         """
-        if task.state not in _UNSTARTED or task.children:
+        if task.state not in UNSTARTED or task.children:
             return True
         if not (task.attempts or task.requeued_from):
             return False
@@ -359,8 +336,8 @@ class _Changes:
             total += self._fingerprints[task_id]
         return total
 
-    def _cancel(self) -> None:
-        """Cancel the tasks that an edit of the plan has replaced or closed.
+    def _cancel(self) -> set[str]:
+        """Cancel the tasks that an edit of the plan has replaced or closed. Return those that are done now.
 
         A join task, which does no work and only bundles dependencies, is cancelled too if it waits for a
         cancelled task. Dependents are cancelled first, because cancelling their dependency would let them
@@ -371,5 +348,11 @@ class _Changes:
             is_obsolete_join = task.kind == JOIN_KIND and not obsolete.keys().isdisjoint(task.depends_on)
             if task.task_id in self._cancelled or is_obsolete_join:
                 obsolete[task.task_id] = self._cancelled.get(task.task_id, REPLACED)
+        missed: set[str] = set()
         for reason, task_ids in groupby(reversed(obsolete), obsolete.__getitem__):
-            self._store.cancel_tasks(list(task_ids), reason)
+            missed.update(self._store.cancel_tasks(list(task_ids), reason).passed_over)
+        return {task_id for task_id in missed if self._store.task(task_id).state == "done"}
+
+
+def _has_new_text(task: PlannedTask, old: TaskView) -> bool:
+    return identity.source_in(old.brief) is not None and task.request["brief"]["do"] != old.brief.get("do")

@@ -13,9 +13,9 @@ from tessera.features.user_tasks.removed import LookupsWithRemoved, Removed
 from tessera.features.user_tasks.stored import Landed
 from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
-from tessera.swarm.dependencies.task_status import Status, UserTask
+from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
 from tessera.swarm.lifecycle.work import stored_output
-from tessera.swarm.plans import matching
+from tessera.swarm.plans import identity, matching
 from tessera.swarm.plans.model import DONE, Item, Plan
 from tessera.swarm.supervisor.target_check import Target, TaskIds
 
@@ -30,6 +30,7 @@ class Earlier:
         retry: The `tessera` arguments that continue the stored task. Empty if it needs a new task.
         holds: True if the item's dependents must wait, although the store has no task for them to wait for.
         is_lost: True if its work has landed, and is certainly gone.
+        number: The item's number in the preview, if it has one.
     """
 
     task_ids: TaskIds
@@ -41,6 +42,17 @@ class Earlier:
     retry: tuple[str, ...] = ()
     holds: bool = False
     is_lost: bool = False
+    number: int = 0
+
+
+def landing_ids(store: Tessera, queue: str, target: Target) -> set[str]:
+    """Return the ids of the tasks whose first round has ended, and whose work has yet to reach `target`."""
+    with suppress(Forbidden, NotFound, ScopeDenied):  # the landing queue is missing or unreadable
+        tasks = [task for task in task_status.of_queue(store, queue) if task.status in UNFINISHED]
+        continued = [tuple(task.task_ids) for task in tasks if task.last is not task.first]
+        verdicts = target.check(dict.fromkeys(continued))  # a landing ticks its item before its task ends
+        return {task_id for ids, verdict in verdicts.items() if not verdict.commit for task_id in ids}
+    return set()
 
 
 def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) -> dict[Item, Earlier]:
@@ -64,6 +76,8 @@ def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) 
             found[item] = Earlier(ids, last_id, Status.LANDED, landed=task.landed, is_stored=True)
         elif latest is None or (task and latest.state == "done"):
             found[item] = _follow(store, task_id)
+        if latest and item in found:
+            found[item] = replace(found[item], number=identity.number_in(latest.brief))
     if target is not None:
         found |= _missing(found, target)
     return {

@@ -109,7 +109,8 @@ def only_one(path: Path) -> Iterator[None]:
     Raise `InvalidRequest` if another process holds the lock.
     """
     running = InvalidRequest(
-        "the agents of this repository are already running: stop them with `tessera down`"
+        "the agents of this repository are already running: stop them with `tessera down`,"
+        " or give them a new or edited plan with `tessera up FILE --apply`"
     )
     with locked(path, busy=running) as fd:
         os.ftruncate(fd, 0)

@@ -19,7 +19,7 @@ from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
 from tessera.swarm.lifecycle.listing import with_id
 from tessera.swarm.lifecycle.work import title_of
 from tessera.swarm.runners.costs.task_costs import spent_on
-from tessera.swarm.supervisor import reported
+from tessera.swarm.supervisor import plan_record, reported
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.next_steps import NextSteps
 from tessera.swarm.supervisor.target_check import Target, Verdict
@@ -94,13 +94,14 @@ class Totals(Struct, frozen=True):
     has_costs: bool  # False if no agent has ever reported any, as with scripts
 
 
-class Report(Struct, frozen=True):
+class Report(Struct, frozen=True, omit_defaults=True):
     """A run's tasks, oldest first, and its totals by queue. `target` is None if git was not consulted."""
 
     started_at: str | None
     target: str | None
     tasks: list[Row]
     totals: dict[str, Totals]
+    plan_edit: plan_record.PlanEdit | None = None
 
 
 def read(
@@ -125,7 +126,8 @@ def read(
         elif is_missing or row.task_id in own:
             rows.append(row)
     totals = {queue: _totals(store, queue, rows, run.started_at or None) for queue in run.queues}
-    return Report(run.started_at or None, target.branch if target else None, rows, totals)
+    edit = plan_record.edit(target.checkout.root) if target else None
+    return Report(run.started_at or None, target.branch if target else None, rows, totals, edit)
 
 
 def verdicts_of(tasks: Iterable[UserTask], target: Target) -> dict[str, Verdict]:

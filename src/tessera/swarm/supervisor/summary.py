@@ -11,6 +11,7 @@ from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import shortened, visible
 from tessera.swarm.dependencies.task_status import Status, tally_of
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
+from tessera.swarm.supervisor.plan_record import PlanEdit
 from tessera.swarm.supervisor.progress import abridged
 from tessera.swarm.supervisor.report import Report, Row, Totals
 from tessera.swarm.supervisor.target_check import COMMIT_CHARS
@@ -59,6 +60,8 @@ def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[
     for status, heading in stopped.items():
         yield from layout.held_up(heading, [row for row in others if row.status is status])
     yield from layout.held_up("Waiting for you", [row for row in rows if row.needs_you])
+    if report.plan_edit:
+        yield from layout.plan_edit(report.plan_edit)
     yield Line()
     for queue, totals in report.totals.items():
         yield from map(Line, textwrap.wrap(f"{queue}: {_totals(totals)}", width, subsequent_indent="  "))
@@ -111,6 +114,12 @@ class _Layout:
             for purpose, command in row.commands.items():
                 yield from self._command(purpose, command)
         yield from self._more(sum(map(len, groups[limit:])))
+
+    def plan_edit(self, edit: PlanEdit) -> Iterator[Line]:
+        yield Line()
+        yield Line("Not applied", "bold")
+        yield Line(visible(f"  {edit.summary}"))
+        yield from self._command("To apply the edit", edit.command)
 
     def _excerpts(self, row: Row) -> Iterator[Line]:
         for excerpt in row.worth_reading[:EXCERPTS_MAX]:

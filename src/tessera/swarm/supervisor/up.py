@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
 
@@ -27,7 +27,16 @@ from tessera.swarm.lifecycle import other_clones, sharing
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.sandbox import choice
-from tessera.swarm.supervisor import console, job_control, last_target, leftovers, parts, reported, web_ui_key
+from tessera.swarm.supervisor import (
+    console,
+    job_control,
+    last_target,
+    leftovers,
+    parts,
+    plan_record,
+    reported,
+    web_ui_key,
+)
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
@@ -47,6 +56,22 @@ MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches f
 NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
 # Starts the line that is printed once the plan is stored and the preflight is over. The demo waits for it.
 STARTED: Final = "To see the agents and their questions"
+
+
+class WatchedPlan(Protocol):
+    """The run's plan file, which the user may edit."""
+
+    def poll(self) -> None:
+        """Report a new edit, or apply one that the user has accepted."""
+
+    def close(self) -> None:
+        """Stop reading from the terminal."""
+
+    def finish(self) -> None:
+        """Report a last edit, which no poll has seen."""
+
+    def updated(self, run: Run) -> Run:
+        """Return `run` with what the applied edits have changed about it."""
 
 
 class RunningSwarm:
@@ -106,7 +131,7 @@ class RunningSwarm:
         self._maintain_at_us = self._news_at_us = 0
         self._is_finishing = False
 
-    def run(self, signals: Signals, run: Run, *, drain: bool) -> bool:
+    def run(self, signals: Signals, run: Run, plan: WatchedPlan | None = None, *, drain: bool) -> bool:
         """Run the preflight checks, and then keep all processes running until a signal arrives.
 
         With `drain`, also stop when there is nothing left to do.
@@ -116,9 +141,9 @@ class RunningSwarm:
         `InvalidRequest` if the preflight checks fail.
         """
         with job_control.pausing(self._processes, self._store_url, self._runtime):
-            return self._run(signals, run, drain=drain)
+            return self._run(signals, run, plan, drain=drain)
 
-    def _run(self, signals: Signals, run: Run, *, drain: bool) -> bool:
+    def _run(self, signals: Signals, run: Run, plan: WatchedPlan | None, *, drain: bool) -> bool:
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
             for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
@@ -145,6 +170,9 @@ class RunningSwarm:
         try:
             while not signals.stop.is_set():
                 try:
+                    if plan:
+                        plan.poll()
+                        run = plan.updated(run)
                     if self._supervise(finish=signals.finish, drain=drain):
                         break
                     if not (signals.finish or self._drain.is_giving_up) and self._people.has_news():
@@ -153,7 +181,12 @@ class RunningSwarm:
                     self._say(f"retrying: {error}")
                 signals.stop.wait(POLL_SECONDS)
         finally:
+            if plan:
+                plan.close()
             stop_all(self._processes)
+        if plan:
+            plan.finish()
+            run = plan.updated(run)
         self._clean_up_after_all()
         with suppress(OSError):  # a full disk must not prevent the summary
             last_target.record(self._repository, self._swarm.queues, self._store.counts().as_of)
@@ -205,7 +238,7 @@ class RunningSwarm:
             self._warn_of_other_clones()
         if self._app and self._app.has_ended(self._store):
             return True
-        if drain and (self._drain.is_empty() or self._drain.is_stuck()) and self._has_polled():
+        if drain and self._has_drained() and self._has_polled():
             return True
         if (
             finish
@@ -216,6 +249,10 @@ class RunningSwarm:
         for process in self._processes:
             process.start_if_due()
         return False
+
+    def _has_drained(self) -> bool:
+        with plan_record.exclusive(self._repository.checkout):
+            return self._drain.is_empty() or self._drain.is_stuck()
 
     def _has_polled(self) -> bool:
         """Return True if the swarm is in sync with the forge (such as GitHub), so that `--drain` may exit.
