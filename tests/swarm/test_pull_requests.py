@@ -64,7 +64,7 @@ def head(swarm: ForgeSwarm, pull: Json) -> str:
 def accept(swarm: ForgeSwarm, pull: Json) -> None:
     """Let CI pass on a pull request, and approve it."""
     swarm.team.finish_ci(head(swarm, pull))
-    swarm.team.review(pull["number"], "approved", "Well done.")
+    swarm.team.review(pull["number"], "approved")
 
 
 def remote_refs(swarm: ForgeSwarm) -> list[str]:
@@ -164,7 +164,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     team.finish_ci(head(swarm, pull))
     swarm.reach("a", "review")
     team.push("main", {"later": "text"})
-    team.review(number, "approved", "Well done.")
+    team.review(number, "approved")
     lossy.drop_next("(PUT|POST) .*/merge(-async)?$")
     pull = swarm.reach("a", "landed", rounds=3)
     files = team.files()

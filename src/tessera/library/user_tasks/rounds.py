@@ -74,6 +74,11 @@ class Round:
         """True if a person has the task's branch."""
         return self.task.state != "done" and self.returned.get("causes", [])[-1:] == [Cause.TAKE_OVER]
 
+    @property
+    def has_pull_request(self) -> bool:
+        """True if the work has, or is about to get, a pull request."""
+        return bool(self.returned.get("pull_request") or self.checkpoint(self.last).get("pull_request"))
+
     def checkpoint(self, task: TaskView) -> dict[str, Any]:
         """Read the fields of a task's current checkpoint."""
         return _fields(self.store.handover(task.task_id).checkpoint)
@@ -99,8 +104,7 @@ class Round:
                 " to its work. Steer it with `tessera tell`, or repeat the workflow with"
                 " `tessera retry TASK --copy`"
             )
-        has_pull_request = self.returned.get("pull_request") or self.checkpoint(self.last).get("pull_request")
-        if has_pull_request and self.last.state != "done" and cause is not Cause.RESUMED:
+        if self.has_pull_request and self.last.state != "done" and cause is not Cause.RESUMED:
             raise InvalidState(
                 f"{self.original_id} has a pull request: comment on it, or push to its branch. To start"
                 " over, close the pull request first"

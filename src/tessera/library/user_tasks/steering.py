@@ -44,9 +44,12 @@ def delivery(current: Round) -> str:
     saved = current.checkpoint(current.task)
     is_finished = saved.get("finished") and saved.get("failures") == task.failures
     if is_finished or task.state not in UNFINISHED or current.is_taken_over:
+        task_id = current.original_id
+        advice = f'To have the task done again with your comment: tessera retry {task_id} -m "COMMENT"'
+        if current.has_pull_request and current.last.state in UNFINISHED:
+            advice = "Comment on its pull request instead"
         raise InvalidState(
-            f"no agent will read the message, because none works on {current.original_id} any more. To have"
-            f' the task done again with your comment: tessera retry {current.original_id} -m "COMMENT"'
+            f"no agent will read the message, because none works on {task_id} any more. {advice}"
         )
     if task.park_reason and task.state == "waiting":
         return "The agent receives it once the task's question is answered: tessera answer"

@@ -26,10 +26,9 @@ def apply(forge: Forge, store: Tessera, issue: Issue, comments: Sequence[Comment
             return True
         if not {*described.depends_on} <= {*text.dependencies_in(before)}:
             return False
-        has_started = (
-            len(task.task_ids) > 1 or last.task_id != task.task_ids[0] or last.failures or stored.parks
-        )
-        if has_started or store.handover(last.task_id).checkpoint is not None:
+        is_later_round = len(task.task_ids) > 1 or last.task_id != task.task_ids[0]
+        has_run = last.failures or stored.parks or stored.children
+        if is_later_round or has_run or store.handover(last.task_id).checkpoint is not None:
             return True
         if not issue_messages.received(store, stored):  # the new text would repeat them
             edit = {**stored.brief, "do": described.text}

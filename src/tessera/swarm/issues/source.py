@@ -187,7 +187,9 @@ class IssueSource:
         issue = self.listed.get(number)
         if issue and self._tasks.is_overruled(task):
             self._tasks.mark(task, has_ended=False)
-        if issue:
+        pushed = final.landing if final and final.landed and final.landed.pushed_to else None
+        was_reopened = pushed is not None and self._was_reopened(number, pushed)
+        if issue and not was_reopened:  # otherwise a new task gets the comments
             self._follow(issue, task)
         is_ignored = memory.is_edit_ignored and task.status in UNFINISHED
         state = (
@@ -205,8 +207,8 @@ class IssueSource:
                 number, Report(status + (status_comment.EDIT_IGNORED if is_ignored else ""), id_of(task))
             )
             memory.described = state
-        if final and final.landing and final.landed and final.landed.pushed_to:
-            if self._was_reopened(number, final.landing):
+        if pushed:
+            if was_reopened:
                 self._tasks.mark(task, has_ended=True)  # so that the next poll creates a new task
             else:
                 self._forge.close_issue(number)

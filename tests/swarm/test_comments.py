@@ -1,0 +1,291 @@
+"""Nothing lands before an agent has read the comments. With TESSERA_LONG, this also uses a real Gitea."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from contextlib import closing
+from unittest import mock
+
+import msgspec
+import pytest
+
+import tessera
+from tessera.swarm.attestation.verification import verify
+from tessera.swarm.forges.model import ForgeUnavailable
+from tessera.swarm.forges.rest import RestForge
+from tessera.swarm.landing.check import Checker
+from tessera.swarm.runners.committing import results
+from tests.support.last_release import released_source
+from tests.support.long_runs import LONG
+from tests.swarm.forge_swarm import ForgeSwarm
+from tests.swarm.forges.fixtures import *  # noqa: F403
+from tests.swarm.forges.team import TOKEN_VARIABLE
+from tests.swarm.landings import predicates
+from tests.swarm.project import Project
+from tests.swarm.shell_swarm import QUEUE
+from tests.swarm.test_review import APPROVE, Reviewer
+
+pytestmark = pytest.mark.costly
+MERGING = {"merge": True, "ci": False, "ignore_jobs": ("*",)}
+both_ways = pytest.mark.parametrize("rules", [None, MERGING], ids=["direct", "pull request"])
+# Takes the specs of an agent and a lander. Lands the first issue, and opens a pull request for the second.
+RELEASED = """
+import os, sys, msgspec, tessera
+from tessera.core.runtime import real_runtime
+from tessera.swarm import lander, poller
+from tessera.swarm.forges.connect import open_forge
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor.workers import agent_worker
+from tessera.worker.reports import Log
+
+class Reporter(Log):
+    def watch(self, handler, **_):
+        return handler
+
+agent, merging, waiting = msgspec.json.decode(sys.stdin.read(), type=list[WorkerSpec])
+runtime = real_runtime()
+store = tessera.open(os.environ["TESSERA_STORE"])
+for queue in ("fixes", "fixes.landing"):
+    store.define_queue(queue)
+forge = open_forge(merging.forge, os.environ, runtime)
+mirror = poller.Mirror(forge, store, merging, print, runtime)
+while not mirror.poll(lambda _: False):
+    pass
+for spec in (merging, waiting):
+    with agent_worker(agent, store, {}, print, runtime, Reporter(), breaker=None) as worker:
+        worker.run_once()
+    lander.create_worker(spec, store, print, runtime, None, True, forge=forge).run_once()
+"""
+
+
+@pytest.fixture(params=["github", "gitea"] if LONG else ["github"])
+def swarm(request, project, make_team, tmp_path):
+    """A swarm that merges without CI. Each run of its check adds a line to the file `checks`."""
+    team = make_team(request.param, protected=False)
+    swarm = ForgeSwarm(project, team)
+    swarm.rules = MERGING
+    swarm.landing["check"] = f"echo >> {tmp_path}/checks"
+    return swarm
+
+
+@pytest.fixture
+def clone(tmp_path):
+    """A second clone with an empty store."""
+    project = Project(tmp_path / "clone")
+    with closing(project.store):
+        yield project
+
+
+def land(swarm, task_id):
+    swarm.run_until(lambda: swarm.status(task_id) == "landed")
+
+
+def before_first(monkeypatch, owner, name, action):
+    """Run `action` before the first call of a function."""
+    function = getattr(owner, name)
+
+    def wrapper(*arguments, **options):
+        monkeypatch.setattr(owner, name, function)
+        action()
+        return function(*arguments, **options)
+
+    monkeypatch.setattr(owner, name, wrapper)
+
+
+def open_pull(swarm, task_id):
+    """Run until the task has a pull request, and only then allow merging. Return its number."""
+    rules = swarm.rules
+    swarm.rules = rules | {"merge": False}
+    number = swarm.reach(task_id, "review")["number"]
+    swarm.rules = rules
+    return number
+
+
+@both_ways
+@pytest.mark.parametrize("stage", ["committing", "submitting", "checking"])
+def test_a_comment_on_the_issue_changes_what_lands(swarm, monkeypatch, rules, stage):
+    swarm.rules = rules
+    issue, task_id = swarm.issue("Keep logs for 30 days", "echo 30 > days", "echo 90 > days; echo Now 90.")
+
+    def comment():
+        swarm.team.comment(issue, "Please use 90")
+        if stage != "checking":  # the landing does not depend on the poller
+            swarm.poll()
+
+    places = {
+        "committing": (results, "finish"),
+        "submitting": (results, "output"),
+        "checking": (Checker, "run"),
+    }
+    before_first(monkeypatch, *places[stage], comment)
+    land(swarm, task_id)
+    swarm.step()
+    assert swarm.team.files()["days"] == "90\n"
+    assert [prompt.count("Please use 90") for prompt in swarm.prompts(task_id)] == [0, 1]
+    assert ["> Now 90." in post for post in swarm.posts(issue)] == [False, True]
+
+
+def test_a_comment_from_the_tokens_owner_during_the_last_check_stops_the_merge(project, swarm, monkeypatch):
+    team = swarm.team
+    project.env[TOKEN_VARIABLE] = team.env[TOKEN_VARIABLE] = team.tokens["maintainer"]
+    issue, task_id = swarm.issue("Keep logs", "echo 30 > days", "echo 90 > days")
+    team.comment(open_pull(swarm, task_id), "LGTM")
+    team.push("main", {"later": ""})
+    before_first(monkeypatch, Checker, "run", lambda: team.comment(issue, "Please use 90"))
+    land(swarm, task_id)
+    assert (team.files()["days"], len(swarm.prompts(task_id))) == ("90\n", 2)
+
+
+def test_nothing_lands_while_the_issue_cannot_be_read(swarm):
+    swarm.rules = None
+    _, task_id = swarm.issue("Keep logs", "echo 30 > days")
+    swarm.step()
+    with mock.patch.object(RestForge, "issue", side_effect=ForgeUnavailable("down")):
+        swarm.step()
+    assert "cannot read the comments" in swarm.problem()
+    land(swarm, task_id)
+
+
+def test_the_text_of_an_approval_is_read_before_the_merge(swarm):
+    swarm.task("a", "echo 1 > old", "mv old new")
+    number = open_pull(swarm, "a")
+    swarm.team.review(number, "approved", "EVIL", by="outsider")
+    swarm.team.review(number, "approved", "Fine, but rename the file before merging")
+    swarm.reach("a", "landed", rounds=2)
+    assert ("new" in swarm.team.files(), "EVIL" in swarm.prompts("a")[1]) == (True, False)
+
+
+def test_remarks_cost_no_check_review_push_or_round(project, swarm, tmp_path):
+    team = swarm.team
+    team.protect(ci=False)
+    swarm.rules = MERGING | {"rounds": 1}
+    reviewer = Reviewer(swarm, tmp_path, APPROVE, APPROVE)
+    issue, task_id = swarm.issue("Add a", "echo 1 > a", "echo Gladly.", "echo 2 > a", "echo Much obliged.")
+    number = open_pull(swarm, task_id)
+    team.comment(issue, "Good to see this moving.")
+    swarm.run_until(lambda: swarm.posts(number))
+    team.comment(number, "Make it two.")
+    swarm.run_until(lambda: "Pushed" in swarm.posts(number)[-1])
+    head = team.pull(number)["head"]["sha"]
+    team.review(number, "approved", "Well done.")  # after the last round
+    pull = swarm.reach(task_id, "landed", rounds=4)
+
+    assert (pull["head"]["sha"], len(reviewer.prompts), (tmp_path / "checks").read_text()) == (
+        head,
+        2,
+        "\n\n",
+    )
+    assert "Good to see this moving." in reviewer.prompts[1]
+    assert ("Gladly." in swarm.posts(issue)[-1], "obliged" in swarm.posts(number)[-1]) == (True, True)
+    team.fetch()
+    assert "obliged" not in pull["body"] + team.git("log", "origin/main")
+    prompt = swarm.prompts(task_id)[-1]
+    assert ("may need no change" in prompt, "Fix this problem" in prompt) == (True, False)
+    assert verify(project.path, pull["merge_commit_sha"]).ok
+
+
+def test_a_reply_to_a_comment_on_the_pull_request_still_waits_for_a_later_approval(swarm, cli):
+    swarm.task("a", "echo 1 > a", "echo Understood.")
+    number = open_pull(swarm, "a")
+    assert "Comment on its pull request" in cli.run("tell", "a", "Wait.", code=1)
+    swarm.team.review(number, "approved")
+    swarm.team.comment(number, "Do not merge this yet.")
+    swarm.run_until(lambda: swarm.posts(number))
+    assert swarm.status("a") == "review"
+    swarm.team.comment(number, "/tessera accept")
+    swarm.reach("a", "landed", rounds=2)
+
+
+@both_ways
+def test_a_comment_ends_the_wait_for_a_review_and_a_reply_keeps_the_verdicts(
+    project, swarm, cli, tmp_path, rules
+):
+    swarm.rules = rules
+    reviewer = Reviewer(swarm, tmp_path, APPROVE, person=True)
+    issue, task_id = swarm.issue("Add a", "echo 1 > a", "echo Soon.", "echo Yes.")
+    swarm.run_until(lambda: project.store.questions(open=True).questions)
+    swarm.team.comment(issue, "When will this land?")
+    swarm.run_until(lambda: swarm.prompts(task_id)[1:] and project.store.questions(open=True).questions)
+    (asked,) = project.store.questions(open=True).questions
+    cli.run("review", "approve", task_id)
+    swarm.team.push("main", {"later": ""})
+    swarm.team.comment(issue, "Today?")
+    land(swarm, task_id)
+    assert (len(reviewer.prompts), len(swarm.prompts(task_id))) == (1, 3)
+    (facts,) = predicates(project, swarm.outcome(task_id)["landed"])
+    assert {each["commit"] for each in msgspec.to_builtins(facts)["approvals"]} == {asked.subject["commit"]}
+
+
+def test_text_that_a_dismissal_or_a_merge_overtakes_is_refused_aloud(swarm):
+    team = swarm.team
+    swarm.rules = MERGING | {"merge": False}
+    swarm.task("a", "echo 1 > a")
+    number = open_pull(swarm, "a")
+    team.dismiss(number, team.review(number, "approved", "Rename it."))
+    swarm.run_until(lambda: swarm.posts(number))
+    team.comment(number, "Make it two.")
+    team.merge(number)
+    swarm.reach("a", "landed", rounds=1)
+    dismissed, merged = swarm.posts(number)
+    assert ("was dismissed" in dismissed, "merged before" in merged) == (True, True)
+
+
+@pytest.mark.parametrize("ending", ["merge", "close"])
+def test_a_fresh_clone_waits_for_an_open_pull_request(swarm, clone, ending):
+    team = swarm.team
+    issue, task_id = swarm.issue("Add a", "echo 1 > a")
+    number = open_pull(swarm, task_id)
+    team.edit_issue(number, body="Merging this does not close the issue.")
+    dependent = team.open_issue("Use a", f"Depends on #{issue}", label=swarm.label)
+    swarm.move_to(clone)
+    swarm.run_until(lambda: swarm.posts(dependent))
+    swarm.step()
+    assert clone.store.tasks(QUEUE).tasks == []
+    status, notice = swarm.posts(issue)
+    assert task_id in status
+    assert all(team.pull(number)["html_url"] in text for text in (notice, swarm.messages[-1]))
+
+    getattr(team, ending)(number)
+    swarm.run_until(lambda: clone.store.tasks(QUEUE).tasks, agents=False)
+    started = [task.brief["forge_issue"]["number"] for task in clone.store.tasks(QUEUE).tasks]
+    assert started == ([dependent] if ending == "merge" else [issue, dependent])
+
+
+def test_a_strangers_pull_request_holds_no_issue(swarm):
+    team = swarm.team
+    branch = f"tessera-pr/{team.repository.partition('/')[2]}-issue-2-01234567"
+    team.push(branch, {"stale": ""})
+    team.open_pull(branch, body="<!-- tessera:begin 0 -->\nCloses #2\n<!-- tessera:end -->", by="outsider")
+    assert swarm.issue("Add a")[0] == 2
+
+
+def test_the_upgrade_starts_a_round_only_for_unread_text_on_unfinished_work(project, swarm, clone):
+    team = swarm.team
+    swarm.label = "agents"
+    ids = {}
+    for name in "ab":
+        issue = team.open_issue(f"Add {name}", label=swarm.label)
+        team.comment(issue, "An early comment")
+        ids[issue] = f"{team.repository.partition('/')[2]}-issue-{issue}"
+        swarm.scripts(ids[issue], f"echo 30 > {name}", f"echo 90 > {name}")
+    agent = {"command": f"sh -e {project.path.with_name('scripts')}/agent"}
+    specs = [swarm._spec(agent, swarm.landing), swarm._spec(None, swarm.landing)]
+    with mock.patch.dict(MERGING, merge=False):
+        specs.append(swarm._spec(None, swarm.landing))
+    project.store.close()
+    project.env["TESSERA_STORE"] = str(project.path.with_name("released.db"))
+    env = project.env | {"PYTHONPATH": str(released_source("03a7432c"))}
+    subprocess.run([sys.executable, "-c", RELEASED], input=msgspec.json.encode(specs), env=env, check=True)
+    project.store = tessera.open(env["TESSERA_STORE"])
+    assert [pull["state"] for pull in team.pulls()] == ["closed", "open"]
+    for issue in ids:
+        team.comment(issue, "Please use 90")
+
+    swarm.move_to(clone)
+    swarm.run_until(lambda: "already opened" in swarm.posts(2)[-1])
+    swarm.move_to(project)
+    land(swarm, ids[2])
+    assert [len(swarm.prompts(each)) for each in ids.values()] == [1, 2]
+    assert [swarm.prompts(ids[2])[1].count(text) for text in ("An early comment", "use 90")] == [1, 1]
+    assert [team.files()[name] for name in "ab"] == ["30\n", "90\n"]
