@@ -41,10 +41,31 @@ class Problem(Struct, frozen=True):
         return self.text + self.occasion
 
 
+class Target(Struct, frozen=True):
+    """The target branch's results for the essential jobs that have failed on a pull request."""
+
+    name: str = ""
+    failed: tuple[str, ...] = ()
+    pending: tuple[str, ...] = ()
+    is_repaired: bool = False  # a job no longer fails there, and the pull request lacks the repair
+    poll_seconds: float = 0  # when to read these results again
+
+    @property
+    def advice(self) -> str:
+        """What an agent needs to know about the failures, or an empty string."""
+        if not self.failed:
+            return ""
+        return (
+            f"On {self.name}, {named(self.failed)} also failed without your change."
+            " Fix that only if your task or a person asks for it."
+        )
+
+
 class Jobs:
     """The CI jobs of one commit, without those that the settings ignore."""
 
     def __init__(self, checks: Sequence[Check], rules: Rules, ignored: Sequence[str]) -> None:
+        self.target = Target()
         self._has_rules = bool(rules.required_checks)
         self._essential: list[Check] = []
         self._optional: list[Check] = []
@@ -66,7 +87,19 @@ class Jobs:
 
     def failure(self) -> Problem | None:
         """Return the failure of essential jobs, which is for an agent to fix."""
-        if failed := [check.name for check in self._essential if check.state == "failed"]:
+        return self._failure_of(self.own_failures())
+
+    def inherited(self) -> Problem | None:
+        """Return the failure of the essential jobs that also fail on the target."""
+        return self._failure_of(self.target.failed)
+
+    def own_failures(self) -> list[str]:
+        """Return the names of the essential jobs that have failed, apart from those that the target fails."""
+        failed = (check.name for check in self._essential if check.state == "failed")
+        return [name for name in failed if name not in self.target.failed]
+
+    def _failure_of(self, failed: Sequence[str]) -> Problem | None:
+        if failed:
             return Problem(f"{named(failed)} failed", FAILED, is_waivable=not self._has_rules)
         return None
 
