@@ -113,6 +113,9 @@ EDITS = {
         ("rs", "assert!((total(1) - 2.0).abs() < «1e-9¦1.0»);"),
         ("java", "assertEquals(2, total(1), «0.01¦1»);"),
         ("rb", "expect(total(1)).to be_within(«0.01¦1»).of(2)"),
+        ("rb", "«¦expect(shop).to receive(:total)\n  »expect(total(1)).to eq 2"),
+        ("js", "«¦expect.extend(lenient)\n  »expect(total(1)).toBe(2)"),
+        ("js", "«¦expect(1) ||\n  »expect(total(1)).toBe(2)"),
         ("sh", "«¦set +e\n»test $(total 1) = 2"),
     ],
 }

@@ -170,7 +170,8 @@ class _Comparison:
         if place.role is _Role.EXPECTED:
             return Effect.LOGIC if _has(ASSERTION, (place.callee,)) else Effect.EXPECTED
         if place.is_statement and not key and _has(r"assert\w*!?|expect", item[:2]):
-            return Effect.NONE
+            guards_next_line = item[-1] in ("|", "&")
+            return Effect.LOGIC if guards_next_line or _has("extend|receive", item) else Effect.NONE
         if not (self._is_data or all(is_literal(each) or re.fullmatch(_PLAIN, each) for each in flat)):
             return Effect.LOGIC
         if place.is_statement and ("=" in item or ":" not in item):

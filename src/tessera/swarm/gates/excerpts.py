@@ -74,7 +74,9 @@ def _edited(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
     """Yield the edits of existing tests, their data and the check, with mere adaptations last."""
     effects = gates.effects(before, after)
     added = "".join(edit.new for edit in gates.edits(before, after))
-    for edit in sorted(effects, key=lambda edit: -effects[edit].value):
+    additions = gates.additions(before, after)
+    others = (edit for edit in effects if edit not in additions)
+    for edit in sorted(others, key=lambda edit: -effects[edit].value):
         change = Change(edit.path, edit.old, edit.core)
         has_moved = edit.is_removal and edit.old.strip() in added
         if edit.is_setting:

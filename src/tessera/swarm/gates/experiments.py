@@ -38,7 +38,7 @@ class Experiments:
         self._results: dict[str, bool] = {}  # by tree
         self._effects = inspection.effects(tip, merged)
         self.edits = list(self._effects)
-        self.doubtful = [edit for edit in self.edits if self._effects[edit]]  # the others need no run
+        self.doubtful = inspection.doubtful(tip, merged)
 
     def judge(self, repairs: Sequence[Edit] = (), *, has_passed: bool = False) -> Judgement | None:
         """Judge the doubtful edits. Return None if the branch fails its own check, so that runs show nothing.

@@ -10,6 +10,7 @@ from typing import Final
 
 from tessera.core.credentials.redaction import Redactor
 from tessera.swarm.gates import check_commands, check_settings, removed_tests, unwanted_files
+from tessera.swarm.gates.additions.selection import additions_in
 from tessera.swarm.gates.edits import Edit, split
 from tessera.swarm.gates.effects import Effect, effect_of
 from tessera.swarm.gates.findings import Change, Finding, Rule
@@ -96,6 +97,28 @@ class Inspection:
             return {}
         names = self.names(tip, merged)
         return {edit: effect_of(edit, names) for edit in edits}
+
+    def additions(self, tip: str, merged: str) -> set[Edit]:
+        """Return the edits that only add tests or cases, although they are in or beside old ones."""
+
+        def search(word: str) -> dict[str, str]:
+            found = self._git.text("grep", "-lzIwF", "--no-color", "-e", word, tip, "--", exit_codes=(0, 1))
+            paths = [entry.removeprefix(f"{tip}:") for entry in found.split("\0") if entry]
+            texts = self._read(self._tree(tip).get(path, "") for path in paths)
+            command = {"the check.sh": self._check} if word in self._check else {}
+            return dict(zip(paths, texts, strict=True)) | command
+
+        return additions_in(self.edits(tip, merged), self._tree(tip), partial(self.text, tip), search)
+
+    def doubtful(self, tip: str, merged: str) -> list[Edit]:
+        """Return the edits that runs of the check must judge.
+
+        Additions need no run, unless they follow a failed check or may serve another doubtful edit.
+        """
+        edits = [edit for edit, effect in self.effects(tip, merged).items() if effect]
+        if edits and self.additions(tip, merged).difference(self.repairs(tip, merged)).issuperset(edits):
+            return []
+        return edits
 
     def names(self, tip: str, merged: str) -> Names:
         """Return the names in the changed files, apart from their tests and settings."""

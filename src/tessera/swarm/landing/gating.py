@@ -44,8 +44,9 @@ def hold_at_gates(
         found |= {each for each in gates.possible_findings(tip, merged) if fingerprint([each]) in proven}
     if Cause.PULL_REQUEST in candidate.causes:  # CI may have failed in tests that the check does not run
         effects = gates.effects(tip, merged)
-        unproven = (edit for edit in gates.repairs(tip, merged) if effects[edit])
-        found |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
+        unproven = {edit for edit in gates.repairs(tip, merged) if effects[edit]}
+        if unproven and not unproven <= gates.additions(tip, merged):
+            found |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
     if not found:
         return None
     fingerprints, commits = _approved(repository, candidate)
