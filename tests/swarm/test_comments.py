@@ -23,7 +23,7 @@ from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.forges.team import TOKEN_VARIABLE
 from tests.swarm.landings import predicates
 from tests.swarm.project import Project
-from tests.swarm.shell_swarm import QUEUE
+from tests.swarm.shell_swarm import QUEUE, QUEUES
 from tests.swarm.test_review import APPROVE, Reviewer
 
 pytestmark = pytest.mark.costly
@@ -217,6 +217,18 @@ def test_a_comment_ends_the_wait_for_a_review_and_a_reply_keeps_the_verdicts(
     assert {each["commit"] for each in msgspec.to_builtins(facts)["approvals"]} == {asked.subject["commit"]}
 
 
+def test_a_reopened_pull_request_does_not_repeat_a_finished_round(project, swarm):
+    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    number = open_pull(swarm, "a")
+    swarm.team.review(number, "approved", "Make it two.")
+    swarm.reach("a", "the agent", rounds=2)
+    project.store.cancel("land:again1:a", "Not now.")
+    swarm.reach("a", "failed")
+    swarm.team.reopen(number)
+    swarm.reach("a", "landed", rounds=2)
+    assert swarm.team.files()["a"] == "2\n"
+
+
 def test_text_that_a_dismissal_or_a_merge_overtakes_is_refused_aloud(swarm):
     team = swarm.team
     swarm.rules = MERGING | {"merge": False}
@@ -252,6 +264,25 @@ def test_a_fresh_clone_waits_for_an_open_pull_request(swarm, clone, ending):
     assert started == ([dependent] if ending == "merge" else [issue, dependent])
 
 
+def test_a_subtask_reads_the_issue_with_a_workers_key_and_holds_a_fresh_clone(project, swarm, clone):
+    store = project.store
+    issue, task_id = swarm.issue("Keep logs", "true")
+    (child,) = store.split(task_id, store.claim(QUEUE, "agent").fencing_token, [{"brief": {}}])
+    swarm.scripts(child, "echo 30 > days", "echo 90 > days")
+    key = store.issue_key(name="lander", queues=list(QUEUES), effect_classes=["read"]).key
+    swarm.lander_store = store.as_key(key)
+    open_pull(swarm, child)
+    swarm.move_to(clone)
+    swarm.run_until(lambda: "already opened" in swarm.posts(issue)[-1])
+
+    swarm.move_to(project)
+    swarm.lander_store = store.as_key(key)
+    swarm.team.comment(issue, "Please use 90")
+    land(swarm, child)
+    assert swarm.team.files()["days"] == "90\n"
+
+
+@pytest.mark.parametrize("swarm", ["github"], indirect=True)  # Gitea lets no stranger open it
 def test_a_strangers_pull_request_holds_no_issue(swarm):
     team = swarm.team
     branch = f"tessera-pr/{team.repository.partition('/')[2]}-issue-2-01234567"

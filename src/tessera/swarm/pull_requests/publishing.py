@@ -136,6 +136,7 @@ def _push(visit: Visit) -> Outcome | None:
     visit.save()
     if not tasks.is_held(visit.context) or not branches.push(commit, record.branch, head):
         return Postponed()
+    visit.state.is_unchanged = False
     visit.set_head(commit)
     return None
 

@@ -125,8 +125,13 @@ class StoppedTasks:
         found: dict[str, _Entry | None] = (
             {inherited.branch: _Entry(task, inherited, True)} if inherited else {}
         )
+        # Earlier landings do not know of the feedback that the last round has already dealt with.
+        last = chain.tasks[-1]
+        is_answered = last.state == "done" or _cause_of(last) == Cause.RESUMED
         for landing in chain.landings:
             is_current = landing.created_at >= restarted_at
+            if inherited and is_answered and is_current and landing.created_at < last.created_at:
+                continue
             saved = state.with_history(self._store, landing)
             if saved and (is_current or saved.record.number):
                 found[saved.record.branch] = (
