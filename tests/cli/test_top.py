@@ -197,15 +197,14 @@ def test_new_question_is_selected_automatically(store: Tessera, enqueue, url: st
 
 @pytest.mark.costly
 def test_agent_limits_queue_cannot_be_paused(store: Tessera, url: str, start_top) -> None:
-    """The `agent-limits` queue can be resumed but not paused, which would stop only the budget questions."""
+    """The `agent-limits` queue is listed only while it is paused, so that it can be resumed."""
     store.define_queue("agent-limits", paused=True)
     top = start_top(url)
     top.until("> q", "p pause q")
     top.press("\x1b[B")
     top.until("> agent-limits", "p resume agent-limits")
     top.press("p")
-    top.until("agent-limits is resumed", "q quit", without="agent-limits   q quit")
-    top.press("p")
+    top.until("agent-limits is resumed", "> q", "p pause q")
     assert top.end() == 0
     assert not any(queue.paused for queue in store.queues())
 
