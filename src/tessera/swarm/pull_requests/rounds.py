@@ -198,7 +198,8 @@ class Round:
                 if waived := everything if accepts else self._objections:
                     self._leave_unread(waived, "the new comments, because a person has accepted this work")
         state.handle(*accepts)
-        if accepts and asked is None and (inherited := self._jobs.inherited()):
+        inherited = self._jobs.inherited()
+        if accepts and asked is None and inherited and inherited.text in state.detail:  # it was reported
             state.handle(f"{ACCEPT} {inherited.key}{self._suffix}")
         if accepts and asked is not None:
             state.handle(*(f"{ACCEPT} {key}" for key in state.asked_about))
