@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from tessera.cli.workers import plan_watch
+from tessera.cli.workers import watched_plans
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
@@ -52,7 +52,8 @@ class WatchedSwarm:
         self.lines = []
         swarm = config.read(project.path / config.FILE)
         repository = Repository(project.path, real_runtime())
-        self.watch = plan_watch.start(None, swarm, repository, project.store, Advice(), self.lines.append)
+        self.watch = watched_plans.WatchedPlans(swarm, repository, project.store, Advice(), self.lines.append)
+        self.watch.start(None, project.env["TESSERA_STORE"])
 
     def edit(self, text, file="tasks.md"):
         self.project.write(file, text)
@@ -75,7 +76,7 @@ def watched(project, cli, monkeypatch):
     monkeypatch.chdir(project.path)
     monkeypatch.setenv("XDG_STATE_HOME", project.env["XDG_STATE_HOME"])
     monkeypatch.setattr(RunningSwarm, "run", lambda *_, **__: True)
-    monkeypatch.setattr(plan_watch, "REST_FACTOR", 0)
+    monkeypatch.setattr(watched_plans, "REST_FACTOR", 0)
     return WatchedSwarm(project, cli)
 
 
@@ -86,7 +87,7 @@ def test_an_edit_is_reported_once_and_applied_by_the_printed_command(watched, cl
     assert watched.edit(EDITED + "\n") == ""
     assert watched.tasks() == before
     assert APPLY in advice_in(cli.run("status"))
-    assert json.loads(cli.run("status", "--json"))["report"]["plan_edit"]["command"] == APPLY
+    assert json.loads(cli.run("status", "--json"))["report"]["plan_edits"][0]["command"] == APPLY
 
     cli.paste(APPLY)
     assert set(watched.tasks()) == {"home", "news", "shop"}
@@ -97,7 +98,7 @@ def test_an_edit_is_reported_once_and_applied_by_the_printed_command(watched, cl
 
 def test_an_undone_edit_and_the_tick_of_a_finished_item_need_nothing(watched, project, cli):
     watched.start(PLAN, "--sequential")
-    assert "tasks.md --sequential --apply" in watched.edit(EDITED)
+    assert APPLY in watched.edit(EDITED)
     lease = project.store.claim("fixes", "w")
     project.store.submit(lease.task_id, lease.fencing_token, {}, "key")
     assert watched.edit(PLAN.replace("[ ]", "[x]", 1)) == ""
@@ -148,9 +149,53 @@ def test_an_invalid_or_missing_plan_is_reported_and_stops_nothing(watched, proje
     assert watched.edit(EDITED).startswith(DIFFERENCE)
 
 
-def test_a_directory_is_watched(watched):
+def test_a_directory_and_a_plan_that_was_added_later_are_watched_apart(watched, project, cli):
     watched.start(file="feature/tasks.md", plan="feature")
-    assert "tessera up feature --apply" in watched.edit(EDITED, "feature/tasks.md")
+    project.write("feature/more.md", "- [ ] Add the cart page")
+    cli.run("up", "feature/more.md", "--apply")
+    (command,) = advice_in(watched.edit(EDITED, "feature/tasks.md"))
+    assert "cancel  #4" in watched.edit("- [x] Add the cart page", "feature/more.md")
+    assert "Not applied (2)" in cli.run("status")
+    cli.paste(command)
+    assert set(watched.tasks()) == {"home", "news", "shop", "cart"}
+
+
+def test_a_plan_whose_flags_are_unknown_is_reported_as_not_watched(watched, project, cli):
+    project.write("more.md", "- [ ] Add the cart page")
+    cli.run("enqueue-batch", "more.md", "--queue", "fixes")
+    watched.start()
+    assert "more.md are noticed only if" in watched.lines[0]
+
+
+def test_a_dry_run_and_another_store_change_nothing(watched, project, cli, tmp_path):
+    watched.start()
+    before = watched.tasks()
+    project.write("tasks.md", "- [ ] Add the home page")
+    assert "cancel  #2 Add the help page (removed)" in cli.paste(f"{APPLY} --dry-run")
+    assert "another store" in cli.run(*APPLY.split()[1:], "--store", str(tmp_path / "other.db"), code=1)
+    assert watched.tasks() == before
+
+
+def test_an_edit_of_a_failed_item_is_refused_with_a_command_that_works(watched, project, cli):
+    watched.start("- [ ] Add the home page")
+    while lease := project.store.claim("fixes", "w"):
+        project.store.submit(lease.task_id, lease.fencing_token, {}, str(lease.fencing_token), ok=False)
+    (command,) = advice_in(watched.edit("- [ ] Add the home page\n  In blue."))
+    cli.paste(command)
+    assert watched.tasks()["home"].state == "ready"
+
+
+def test_a_new_dependency_on_work_that_has_yet_to_land_is_an_edit(watched, project, cli):
+    watched.start("- [ ] Add the home page id=home")
+    home = watched.tasks()["home"].task_id
+    swarm = Swarm(project)
+    swarm.scripts(home, "echo home > home")
+    swarm.work()
+    for option in ("", "after=home"):
+        assert APPLY in watched.edit(f"- [ ] Add the home page id=home\n- [ ] Add the help page {option}")
+        cli.paste(APPLY)
+    assert list(watched.tasks()["help"].depends_on) == [home]
+    assert "No task changes" in cli.paste(APPLY)
 
 
 def test_a_long_edit_is_abridged(watched):
@@ -171,7 +216,7 @@ def test_a_task_that_ends_during_the_edit_does_not_run_twice(watched, project, c
 
     project.write("tasks.md", f"{edited}\n- [ ] Add the help page")
     with patch.object(storing._Changes, "write", overtaken):
-        assert "changes do not reach it" in cli.paste(f"{APPLY} --sequential")
+        assert "changes do not reach it" in cli.paste(APPLY)
     home, help_page = project.store.tasks("fixes").tasks
     assert list(help_page.depends_on) == [home.task_id]
 
@@ -221,6 +266,14 @@ def test_numbers_stay_with_their_items_and_commands_accept_them(watched, project
     assert "site-issue-1" in cli.run("cancel", "1", code=1)
 
 
+@pytest.mark.parametrize("item", ["- [{}] Add the {} page id={}", "### Task {2}: Add {1}\n- [{0}] Write it"])
+def test_a_number_never_overrules_those_of_the_plan(watched, cli, item):
+    watched.start("\n".join(map(item.format, "x  ", ("base", "home", "help"), "123")))
+    assert "write '#1'" in cli.run("cancel", "1", code=1)
+    assert "home" in cli.run("show", "#1")
+    assert "help" not in cli.run("cancel", "2", code=0 if "id=" in item else 1)
+
+
 def hold_agents(project):
     """Configure an agent that saves its prompt, once the returned file exists."""
     gate = project.path.with_name("gate")
@@ -264,5 +317,5 @@ def test_without_a_terminal_the_log_and_the_report_name_the_edit(project):
         gate.touch()
         rest = up.stderr.read()
         assert up.wait() == 0
-    assert f"Not applied\n  tasks.md was edited (1 to add)\n    To apply the edit: {APPLY}" in rest
+    assert f"Not applied (1)\n  tasks.md was edited (1 to add)\n    To apply the edit: {APPLY}" in rest
     assert "3 landed" in rest

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera.core.errors import NotFound, TesseraError
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied, TesseraError
 from tessera.core.states import state_word
 from tessera.core.text.safe_text import shortened, visible
 
@@ -50,9 +51,9 @@ def expand(store: Tessera, prefix: str) -> str:
         return prefix
     try:
         page = store.find_tasks(limit=_CANDIDATES_MAX, id_prefix=prefix)
-        tasks = page.tasks or _plan_items(store, prefix)
     except TesseraError:  # an older service cannot search by prefix
         return prefix
+    tasks = page.tasks or _plan_items(store, prefix)
     if not tasks:
         return prefix
     first = tasks[0].task_id
@@ -75,7 +76,9 @@ def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
     """Return the newest task of each plan item that has the setting `id=key`, or the number `key`."""
     from tessera.swarm.plans import lookup
 
-    return [store.find_tasks(limit=1, id_prefix=task_id).tasks[0] for task_id in lookup.task_ids(store, key)]
+    with suppress(Forbidden, InvalidRequest, ScopeDenied):
+        return [store.find_tasks(limit=1, id_prefix=each).tasks[0] for each in lookup.task_ids(store, key)]
+    return []
 
 
 def is_unknown(store: Tessera, task_id: str) -> bool:

@@ -596,7 +596,7 @@ def _status(dashboard: Dashboard) -> Renderable:
     if found:
         tables = (section for section in dashboard.sections if section.title == _PULL_REQUESTS)
         parts += _report_lines(found, {row.shown_id for table in tables for row in table.rows})
-    if problems or not (covered or (found and found.plan_edit)):
+    if problems or not (covered or (found and found.plan_edits)):
         parts += [Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()
     for problem in map(dashboard.names.problem, problems):

@@ -139,7 +139,8 @@ def requeue_many(
             from_failure=from_failure,
             progress=partial(_report_progress, len(task_ids)),
         )
-        if result.passed_over and click.get_current_context().info_name == "retry":
+        is_for_people = click.get_current_context().info_name == "retry" and not options.wants_json()
+        if result.passed_over and is_for_people:  # programs expect each id in `requeued` or `passed_over`
             parts = landing_hints.failed_parts(store, result.passed_over)
             for task_id in parts:
                 del result.passed_over[task_id]
@@ -327,7 +328,8 @@ def _change(
                 hint_at_children(store, task_id)
             if action in ("retry", "cancel") and (step := landing_hints.next_step(store, task_id, action)):
                 options.hint(step)
-        if result.passed_over and click.get_current_context().info_name == "retry":
+        is_for_people = click.get_current_context().info_name == "retry" and not options.wants_json()
+        if result.passed_over and is_for_people:  # programs expect each id in `requeued` or `passed_over`
             if may_be_queue and is_unknown(store, task_ids[0]):
                 raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")
             raise click.exceptions.Exit(1)  # only here: scripts rely on `tasks requeue` exiting 0

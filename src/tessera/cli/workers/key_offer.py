@@ -7,6 +7,7 @@ import select
 import sys
 import termios
 import tty
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -24,10 +25,12 @@ class KeyOffer:
     def __init__(self, key: str) -> None:
         self._key = key.encode()
         self._mode: list[Any] | None = None  # of the terminal before the offer
+        self.on_answer: Callable[[bool], None] | None = None  # of the latest offer
 
-    def open(self) -> bool:
+    def open(self, on_answer: Callable[[bool], None]) -> bool:
         """Start to listen, and discard earlier typing. Return False if there is no terminal."""
         self.close()
+        self.on_answer = on_answer
         with suppress(OSError, termios.error):
             if plan_prompt.is_possible():
                 self._mode = termios.tcgetattr(sys.stdin)
@@ -35,18 +38,17 @@ class KeyOffer:
                 termios.tcflush(sys.stdin, termios.TCIFLUSH)
         return self._mode is not None
 
-    def answer(self) -> bool | None:
-        """Return True for the key, False for other text, and None if nothing was typed. Do not wait."""
+    def poll(self) -> None:
+        """Call `on_answer` with True if the key was pressed, or with False for other text. Do not wait."""
         typed = b""
         with suppress(OSError, termios.error):  # the terminal was closed
             if self._mode is not None and plan_prompt.is_possible():
                 tty.setcbreak(sys.stdin, termios.TCSANOW)  # a shell resets the mode at Ctrl-Z
                 if select.select([sys.stdin], [], [], 0)[0]:
                     typed = os.read(sys.stdin.fileno(), _READ_BYTES).strip()
-        if not typed:
-            return None
-        self.close()
-        return not typed.lower().strip(self._key)
+        if typed and self.on_answer:
+            self.close()
+            self.on_answer(not typed.lower().strip(self._key))
 
     def close(self) -> None:
         """Restore the terminal, unless the shell has taken it back."""

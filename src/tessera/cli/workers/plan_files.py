@@ -34,7 +34,7 @@ from tessera.swarm.plans import (
 )
 from tessera.swarm.plans.model import Item, Plan
 from tessera.swarm.plans.removed_items import was_removed
-from tessera.swarm.supervisor import default_store, last_run, plan_record
+from tessera.swarm.supervisor import default_store, plan_record
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.plan_record import StoredPlan
 from tessera.swarm.supervisor.report import Run
@@ -147,10 +147,12 @@ class PlanFile:
         reruns = self._recall(store, target, advice)
         with plan_record.exclusive(target.checkout):
             counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history)
-            kept = frozenset(task.task_id for task in self._removed(counts.unmatched, target))
-            late = self._too_late(counts, target, advice)
-            self.version = structs.replace(self.version, kept=kept, refused=frozenset(counts.refused + late))
-            plan_record.set_stored(target.checkout, self.version)
+        kept = frozenset(task.task_id for task in self._removed(counts.unmatched, target))
+        late = self._too_late(counts, target, advice)
+        self.version = structs.replace(self.version, kept=kept, refused=frozenset(counts.refused + late))
+        with plan_record.updating(target.checkout) as record:
+            record.plans[self.version.path] = self.version
+            record.edits.pop(self.version.path, None)
         summary = preview.summary(str(self._path), self._plan, self.tasks, counts)
         if summary != self._shown_summary:
             say(summary)
@@ -170,17 +172,6 @@ class PlanFile:
             removed = []
         reruns.history.dropped = {task.task_id for task in removed}
         return Edit(difference.changes_of(planned, counts, removed), refused, reruns.run(planned, counts))
-
-    def apply(self, checkout: Checkout, url: str, key: str | None, advice: Advice) -> None:
-        """Print and store an edit. Raise `InvalidRequest` if no agents have ever run in `checkout`."""
-        run, target = last_run.find(checkout.root)
-        if target is None or not (run or plan_record.stored(checkout.root)):
-            raise InvalidRequest("no agents have run here yet: omit --apply to start them")
-        with options.opened(url, key, makes=False) as store:
-            for line in difference.lines(self.edit(store, target, advice).changes):
-                click.echo(line)
-            self.store(store, target, advice, click.echo)
-        click.echo(f"If no agents are running: {advice.command('up')}")
 
     def _compare(
         self, store: Tessera, history: comparison.History

@@ -98,7 +98,8 @@ def up(
       tessera up --app migrate.py:migrate
       tessera up
     """
-    from tessera.cli.workers import plan_files, plan_watch
+    from tessera.cli.workers import plan_apply, plan_files
+    from tessera.cli.workers.watched_plans import WatchedPlans
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.repository import Repository
@@ -119,6 +120,19 @@ def up(
     if apply and (drain or app or given or unit or launchd):
         raise click.UsageError("--apply starts no agents: omit --drain, --app, --unit and --launchd")
     advice = Advice(_store_flags(url, key_file))
+    if tasks is not None and apply:
+        plan_apply.apply(
+            tasks,
+            url,
+            _service_key(url, key_file),
+            advice,
+            format=format,
+            encoding=encoding,
+            sequential=sequential,
+            rerun=rerun,
+            dry_run=dry_run,
+        )
+        return
     read_plan = partial(
         plan_files.PlanFile,
         format=format,
@@ -144,9 +158,6 @@ def up(
     plan = None if tasks is None else read_plan(tasks, swarm.queues[0], checkout=checkout)
     listed = plan.tasks if plan else []
     validation.require_agents_for(listed, swarm)
-    if plan and apply:
-        plan.apply(checkout, default_store.find(checkout, url), _service_key(url, key_file), advice)
-        return
     env = {**os.environ, **store_environment(url, key_file)}
     workers = _app_workers(app, given, checkout)
     if unit or launchd:
@@ -176,8 +187,9 @@ def up(
                 _confirm(partial(plan.confirm, store, target, advice, runtime), signals, drain=drain)
             running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers)
             run = plan.store(store, target, advice, say) if plan else Run()
-            watch = plan_watch.start(plan, swarm, repository, store, advice, say)
-            succeeded = running.run(signals, run, watch, drain=drain)
+            plans = WatchedPlans(swarm, repository, store, advice, say)
+            plans.start(plan, options.without_password(env["TESSERA_STORE"]))
+            succeeded = running.run(signals, run, plans, drain=drain)
             if workers and workers.task:
                 if problem := workers.report(store, click.echo):
                     raise click.ClickException(problem)

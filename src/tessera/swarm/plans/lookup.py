@@ -2,25 +2,55 @@
 
 from __future__ import annotations
 
+import re
+from typing import Final
+
+from tessera.core.errors import NotFound
+from tessera.features.queue.models import TaskView
 from tessera.library import Tessera
-from tessera.swarm.plans.identity import ID_PREFIX, source_in
+from tessera.swarm.plans import numbering
+from tessera.swarm.plans.identity import ID_PREFIX, number_in, source_in
 from tessera.swarm.plans.matching import StoredTasks
+
+_ITEM_KEY: Final = re.compile(r"^Item: #?(\d+)$", re.MULTILINE)  # in a task's instructions
 
 
 def task_ids(store: Tessera, name: str) -> list[str]:
-    """Return the newest task of each item that `name` may mean. A number may be written as `8` or `#8`."""
+    """Return the newest task of each item that `name` may mean. An `id=` takes precedence.
+
+    A number may be written as `#8` or `8`. The latter raises `NotFound` if the plan counts differently.
+    """
+    tasks = [
+        task
+        for queue in store.queues()
+        if store.find_tasks(limit=1, queue=queue.name, id_prefix=ID_PREFIX).tasks
+        for task in StoredTasks(store, queue.name).by_id.values()
+    ]
+    items = [(task, source) for task in tasks if (source := source_in(task.brief))]
+    if named := {source.id: task.task_id for task, source in items if source.key == name}:
+        return list(named.values())
     number = name.removeprefix("#")
-    items: dict[object, str] = {}
-    issues = []
-    for queue in store.queues():
-        if not store.find_tasks(limit=1, queue=queue.name, id_prefix=ID_PREFIX).tasks:
-            continue
-        for task in StoredTasks(store, queue.name).by_id.values():
-            source = source_in(task.brief)
-            if source and source.number and str(source.number) == number:
-                items[queue.name, source.title] = task.task_id  # moving an item changes `source.id`
-            elif source and source.key == name:
-                items[source.id] = task.task_id
-            elif task.task_id.endswith(f"-issue-{number}"):
-                issues.append(task.task_id)
-    return [*items.values(), *issues] if items else []  # an issue's number makes the name ambiguous
+    numbered = {  # moving an item changes its id, but not its title
+        (task.queue, source.title): task.task_id
+        for task, source in items
+        if source.number and str(source.number) == number
+    }
+    if not numbered:
+        return []
+    if name == number and any(_counts_differently(task, source.key, number) for task, source in items):
+        raise NotFound(
+            f"{number} is ambiguous, because a plan has numbers of its own. "
+            f"For the task that the preview calls #{number}, write '#{number}' with the quotes"
+        )
+    return [
+        *numbered.values(),
+        *(each.task_id for each in tasks if each.task_id.endswith(f"-issue-{number}")),
+    ]
+
+
+def _counts_differently(task: TaskView, key: str, number: str) -> bool:
+    """Return True if an item has two different numbers, one of which is `number`."""
+    text = str(task.brief.get("do"))
+    own = [key, numbering.parts(text.partition("\n")[0]).value, *_ITEM_KEY.findall(text)]
+    numbers = {str(number_in(task.brief)), *(each.lstrip("0") for each in own if each.isdecimal())}
+    return number in numbers and len(numbers) > 1

@@ -53,6 +53,16 @@ def signature(path: Path) -> str:
     return digest(*(f"{name} {stat.st_size} {stat.st_mtime_ns} {stat.st_ctime_ns}" for name, stat in stats))
 
 
+def includes(path: Path, file: Path) -> bool:
+    """Return True if the plan at `path` would include `file`. Both paths must be resolved."""
+    if not path.is_dir():
+        return file == path
+    directory = _tasks_directory(path)
+    if directory == path and (path / "tasks.md").is_file():
+        return file == path / "tasks.md"
+    return file.parent == directory
+
+
 def text_of(path: Path, encoding: str | None = None) -> str:
     """Return the text of a file or a pipe. Raise `InvalidRequest` if it is too large or is not text."""
     with _reading(path):

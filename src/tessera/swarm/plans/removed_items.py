@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tessera.features.queue.models import TaskView
-from tessera.swarm.plans import identity
+from tessera.swarm.plans import identity, reading
 
 
 def was_removed(task: TaskView, plan: Path, root: Path) -> bool:
@@ -13,8 +13,11 @@ def was_removed(task: TaskView, plan: Path, root: Path) -> bool:
 
     `plan` is a file or a directory. `root` is the checkout that the agents work on.
     """
+    file = file_of(task, root)
+    return file is not None and reading.includes(plan.resolve(), file.resolve())
+
+
+def file_of(task: TaskView, root: Path) -> Path | None:
+    """Return the plan file from which a task came, unless it was a pipe, or the release did not record it."""
     source = identity.source_in(task.brief)
-    if source is None or not source.file:  # from a pipe, or from a release that did not record the file
-        return False
-    file = Path(source.checkout or root, source.file).resolve()
-    return file.is_relative_to(plan.resolve())
+    return Path(source.checkout or root, source.file) if source and source.file else None

@@ -11,6 +11,7 @@ from itertools import groupby
 from typing import Final
 
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
+from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import recipient_of
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.acceptance import REPORT
@@ -137,7 +138,8 @@ class _Changes:
         self.counts.refused.append(self._plan.remarks[-1].text)
 
     def _refuse_change(self, item: Item, task_id: str) -> Status:
-        command = f"retry {task_id} -m" if self._store.task(task_id).state == "done" else f"tell {task_id}"
+        has_ended = self._store.task(task_id).state in ENDED_STATES
+        command = f"retry {task_id} -m" if has_ended else f"tell {task_id}"
         self._refuse(item, f"has already started, so changes do not reach it. Use: tessera {command} TEXT")
         return Status.QUEUED
 
@@ -203,14 +205,16 @@ class _Changes:
             if status in ENQUEUED:
                 self._new[task_id] = task
             self.counts.statuses[task.item] = status
-            self._number(task, stored_id, status)
+            old = self._stored.latest(stored_id) if stored_id else None
+            self._number(task, old, status)
+            if old and (status is Status.FAILED or self._is_landing(old)) and _has_new_text(task, old):
+                self._refuse_change(task.item, old.task_id)
         self._register(task, task_id)
         if self._plan.has_chosen_order and task.item not in self._plan.out_of_order:
             self._overtaken = self._overtaken_by(task_id, after)
 
-    def _number(self, task: PlannedTask, stored_id: str | None, status: Status) -> None:
-        """Give an item the number that it had before, so that an old preview never names another task."""
-        old = self._stored.latest(stored_id) if stored_id else None
+    def _number(self, task: PlannedTask, old: TaskView | None, status: Status) -> None:
+        """Give an item the number of its `old` task, so that earlier previews stay valid."""
         number = identity.number_in(old.brief) if old else 0
         if not number and status in WRITTEN:
             self._last_number += 1
@@ -254,8 +258,6 @@ class _Changes:
             return Status.NEW
         old = self._stored.latest(stored_id)
         if old is None or old.state == "done":
-            if old and self._is_landing(old) and _has_new_text(task, old):
-                self._refuse_change(task.item, old.task_id)
             return Status.DONE
         if old.state == "cancelled":
             return Status.REPLACED if old.cancel_reason in LEFT_PLAN else Status.CANCELLED
@@ -270,6 +272,7 @@ class _Changes:
         has_new_rules = (
             is_held
             or self._fingerprint(after) != self._fingerprint(old.depends_on)
+            or any(each not in self._landing(old.depends_on) for each in self._landing(after))
             or request.get("effect_class", "read") != old.effect_class
             or request.get("recipient") not in (None, recipient_of(old.labels))
             or (source is not None and list(source.alone) != task.item.alone)

@@ -1,11 +1,12 @@
-"""What the commands of one checkout share about its plan: the stored version, and an unapplied edit."""
+"""What the commands of one checkout share about its plans: the stored versions, and unapplied edits."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import Struct
@@ -14,15 +15,14 @@ from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import atomic_write
 from tessera.core.system.file_lock import locked
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.swarm.plans.identity import digest
 
-_STORED: Final = "plan.json"
-_EDIT: Final = "plan-edit.json"
-_LOCK: Final = "plan.lock"
-_Record = TypeVar("_Record", bound=Struct)
+_RECORD: Final = "plans.json"
+_LOCK: Final = "plans.lock"
 
 
 class StoredPlan(Struct, frozen=True):
-    """The plan whose tasks were stored last, and how to read it again.
+    """A plan whose tasks were stored, and how to read it again.
 
     Attributes:
         signature: Of the version that was stored.
@@ -55,46 +55,41 @@ class PlanEdit(Struct, frozen=True):
     command: str
 
 
+class Record(Struct):
+    """The plans and their edits, by path. `store` is the `store_id` of the latest `tessera up`."""
+
+    store: str = ""
+    plans: dict[str, StoredPlan] = {}
+    edits: dict[str, PlanEdit] = {}
+
+
+def store_id(url: str) -> str:
+    """Return a value that identifies the store at `url`, which must not contain a password."""
+    return digest(url.rstrip("/") if "://" in url else os.path.realpath(url))
+
+
 @contextmanager
 def exclusive(checkout: Checkout) -> Iterator[None]:
-    """Lock the plan. While a task is being replaced, its queue can seem to be empty."""
+    """Lock the plans. While a task is being replaced, its queue can seem to be empty."""
     with ExitStack() as held:
         with suppress(OSError):  # a full disk
             held.enter_context(locked(checkout.control_path(_LOCK)))
         yield
 
 
-def stored(root: Path) -> StoredPlan | None:
-    """Return the plan that was last stored from the checkout at `root`."""
-    return _read(root, _STORED, StoredPlan)
-
-
-def edit(root: Path) -> PlanEdit | None:
-    """Return the edit that `tessera up` has noticed, unless it was applied."""
-    return _read(root, _EDIT, PlanEdit)
-
-
-def set_stored(checkout: Checkout, plan: StoredPlan) -> None:
-    """Record that a plan was stored, with all its edits."""
-    noticed = edit(checkout.root)
-    if noticed and noticed.path == plan.path:
-        set_edit(checkout, None)
-    _write(checkout, _STORED, plan)
-
-
-def set_edit(checkout: Checkout, noticed: PlanEdit | None) -> None:
-    """Record an edit, or that there is none."""
-    if noticed != edit(checkout.root):
-        _write(checkout, _EDIT, noticed)
-
-
-def _read(root: Path, name: str, type: type[_Record]) -> _Record | None:
+def read(root: Path) -> Record:
+    """Return the record of the checkout at `root`."""
     with suppress(OSError):
-        return lenient.decode((root / CONTROL_DIRECTORY / name).read_bytes(), type)
-    return None
+        return lenient.decode((root / CONTROL_DIRECTORY / _RECORD).read_bytes(), Record) or Record()
+    return Record()
 
 
-def _write(checkout: Checkout, name: str, record: Struct | None) -> None:
-    # Neither a full disk nor a file name that is not Unicode may stop the swarm.
-    with suppress(OSError, UnicodeError), atomic_write(checkout.control_path(name)) as file:
-        file.write(msgspec.json.encode(record))
+@contextmanager
+def updating(checkout: Checkout) -> Iterator[Record]:
+    """Yield the record, and save the changes to it."""
+    with exclusive(checkout):
+        record = read(checkout.root)
+        yield record
+        # Neither a full disk nor a file name that is not Unicode may stop the swarm.
+        with suppress(OSError, UnicodeError), atomic_write(checkout.control_path(_RECORD)) as file:
+            file.write(msgspec.json.encode(record))

@@ -101,7 +101,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     target: str | None
     tasks: list[Row]
     totals: dict[str, Totals]
-    plan_edit: plan_record.PlanEdit | None = None
+    plan_edits: list[plan_record.PlanEdit] = []
 
 
 def read(
@@ -126,8 +126,8 @@ def read(
         elif is_missing or row.task_id in own:
             rows.append(row)
     totals = {queue: _totals(store, queue, rows, run.started_at or None) for queue in run.queues}
-    edit = plan_record.edit(target.checkout.root) if target else None
-    return Report(run.started_at or None, target.branch if target else None, rows, totals, edit)
+    edits = list(plan_record.read(target.checkout.root).edits.values()) if target else []
+    return Report(run.started_at or None, target.branch if target else None, rows, totals, edits)
 
 
 def verdicts_of(tasks: Iterable[UserTask], target: Target) -> dict[str, Verdict]:

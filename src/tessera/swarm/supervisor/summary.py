@@ -60,8 +60,7 @@ def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[
     for status, heading in stopped.items():
         yield from layout.held_up(heading, [row for row in others if row.status is status])
     yield from layout.held_up("Waiting for you", [row for row in rows if row.needs_you])
-    if report.plan_edit:
-        yield from layout.plan_edit(report.plan_edit)
+    yield from layout.plan_edits(report.plan_edits)
     yield Line()
     for queue, totals in report.totals.items():
         yield from map(Line, textwrap.wrap(f"{queue}: {_totals(totals)}", width, subsequent_indent="  "))
@@ -115,11 +114,11 @@ class _Layout:
                 yield from self._command(purpose, command)
         yield from self._more(sum(map(len, groups[limit:])))
 
-    def plan_edit(self, edit: PlanEdit) -> Iterator[Line]:
-        yield Line()
-        yield Line("Not applied", "bold")
-        yield Line(visible(f"  {edit.summary}"))
-        yield from self._command("To apply the edit", edit.command)
+    def plan_edits(self, edits: Sequence[PlanEdit]) -> Iterator[Line]:
+        yield from self._heading("Not applied", edits)
+        for edit in edits:
+            yield Line(visible(f"  {edit.summary}"))
+            yield from self._command("To apply the edit", edit.command)
 
     def _excerpts(self, row: Row) -> Iterator[Line]:
         for excerpt in row.worth_reading[:EXCERPTS_MAX]:
@@ -132,7 +131,7 @@ class _Layout:
         purpose = "To read the other places" if row.worth_reading[EXCERPTS_MAX:] else "To read it all"
         yield from self._command(purpose, f"git show --first-parent {(row.commit or '')[:COMMIT_CHARS]}")
 
-    def _heading(self, heading: str, rows: Sequence[Row]) -> Iterator[Line]:
+    def _heading(self, heading: str, rows: Sequence[object]) -> Iterator[Line]:
         if rows:
             yield Line()
             yield Line(visible(f"{heading} ({len(rows):,})"), "bold")

@@ -58,8 +58,8 @@ NEWS_SECONDS: Final = 10  # between searches for new questions, and for other cl
 STARTED: Final = "To see the agents and their questions"
 
 
-class WatchedPlan(Protocol):
-    """The run's plan file, which the user may edit."""
+class Plans(Protocol):
+    """The run's plan files, which the user may edit."""
 
     def poll(self) -> None:
         """Report a new edit, or apply one that the user has accepted."""
@@ -131,7 +131,7 @@ class RunningSwarm:
         self._maintain_at_us = self._news_at_us = 0
         self._is_finishing = False
 
-    def run(self, signals: Signals, run: Run, plan: WatchedPlan | None = None, *, drain: bool) -> bool:
+    def run(self, signals: Signals, run: Run, plans: Plans, *, drain: bool) -> bool:
         """Run the preflight checks, and then keep all processes running until a signal arrives.
 
         With `drain`, also stop when there is nothing left to do.
@@ -141,9 +141,9 @@ class RunningSwarm:
         `InvalidRequest` if the preflight checks fail.
         """
         with job_control.pausing(self._processes, self._store_url, self._runtime):
-            return self._run(signals, run, plan, drain=drain)
+            return self._run(signals, run, plans, drain=drain)
 
-    def _run(self, signals: Signals, run: Run, plan: WatchedPlan | None, *, drain: bool) -> bool:
+    def _run(self, signals: Signals, run: Run, plans: Plans, *, drain: bool) -> bool:
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
             for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
@@ -170,9 +170,8 @@ class RunningSwarm:
         try:
             while not signals.stop.is_set():
                 try:
-                    if plan:
-                        plan.poll()
-                        run = plan.updated(run)
+                    plans.poll()
+                    run = plans.updated(run)
                     if self._supervise(finish=signals.finish, drain=drain):
                         break
                     if not (signals.finish or self._drain.is_giving_up) and self._people.has_news():
@@ -181,12 +180,10 @@ class RunningSwarm:
                     self._say(f"retrying: {error}")
                 signals.stop.wait(POLL_SECONDS)
         finally:
-            if plan:
-                plan.close()
+            plans.close()
             stop_all(self._processes)
-        if plan:
-            plan.finish()
-            run = plan.updated(run)
+        plans.finish()
+        run = plans.updated(run)
         self._clean_up_after_all()
         with suppress(OSError):  # a full disk must not prevent the summary
             last_target.record(self._repository, self._swarm.queues, self._store.counts().as_of)

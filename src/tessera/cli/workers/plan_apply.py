@@ -1,0 +1,66 @@
+"""`tessera up FILE --apply`: give a new or edited plan to agents that are already running."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import nullcontext
+from pathlib import Path
+
+import click
+
+from tessera.cli.common import options
+from tessera.cli.workers.plan_files import PlanFile
+from tessera.core.errors import InvalidRequest
+from tessera.swarm import config
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.plans import difference
+from tessera.swarm.supervisor import default_store, last_run, plan_record, validation
+from tessera.swarm.supervisor.advice import Advice
+
+
+def apply(
+    path: Path,
+    url: str,
+    key: str | None,
+    advice: Advice,
+    *,
+    format: str | None,
+    encoding: str | None,
+    sequential: bool,
+    rerun: Collection[str],
+    dry_run: bool,
+) -> None:
+    """Print the difference between a plan and its tasks, and apply it. The plan keeps its earlier flags."""
+    checkout = Checkout(Path.cwd())
+    swarm = config.read(checkout.root / config.FILE)
+    record = plan_record.read(checkout.root)
+    url = default_store.find(checkout, url)
+    run, target = last_run.find(checkout.root)
+    if target is None or not (run or record.store):
+        raise InvalidRequest("no agents have run here yet: omit --apply to start them")
+    if record.store not in ("", plan_record.store_id(options.without_password(url))):
+        raise InvalidRequest("the agents use another store: pass the --store with which you started them")
+    if before := record.plans.get(str(path.resolve())):
+        format = format or before.format
+        encoding = encoding or before.encoding
+        sequential |= before.sequential
+    with options.opened(url, key, makes=False) as store:
+        plan = PlanFile(
+            path,
+            swarm.queues[0],
+            format,
+            encoding,
+            sequential=sequential,
+            rerun=rerun,
+            checkout=checkout,
+            open_store=lambda: nullcontext(store),
+        )
+        validation.require_agents_for(plan.tasks, swarm)
+        edit = plan.edit(store, target, advice)
+        click.echo("\n".join(difference.lines(edit.changes)) or "No task changes.")
+        if not dry_run:
+            plan.store(store, target, advice, click.echo)
+            click.echo(f"If no agents are running: {advice.command('up')}")
+    for text in edit.refused:
+        if text not in plan.version.refused:  # storing has printed those
+            click.echo(f"warning: {text}")
