@@ -61,12 +61,20 @@ def _load_yaml(text: str) -> Any:
         if any(isinstance(token, yaml.AliasToken) for token in yaml.scan(text)):
             raise ValueError("aliases can expand without bound")
         return yaml.safe_load(text)
-    except yaml.YAMLError as error:
+    except (
+        yaml.YAMLError,
+        AttributeError,
+        LookupError,
+    ) as error:  # the latter two for `!!bool x` and its like
         raise ValueError(error) from error
 
 
+def _is_same(old: Any, new: Any) -> bool:
+    return bool(old == new) and repr(old) == repr(new)  # `==` is fast, but takes 1 for True
+
+
 def _extends(old: Any, new: Any, *, is_table: bool) -> bool:
-    if repr(old) == repr(new):  # unlike `==`, this tells 1 from True
+    if _is_same(old, new):
         return True
     if isinstance(old, dict) and isinstance(new, dict):
         is_case = any(re.fullmatch(_FIELDS, str(key)) for key in old)
@@ -75,7 +83,7 @@ def _extends(old: Any, new: Any, *, is_table: bool) -> bool:
 
 
 def _extends_mapping(old: dict[Any, Any], new: dict[Any, Any], *, is_table: bool) -> bool:
-    changed = {key: value for key, value in new.items() if key not in old or repr(old[key]) != repr(value)}
+    changed = {key: value for key, value in new.items() if key not in old or not _is_same(old[key], value)}
     if old.keys() - new.keys() or any(re.search(EXCUSES, str(key)) for key in changed):
         return False
     for key in changed.keys() & old.keys():

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
-from tessera.swarm.gates.additions import statements
+from tessera.swarm.gates.additions import calls, statements
 from tessera.swarm.gates.additions.outline import Group, Item, children, descendants, has, shape, tokens
 from tessera.swarm.gates.additions.surroundings import Surroundings
 
@@ -15,7 +15,6 @@ _HOOK: Final = (
     r"(?i:(async)?(set_?up|tear_?down)\w*|(before|after)_?(each|all|class)?)|pytest\w+|__\w+|load_tests"
     r"|collect_ignore\w*|TestMain|init|run|failureException|Rule|RegisterExtension|Override"
 )
-_MUTATION: Final = r"(\w+) \. (?:pop|push|append|add|remove|sort|reverse|clear|shift|update|assign|set\w*) \("
 _CONTROL: Final = rf"(if|with|async with) |\{{;\}}$|{statements.LOOP}"
 
 
@@ -53,7 +52,7 @@ class NewCode:
         if name:
             is_hook = has(_HOOK, item, with_blocks=False) or has("name", item[: item.index(name)])
             is_fresh = name not in self._variables and self._may_define([name], scope)
-            return is_fresh and not is_hook and not statements.leaks(item)
+            return is_fresh and not (is_hook or statements.leaks(item) or statements.calls_outside(item))
         return not statements.interferes(item) and self._is_harmless_step(item, scope)
 
     def may_import(self, names: Collection[str]) -> bool:
@@ -65,12 +64,12 @@ class NewCode:
         text = shape(item)
         if has("return|break|continue", item, with_blocks=False) or statements.leaks(item):
             return False
-        if not scope.own.issuperset(re.findall(_MUTATION, shape(list(tokens(item, with_blocks=False))))):
+        if not scope.own.issuperset(statements.mutated(item)):
             return False
         if re.match(_CONTROL, text):
             return self._is_harmless_control(item, scope)
         value = item[len(statements.target(item)) + 1 :]
-        if has(":=" if self._path.endswith(".py") else "[-+:]?=", value, with_blocks=False):
+        if calls.assigns(self._path, value):
             return False
         if statements.target(item):
             return self._is_harmless_assignment(item, scope)
@@ -114,8 +113,10 @@ class NewCode:
         def is_separate(child: Item) -> bool:
             if statements.is_suite(child):
                 return all(map(is_separate, children(child)))
-            if statements.is_test(child) or statements.declared(child) or statements.imported(child):
+            if statements.is_test(child) or statements.imported(child):
                 return True
+            if statements.declared(child):
+                return not statements.calls_outside(child)
             if statements.assigned(child) or re.match(r'(before|after|let|var|subject|"")', shape(child)):
                 is_opaque = has("=>", child) and not any(children(child))
                 return not (is_opaque or statements.interferes(child) or statements.calls_outside(child))

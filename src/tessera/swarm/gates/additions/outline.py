@@ -49,7 +49,8 @@ def parse(path: str, text: str) -> Group | None:
         return None
     try:
         parser = _Parser(path, text)
-        return parser.block(parser.parts_until("", 0))
+        file = parser.block(parser.parts_until("", 0))
+        return file if _depth(file) <= DEPTH_MAX else None
     except (ValueError, RecursionError):
         return None
 
@@ -96,6 +97,11 @@ def callee_of(item: Item, index: int) -> str:
     previous = shape(item[index - 1 : index])
     is_call = shape([item[index]]) == "()" and re.fullmatch(r"(?!(in|return)$)\w+!?|\(\)|>", previous)
     return previous if is_call else ""
+
+
+def _depth(group: Group) -> int:
+    inner = (part for item in group.items for part in item if isinstance(part, Group))
+    return 1 + max(map(_depth, inner), default=0)
 
 
 def _lex(path: str, text: str) -> Iterator[str]:

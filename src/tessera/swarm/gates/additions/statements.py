@@ -39,6 +39,10 @@ _DECLARATION: Final = (
 _GLOBAL: Final = (
     r"\b(?:autouse|global|(?:vi|jest) \. mock|(?:process|os) \. _?[eE]xit)\b|\. only\b|(?<!\. )setattr"
 )
+_MUTATION: Final = (
+    r"\b(\w+) \. (?:pop|push|append|add|remove|sort|reverse|clear|shift|update|assign|set\w*) \("
+)
+_STEP: Final = r"(?!\w+_test |print |t \. (?:Log|Helper))\w+ (?:\. \w+ )*\(\)"
 _KEYWORDS: Final = {"const", "let", "var", "val", "mut", "ref", "static", "final", "export", "pub", "_"}
 
 
@@ -131,10 +135,25 @@ def leaks(item: Item) -> bool:
     return any(target(each) and not assigned(each) and each[0] not in own for each in descendants(item))
 
 
+def mutated(item: Item) -> set[str]:
+    """Return the variables whose values `item` visibly modifies, outside its blocks."""
+    return set(re.findall(_MUTATION, shape(list(tokens(item, with_blocks=False)))))
+
+
+def carries_state(loop: Item) -> bool:
+    """Return True if a pass of `loop` visibly leaves something behind for later code."""
+    own = variables(tuple(tokens(loop, with_blocks=False)))
+    for statement in children(loop):
+        if "+=" in statement or (mutated(statement) - own and not is_test(statement)):
+            return True
+        own.update(assigned(statement))
+    return leaks(loop) or calls_outside(loop)
+
+
 def calls_outside(item: Item) -> bool:
     """Return True if a step of a subtest or hook calls something outside it only for the side effect."""
     own = _own_variables(item)
-    calls = (each for each in children(item) if re.fullmatch(r"\w+ (\. \w+ )*\(\)", shape(each)))
+    calls = (each for each in children(item) if re.fullmatch(_STEP, shape(each)))
     return any(each[0] not in own and not (is_assertion(each) or is_test(each)) for each in calls)
 
 

@@ -11,9 +11,10 @@ from typing import Final
 
 from tessera.swarm.gates.additions import outline, tables
 from tessera.swarm.gates.findings import Change
-from tessera.swarm.gates.languages import LANGUAGES, TEST_FILES
+from tessera.swarm.gates.languages import DATA_FILES, LANGUAGES, TEST_FILES
 
 READERS_MAX: Final = 20  # a file that more files mention is not a table of cases
+_CASE_DIRECTORY: Final = r"case|testdata|golden|snapshot|corpus|example|scenario"
 _NOT_CODE: Final = r"\.(md|rst|txt|in|json|toml|lock)$|(^|/)\."
 
 
@@ -27,8 +28,9 @@ class Surroundings:
         self._paths = paths
         self._search = cache(search)
         self._added = Counter[str]()
-        for _, before, after in changes:
-            self._added += _count_words(after) - _count_words(before)
+        for path, before, after in changes:
+            if before or not re.search(DATA_FILES, path):
+                self._added += _count_words(after) - _count_words(before)
 
     def is_used(self, name: str) -> bool:
         """Return True if the new code mentions `name` again after defining it."""
@@ -37,7 +39,11 @@ class Surroundings:
     def is_shared(self, name: str, path: str) -> bool:
         """Return True if defining `name` in `path` may replace a fixture or helper for another file."""
         others = (other for other in self._search(name) if re.search(TEST_FILES, other))
-        return any(_is_helper(path) or _is_helper(other) for other in others if _is_alike(path, other))
+        return any(
+            _is_helper(path) or _is_helper(other) or path in self._search(PurePosixPath(other).stem)
+            for other in others
+            if _is_alike(path, other)
+        )
 
     def readers(self, path: str) -> list[outline.Group]:
         """Return the code that may import the module `path`, or none if that cannot be parsed."""
@@ -49,7 +55,8 @@ class Surroundings:
         file = PurePosixPath(path)
         if found := self._mentions(file.name, path):
             return tables.is_iterated(file.name, _parsed(found))
-        return bool(re.search(tables.CASES, file.name)) or tables.is_iterated(file.stem, self.readers(path))
+        is_named = re.search(tables.CASES, file.name) and not self._is_asked_for(file.stem, path)
+        return bool(is_named) or tables.is_iterated(file.stem, self.readers(path))
 
     def is_new_case(self, path: str) -> bool:
         """Return True if no old test asks for a new data file, and it serves new tests or joins its like."""
@@ -58,9 +65,20 @@ class Surroundings:
         stem = file.name.partition(".")[0]
         if self._mentions(file.name, path) or any(each.name.startswith(f"{stem}.") for each in siblings):
             return False
-        is_named = all(self._added[word] for word in _count_words(stem))
-        is_asked_for = any(re.search(TEST_FILES, other) for other in self._mentions(stem, path))
-        return is_named or (not is_asked_for and any(each.suffix == file.suffix for each in siblings))
+        if self._is_asked_for(stem, path):
+            return False
+        if all(self._added[word] for word in _count_words(stem)):
+            return True
+        readers = self._mentions(file.parent.name, path)
+        holds_cases = re.search(_CASE_DIRECTORY, str(file.parent)) or tables.is_iterated(
+            file.parent.name, _parsed(readers)
+        )
+        return bool(holds_cases) and any(each.suffix == file.suffix for each in siblings)
+
+    def _is_asked_for(self, stem: str, path: str) -> bool:
+        """Return True if an old test has a string that ends in `stem`."""
+        texts = (text for other, text in self._mentions(stem, path).items() if re.search(TEST_FILES, other))
+        return any(re.search(rf"""['"/]{re.escape(stem)}['"]""", text) for text in texts)
 
     def _mentions(self, word: str, path: str) -> dict[str, str]:
         found = self._search(word).items()
