@@ -5,26 +5,34 @@ from __future__ import annotations
 import subprocess
 import sys
 from contextlib import closing
+from pathlib import Path
 from unittest import mock
 
 import msgspec
 import pytest
 
 import tessera
+from tessera.core.runtime import real_runtime
 from tessera.swarm.attestation.verification import verify
-from tessera.swarm.forges.model import ForgeUnavailable
+from tessera.swarm.config import Agents
+from tessera.swarm.forges.model import ForgeNotFound, ForgeUnavailable
 from tessera.swarm.forges.rest import RestForge
+from tessera.swarm.landing import stages
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.runners.committing import results
+from tessera.swarm.runners.prompts import issue_messages, mailbox
+from tessera.swarm.supervisor import drain
 from tests.support.last_release import released_source
 from tests.support.long_runs import LONG
+from tests.swarm import in_process
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.forges.team import TOKEN_VARIABLE
 from tests.swarm.landings import predicates
-from tests.swarm.project import Project
+from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import QUEUE, QUEUES
 from tests.swarm.test_review import APPROVE, Reviewer
+from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
 MERGING = {"merge": True, "ci": False, "ignore_jobs": ("*",)}
@@ -137,13 +145,158 @@ def test_a_comment_from_the_tokens_owner_during_the_last_check_stops_the_merge(p
     assert (team.files()["days"], len(swarm.prompts(task_id))) == ("90\n", 2)
 
 
-def test_nothing_lands_while_the_issue_cannot_be_read(swarm):
+def test_nothing_lands_during_an_outage_and_only_a_long_one_ends_a_drain(project, swarm, monkeypatch):
+    monkeypatch.setattr(drain, "BLOCKED_SECONDS", 0)
+    monkeypatch.setattr(drain, "BLOCKED_POLL_SECONDS", 0)
+    swarm.rules = None
+    issue, _ = swarm.issue("Keep logs", "echo 30 > days", "echo 90 > days")
+    swarm.step()
+    draining = drain.Drain(project.store, [QUEUE], real_runtime())
+    with mock.patch.object(RestForge, "issue", side_effect=ForgeUnavailable("down")):
+        swarm.step()
+        assert not draining.is_stuck()
+        swarm.run_until(draining.is_stuck)
+    assert "cannot read the comments" in swarm.problem()
+    swarm.team.comment(issue, "Please use 90")
+    swarm.run_until(draining.is_empty)
+    assert swarm.team.files()["days"] == "90\n"
+
+
+@pytest.mark.parametrize(("error", "is_supervised"), [(ForgeNotFound, True), (ForgeUnavailable, False)])
+def test_a_deleted_issue_holds_nothing_and_the_land_command_only_warns(swarm, error, is_supervised):
     swarm.rules = None
     _, task_id = swarm.issue("Keep logs", "echo 30 > days")
     swarm.step()
-    with mock.patch.object(RestForge, "issue", side_effect=ForgeUnavailable("down")):
+    spec = msgspec.structs.replace(swarm._spec(None, swarm.landing), is_supervised=is_supervised)
+    with (
+        mock.patch.object(RestForge, "issue", side_effect=error("no issue")),
+        mock.patch.object(swarm, "_spec", return_value=spec),
+    ):
         swarm.step()
-    assert "cannot read the comments" in swarm.problem()
+    assert swarm.status(task_id) == "landed"
+    assert ("cannot read the comments" in str(swarm.messages)) != is_supervised
+
+
+def test_a_comment_interrupts_an_agents_turn(project, swarm, monkeypatch):
+    monkeypatch.setattr(mailbox, "POLL_SECONDS", 0.05)
+    issue, task_id = swarm.issue("Keep logs")
+    swarm.team.edit_issue(issue, body="> say Hello\n> think")
+    swarm.poll()
+    with in_process.draining(project, Agents(AGENT), lands=True):
+        until(Path(project.env["SCRIPTED_SESSIONS"], "thinking").exists, "the turn")
+        swarm.team.comment(issue, "> write days 90")
+        swarm.poll()
+    land(swarm, task_id)
+    assert (swarm.team.files()["days"].strip(), len(project.store.tasks(QUEUE).tasks)) == ("90", 1)
+
+
+def test_an_agent_that_comments_on_its_own_issue_does_not_run_forever(swarm, monkeypatch):
+    monkeypatch.setattr(issue_messages, "RUNS_MAX", 2)
+    issue, task_id = swarm.issue("Add a", *["echo 1 >> a"] * 4)
+    finish = results.finish
+
+    def comment(*arguments, **options):
+        swarm.team.comment(issue, "Done.")
+        swarm.poll()
+        return finish(*arguments, **options)
+
+    monkeypatch.setattr(results, "finish", comment)
+    swarm.step()
+    assert (len(swarm.prompts(task_id)), "after 2 runs" in swarm.errors(task_id)[0]) == (2, True)
+
+
+def test_an_approval_that_only_agrees_starts_no_agent(swarm):
+    swarm.task("a", "echo 1 > a")
+    number = open_pull(swarm, "a")
+    for text in (
+        "LGTM",
+        "Looks good",
+        "Looks good to me, thanks! :tada:",
+        "Approved.",
+        "👍",
+        "<!-- tessera: ignore -->Built.",
+    ):
+        swarm.team.review(number, "approved", text)
+    swarm.reach("a", "landed", rounds=1)
+
+
+def test_text_after_the_last_round_waits_for_a_person(swarm):
+    swarm.rules = MERGING | {"rounds": 0}
+    issue, task_id = swarm.issue("Add a", "echo 1 > a")
+    number = open_pull(swarm, task_id)
+    swarm.team.review(number, "approved", "Make it two.")
+    swarm.step()
+    assert (swarm.status(task_id), len(swarm.prompts(task_id))) == ("an answer", 1)
+    swarm.team.comment(number, "/tessera accept")
+    swarm.rules["merge"] = False
+    swarm.reach(task_id, "merge")
+    swarm.rules["merge"] = True
+    swarm.team.comment(issue, "Make it three.")
+    swarm.reach(task_id, "an answer")
+    assert ["needs a person" in post for post in swarm.posts(number)] == [True, False, True]
+    swarm.team.comment(number, "/tessera accept")
+    swarm.reach(task_id, "landed", rounds=1)
+
+
+@pytest.mark.parametrize("swarm", ["github"], indirect=True)
+@pytest.mark.parametrize("rounds", [0, 1])
+def test_a_comment_takes_a_pull_request_out_of_the_merge_queue(swarm, rounds):
+    team = swarm.team
+    team.add_ruleset(merge_queue=True)
+    swarm.rules = MERGING | {"rounds": rounds}
+    issue, task_id = swarm.issue("Keep logs", "echo 30 > days", "echo 90 > days")
+    number = swarm.reach(task_id, "the merge queue")["number"]
+    team.comment(issue, "Please use 90")
+    swarm.step(agents=False)
+    team.run_merge_queue()
+    assert team.pull(number)["state"] == "open"
+    if not rounds:
+        team.comment(number, "/tessera accept")
+    swarm.reach(task_id, "the merge queue")
+    team.run_merge_queue()
+    assert team.files()["days"] == ("90\n" if rounds else "30\n")
+
+
+def test_an_unacknowledged_answer_on_a_pull_request_is_no_comment(project, swarm):
+    store = project.store
+    swarm.task("a", "echo 1 > a", "echo 2 > a", "echo 3 > a")
+    number = open_pull(swarm, "a")
+    swarm.team.comment(number, "Change it.")
+    swarm.reach("a", "the agent", agents=False)
+    lease = store.claim(QUEUE, "agent")
+    store.park(lease.task_id, lease.fencing_token, "To what?")
+    swarm.poll()
+    swarm.team.comment(number, "To two.")
+    outage = mock.patch.object(RestForge, "add_comment", side_effect=ForgeUnavailable("down"))
+    with outage, pytest.raises(ForgeUnavailable):
+        swarm.poll()
+    land(swarm, "a")
+    assert swarm.team.files()["a"] == "2\n"
+
+
+@pytest.mark.parametrize(("response", "questions"), [("echo Soon.", 0), ("echo 2 > a", 1)])
+def test_only_a_reply_keeps_the_approval_of_a_risky_change(project, swarm, monkeypatch, response, questions):
+    store = project.store
+    monkeypatch.setattr(stages, "_cancelled_work", lambda *_: ["other"])
+    swarm.rules = None
+    issue, task_id = swarm.issue("Add a", "echo 1 > a", response)
+    swarm.run_until(lambda: store.questions(open=True).questions)
+    swarm.team.comment(issue, "When will this land?")
+    store.answer(store.questions(open=True).questions[0].question_id, "allow")
+    swarm.run_until(lambda: store.questions(open=True).questions or swarm.status(task_id) == "landed")
+    assert (len(swarm.prompts(task_id)), len(store.questions(open=True).questions)) == (2, questions)
+
+
+def test_the_hints_after_a_failed_landing_name_the_users_task(project, swarm, cli):
+    project.store.define_queue(QUEUES[1], max_attempts=1)
+    issue, task_id = swarm.issue("Add a", "echo 1 > a")
+    swarm.step()
+    lease = project.store.claim(QUEUES[1], "lander")
+    project.store.submit(lease.task_id, lease.fencing_token, None, "key", ok=False, error="no")
+    swarm.poll()
+    assert f"`tessera retry {task_id}`" in swarm.posts(issue)[0]
+    assert "retry land:" not in cli.run("logs", task_id) + cli.run("logs", lease.task_id)
+    cli.run("retry", task_id)
     land(swarm, task_id)
 
 
@@ -159,7 +312,7 @@ def test_the_text_of_an_approval_is_read_before_the_merge(swarm):
 def test_remarks_cost_no_check_review_push_or_round(project, swarm, tmp_path):
     team = swarm.team
     team.protect(ci=False)
-    swarm.rules = MERGING | {"rounds": 1}
+    swarm.rules = MERGING | {"rounds": 2}
     reviewer = Reviewer(swarm, tmp_path, APPROVE, APPROVE)
     issue, task_id = swarm.issue("Add a", "echo 1 > a", "echo Gladly.", "echo 2 > a", "echo Much obliged.")
     number = open_pull(swarm, task_id)
@@ -168,7 +321,7 @@ def test_remarks_cost_no_check_review_push_or_round(project, swarm, tmp_path):
     team.comment(number, "Make it two.")
     swarm.run_until(lambda: "Pushed" in swarm.posts(number)[-1])
     head = team.pull(number)["head"]["sha"]
-    team.review(number, "approved", "Well done.")  # after the last round
+    team.review(number, "approved", "Well done.")
     pull = swarm.reach(task_id, "landed", rounds=4)
 
     assert (pull["head"]["sha"], len(reviewer.prompts), (tmp_path / "checks").read_text()) == (
@@ -189,8 +342,9 @@ def test_a_reply_to_a_comment_on_the_pull_request_still_waits_for_a_later_approv
     swarm.task("a", "echo 1 > a", "echo Understood.")
     number = open_pull(swarm, "a")
     assert "Comment on its pull request" in cli.run("tell", "a", "Wait.", code=1)
-    swarm.team.review(number, "approved")
     swarm.team.comment(number, "Do not merge this yet.")
+    swarm.reach("a", "the agent", agents=False)
+    swarm.team.review(number, "approved")
     swarm.run_until(lambda: swarm.posts(number))
     assert swarm.status("a") == "review"
     swarm.team.comment(number, "/tessera accept")

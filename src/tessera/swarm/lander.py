@@ -94,7 +94,7 @@ def create_worker(
     if forge is not None and spec.forge is not None:
         from tessera.swarm.issues.unread import UnreadComments
 
-        comments = UnreadComments(forge, spec.forge)
+        comments = UnreadComments(forge, spec.forge, say, waits_for_forge=spec.is_supervised)
     if repository.uses_pull_requests:
         from tessera.swarm.pull_requests.target import PullRequestTarget
 

@@ -43,6 +43,14 @@ def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
     return {task_id: part for task_id, part in found.items() if part and part != task_id}
 
 
+def own_id(store: Tessera, task_id: str, dead: str) -> str:
+    """Return the user's own id for `task_id` if retrying that retries the task `dead`, or else `dead`."""
+    from tessera.features.user_tasks.names import original_id
+
+    own = original_id(task_id)
+    return own if own != dead and failed_parts(store, [own]).get(own) == dead else dead
+
+
 def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
     """Suggest `tessera retry TASK -m COMMENT` for the first of some dead tasks that is a coding agent's."""
     from tessera.library.user_tasks.steering import is_coding_task

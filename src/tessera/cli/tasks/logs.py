@@ -10,7 +10,7 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.tasks.child_hints import hint_at_children
-from tessera.cli.tasks.landing_hints import hint_at_redo
+from tessera.cli.tasks.landing_hints import hint_at_redo, own_id
 from tessera.cli.tasks.waiting_hints import WaitReporter
 
 if TYPE_CHECKING:
@@ -90,5 +90,6 @@ def logs(
         options.hint(f"Some entries are missing: {timeline.incomplete}.")
     hint_at_children(store, task_id)
     if reader.dead is not None:
-        options.hint(f"Retry: tessera retry {reader.dead}")
-        hint_at_redo(store, [reader.dead])
+        retry_id = own_id(store, task_id, reader.dead)
+        options.hint(f"Retry: tessera retry {retry_id}")
+        hint_at_redo(store, [retry_id])

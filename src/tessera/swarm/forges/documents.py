@@ -148,7 +148,6 @@ class Comment(Authored, kw_only=True):
     """A comment on an issue, on a pull request, or on a line of a pull request's diff."""
 
     created_at: str
-    updated_at: str | None = None
     path: str | None = None
     pull_request_review_id: int | None = None
     diff_hunk: str = ""
@@ -166,7 +165,6 @@ class Comment(Authored, kw_only=True):
             author=self.author,
             body=self.body or "",
             created_at=self.created_at,
-            updated_at=self.updated_at or "",
             path=self.path,
             line=line or None,
             is_on_old_side=is_on_old_side,

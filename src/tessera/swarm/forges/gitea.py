@@ -92,6 +92,10 @@ class Gitea(RestForge):
     def queue_entry(self, number: int) -> None:
         """Return None, because Gitea has no merge queue."""
 
+    def dequeue(self, number: int) -> bool:
+        """Return False, because Gitea has no merge queue."""
+        return False
+
     def _read_rules(self, branch: str) -> Rules:
         found = _Branch()
         with suppress(Missing, Rejected):

@@ -1,4 +1,4 @@
-"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for facts that the REST API lacks."""
+"""The adapter for GitHub and GitHub Enterprise. It uses GraphQL only for what the REST API lacks."""
 
 from __future__ import annotations
 
@@ -114,6 +114,14 @@ class GitHub(RestForge):
                 return QueueEntry(added.id, is_queued=False, failed=failed, reason=reason)
         raise ForgeUnavailable(f"GitHub did not report why #{number} left the merge queue: try again later")
 
+    def dequeue(self, number: int) -> bool:
+        """Remove a pull request from the merge queue. Return False if GitHub refuses."""
+        match self._query_pull_request(number, "id"):
+            case {"data": {"repository": {"pullRequest": {"id": str(node)}}}}:
+                fields = f"dequeuePullRequest(input: {{id: {json.dumps(node)}}}) {{ clientMutationId }}"
+                return not self._query(fields, "mutation ").get("errors")
+        return False
+
     def _read_rules(self, branch: str) -> Rules:
         return github_rules.read(self._client, self._path, branch)
 
@@ -154,9 +162,9 @@ class GitHub(RestForge):
         pull_request = f"pullRequest(number: {number}) {{ {fields} }}"
         return self._query(f"repository(owner: {owner}, name: {name}) {{ {pull_request} }}")
 
-    def _query(self, fields: str) -> dict[str, Any]:
+    def _query(self, fields: str, operation: str = "") -> dict[str, Any]:
         """Send a GraphQL query. On GitHub Enterprise Server, that API is at /api/graphql, beside /api/v3."""
-        return self._client.create("/../graphql", {"query": f"{{ {fields} }}"}, dict[str, Any])
+        return self._client.create("/../graphql", {"query": f"{operation}{{ {fields} }}"}, dict[str, Any])
 
     def _line_comment(self, comment: documents.Comment, review: documents.Review) -> Comment:
         """Convert a line comment. One of Copilot's gets the name under which Copilot submits its reviews."""

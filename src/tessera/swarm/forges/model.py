@@ -79,7 +79,6 @@ class Comment(Struct, frozen=True):
     is_on_old_side: bool = False  # `line` counts in the file as it was before the pull request
     hunk: str = ""  # the part of the diff that ends at `line`
     reply_to: int | None = None  # the id of the line comment that began the thread
-    updated_at: str = ""
 
 
 Verdict = Literal["approved", "changes_requested", "commented", "dismissed"]
@@ -255,6 +254,9 @@ class Forge(Protocol):
 
     def queue_entry(self, number: int) -> QueueEntry | None:
         """Return a pull request's latest stay in the merge queue, or None if it was never added."""
+
+    def dequeue(self, number: int) -> bool:
+        """Remove a pull request from the merge queue. Return False if the forge refuses."""
 
     def close(self) -> None:
         """Close the connections."""

@@ -1,11 +1,11 @@
-"""Find the comments on an issue that reach its task as answers, and so must not also become messages.
+"""Find the comments that reach a task as answers, and so must not also be delivered as comments.
 
 An acknowledgement on the forge is not enough to tell: it follows the answer, and a crash can prevent it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from tessera.core.limits import PAGE_MAX
 from tessera.features.queue.models import Question, TaskView
@@ -20,7 +20,7 @@ from tessera.swarm.pull_requests import texts
 from tessera.swarm.runners.prompts import issue_messages
 
 
-def ids(forge: Forge, store: Tessera, comments: Sequence[Comment], family: Sequence[Dependency]) -> set[int]:
+def ids(forge: Forge, store: Tessera, comments: Sequence[Comment], family: Iterable[Dependency]) -> set[int]:
     """Return the ids of the comments that were, or may yet be, taken as answers by a task in `family`."""
     found = texts.answer_ids(forge, comments)
     if not texts.own_comments(forge, comments, topics.KEY):

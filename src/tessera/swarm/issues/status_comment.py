@@ -84,7 +84,8 @@ def describe(store: Tessera, task: UserTask) -> str:
     """Return the status of a task in a sentence or two."""
     last = task.last
     is_landing = last.kind == landing_tasks.KIND
-    logs = f"`tessera logs {landing_tasks.original_id(task.task_ids[0])}`"
+    own_id = landing_tasks.original_id(task.task_ids[0])
+    logs = f"`tessera logs {own_id}`"
     final = final_landing(store, task)
     if final and (outcome := final.landed):
         where = "" if outcome.pushed_to else ", which has not been pushed"
@@ -98,7 +99,7 @@ def describe(store: Tessera, task: UserTask) -> str:
         case Status.CANCELLED | Status.DISMISSED:
             return f"The task was {task.status}. {RESTART}"
         case Status.FAILED if last.state == "dead":
-            return f"The task failed{place}. {logs} shows why. `tessera retry {last.task_id}` tries again."
+            return f"The task failed{place}. {logs} shows why. `tessera retry {own_id}` tries again."
         case Status.FAILED:
             reopen = "To continue, reopen the pull request. " if link else ""
             return f"This work will not land:\n\n{texts.quotation(task.reason)}\n\n{reopen}{RESTART}"

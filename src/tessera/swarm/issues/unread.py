@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -12,19 +12,19 @@ from tessera.features.queue.models import Note, TaskView
 from tessera.library import Tessera
 from tessera.swarm import blockers, config
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeNotFound, Issue
-from tessera.swarm.issues import relay, topics
+from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeNotFound, ForgeUnavailable, Issue
+from tessera.swarm.issues import answers, relay, topics
 from tessera.swarm.landing import advances
 from tessera.swarm.landing.candidate import Candidate
-from tessera.swarm.lifecycle import origin
-from tessera.swarm.lifecycle.outcomes import NeedsChanges
+from tessera.swarm.lifecycle import checkpoint, origin
+from tessera.swarm.lifecycle.outcomes import NeedsChanges, Postponed
 from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.pull_requests import feedback, texts
 from tessera.swarm.runners.committing.commit_message import summary_of
 from tessera.swarm.runners.prompts import issue_messages
-from tessera.worker import Failed
 
-ROUNDS_MAX: Final = 20  # which ends a dialogue with an auto-responder; requeueing allows one more
+OUTAGE_POLLS: Final = 5  # before a landing counts as blocked; the poller gives up after as many
+_OUTAGES: Final = "forge_outages"  # in the landing's checkpoint
 
 
 @dataclass(frozen=True)
@@ -33,6 +33,8 @@ class UnreadComments:
 
     forge: Forge
     settings: config.Forge
+    say: Callable[[str], object]
+    waits_for_forge: bool  # False for `tessera land`, whose --drain has no way to give up
 
     def read(self, candidate: Candidate) -> list[Note]:
         """Read the issue now, post the agent's reply there, and return the messages that are still unread."""
@@ -49,23 +51,31 @@ class UnreadComments:
             self._reply(candidate, number, comments)
         return issue_messages.unread(store, candidate.task)
 
-    def hold(self, candidate: Candidate) -> NeedsChanges | None:
+    def answers_in(self, candidate: Candidate, comments: Sequence[Comment]) -> set[int]:
+        """Return the ids of the comments that have reached the task as answers."""
+        store = candidate.context.store
+        return answers.ids(self.forge, store, comments, relay.family(store, candidate.task.task_id))
+
+    def hold(self, candidate: Candidate) -> NeedsChanges | Postponed | None:
         """Return the outcome that gives the unread comments to an agent, or None if there are none."""
         context = candidate.context
         try:
             notes = [] if candidate.is_unchanged else self.read(candidate)
         except ForgeError as error:
             problem = f"cannot read the comments on its issue: {error}"
-            raise Blocked(Kind.REMOTE, problem, self.settings.poll_seconds) from error
+            if self.waits_for_forge:
+                return self._wait(candidate, error, problem)
+            self.say(f"warning: {candidate.title}: {problem}")
+            notes = issue_messages.unread(context.store, candidate.task)
         if not notes:
             return None
-        is_spent = candidate.causes.count(Cause.COMMENTS) >= ROUNDS_MAX
+        is_spent = candidate.causes.count(Cause.COMMENTS) >= issue_messages.RUNS_MAX
         if is_spent and context.store.task(context.lease.task_id).requeued_from is None:
-            raise Failed(f"its issue still has new comments after {ROUNDS_MAX} rounds. Retry it to continue")
+            raise issue_messages.endless_dialogue()
         why = ["The issue has new comments.", feedback.describe_messages(notes), feedback.HOW_TO_REPLY]
         return NeedsChanges("\n\n".join(why), Cause.COMMENTS)
 
-    def hold_early(self, candidate: Candidate) -> NeedsChanges | None:
+    def hold_early(self, candidate: Candidate) -> NeedsChanges | Postponed | None:
         """Call `hold` before a review and a check are paid for.
 
         Do nothing if the landing has a person's decision to apply, or may have been merged before a crash.
@@ -75,6 +85,14 @@ class UnreadComments:
         if advances.read(context) or any(asked.answered_at and not asked.withdrawn_at for asked in own):
             return None
         return self.hold(candidate)
+
+    def _wait(self, candidate: Candidate, error: ForgeError, problem: str) -> Postponed:
+        """Wait out a short outage. Raise `Blocked`, on which `--drain` gives up, for any other problem."""
+        outages = checkpoint.read(candidate.context, _OUTAGES) or 0
+        if not isinstance(error, ForgeUnavailable) or outages >= OUTAGE_POLLS:
+            raise Blocked(Kind.REMOTE, problem, self.settings.poll_seconds) from error
+        checkpoint.save(candidate.context, _OUTAGES, outages + 1)
+        return Postponed(max(error.retry_seconds, self.settings.poll_seconds))
 
     def _reply(self, candidate: Candidate, number: int, comments: Sequence[Comment]) -> None:
         notes = issue_messages.first_read_by(candidate.context.store, candidate.task)

@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from tessera.core.purposes import Subject
 from tessera.features.queue.models import TaskView
 from tessera.swarm.dependencies import own_change
 from tessera.swarm.git.repository import Repository
@@ -23,6 +24,7 @@ class Reply(Struct, frozen=True):
     message: str  # of the commit
     approved: str | None = None  # the commit whose review still applies
     checked: Checked | None = None  # the pull request's last local check that passed
+    allowed: tuple[Subject, ...] = ()  # the risks that a person has approved
 
 
 @dataclass(frozen=True, eq=False)

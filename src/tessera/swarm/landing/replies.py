@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
+from tessera.core.purposes import Subject
 from tessera.features.user_tasks.reviews.verdicts import CHECKPOINT_KEY, review_in
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git.command import GitError
@@ -17,6 +18,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.candidate import Candidate, Reply
 from tessera.swarm.lifecycle import checkpoint, pull_request_state, tasks
 from tessera.swarm.lifecycle.work import Cause, Work, split_brief, stored_output, work_in
+from tessera.swarm.permissions.rules import ALLOW
 
 _KEY: Final = "reply"  # in the landing's checkpoint
 
@@ -33,6 +35,11 @@ def recognize(repository: Repository, candidate: Candidate) -> Candidate:
     if reply is None:
         return candidate
     return dataclasses.replace(candidate, reply=reply, work=replace(candidate.work, message=reply.message))
+
+
+def risks_in(subject: Subject) -> Subject:
+    """Return the subject of a request for approval, without the names that change in each round."""
+    return {name: fact for name, fact in subject.items() if name not in ("branch", "commit")}
 
 
 def _adds_nothing(repository: Repository, work: Work, given: str) -> bool:
@@ -54,9 +61,13 @@ def _inherit(candidate: Candidate) -> Reply:
     work = candidate.work
     task = store.task(tasks.attempts_of(candidate.task)[-2], follow=True)
     landing = store.task(tasks.landing_id(task.task_id), follow=True)
-    saved = store.handover(landing.task_id).checkpoint
+    handover = store.handover(landing.task_id)
+    saved = handover.checkpoint
     earlier = work_in(stored_output(store, task.task_id)) or work
     reply = lenient.convert(saved, Reply, key=_KEY) or Reply(earlier.message)
+    for asked in handover.questions:
+        if (asked.task_id, asked.purpose, asked.answer) == (landing.task_id, "landing", ALLOW):
+            reply = replace(reply, allowed=(*reply.allowed, risks_in(asked.subject or {})))
     if state := pull_request_state.read(saved):
         reply = replace(reply, checked=state.checked)
     if review := review_in(saved):

@@ -13,6 +13,7 @@ from tessera.swarm.dependencies import dropped
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.landing import replies
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.pipeline import QUESTION_CHARS_MAX
@@ -133,6 +134,8 @@ def _ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
         for name, fact in facts.items()
         if fact
     }
+    if candidate.reply and replies.risks_in(subject) in candidate.reply.allowed:
+        return None
     own = (candidate.context.lease.task_id, "landing", subject)
     answers = [
         asked.answer

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Note
 from tessera.swarm.forges.model import Check, Comment, Forge, Review, Verdict
 from tessera.swarm.forges.quotations import without_untrusted
@@ -48,7 +47,6 @@ def unhandled(
     found = Feedback()
     room = REQUESTS_CHARS_MAX
     comments = dict(sorted(_comments(activity), key=lambda entry: entry[1].created_at))
-    answers = texts.answer_ids(forge, activity.comments)
     approving = _names(activity, "approved")
     dismissed = _names(activity, "dismissed")
     for name, comment in comments.items():
@@ -58,8 +56,7 @@ def unhandled(
         is_approval = name in approving and name.startswith("r")
         key = f"{name}:{version}" if version or is_approval else name
         is_old = f"{name}:{version}" in handled or (name in handled and not is_approval)
-        is_answer = name.startswith("c") and comment.id in answers
-        if is_old or is_answer or not addressing.reaches_agent(forge, comment, listed):
+        if is_old or not addressing.reaches_agent(forge, comment, listed):
             continue
         if name in dismissed:
             found.dismissed[key] = comment
@@ -101,19 +98,6 @@ def approvals(forge: Forge, reviews: Sequence[Review], head: str) -> list[Review
     Only each account's latest verdict counts.
     """
     return [each for each in verdicts(forge, reviews) if each.verdict == "approved" and each.commit == head]
-
-
-def earlier_approvals(forge: Forge, activity: Activity, listed: Collection[str]) -> list[str]:
-    """Return the keys of the approvals that precede a comment, which may have been "do not merge yet"."""
-    approving = _names(activity, "approved")
-    comments = (
-        comment
-        for name, comment in _comments(activity)
-        if name not in approving and addressing.reaches_agent(forge, comment, listed)
-    )
-    last_us = max((instant_us(each.updated_at or each.created_at) for each in comments), default=0)
-    approved = approvals(forge, activity.reviews, activity.pull_request.head)
-    return [f"r{review.id}" for review in approved if instant_us(review.submitted_at) <= last_us]
 
 
 def describe_messages(notes: Sequence[Note]) -> str:

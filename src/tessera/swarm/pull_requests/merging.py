@@ -100,6 +100,19 @@ def _merge(visit: Visit, seen: Activity, action: Action) -> Outcome | str | None
     return visit.wait(awaited, visit.now_us + int(visit.services.settings.poll_seconds * SECOND_US))
 
 
+def leave_queue(visit: Visit, seen: Activity) -> None:
+    """Take a pull request out of the forge's merge queue, unless a person has added it."""
+    entry = seen.queue_entry
+    pull_request = seen.pull_request
+    if not (entry and entry.is_queued and visit.state.offered_head == pull_request.head):
+        return
+    visit.state.earlier_entry = entry.id  # so that no person is asked about this removal
+    visit.save()
+    if not visit.forge.dequeue(pull_request.number):
+        problem = "has new comments, but could not be removed from the merge queue"
+        visit.services.say(f"warning: {visit.candidate.title}: {pull_request.url} {problem}")
+
+
 def _wait_after_refusal(visit: Visit, action: Action) -> Postponed:
     """Wait for what the rules are known to lack, or else for what the forge has named."""
     reason = action.text or visit.state.refusal
@@ -194,7 +207,7 @@ def _report_unread(visit: Visit, pull_request: PullRequest, reviews: list[Review
     """Say so if a pull request was merged with comments that no agent has read."""
     forge = visit.forge
     seen = Activity(pull_request, [], forge.comments(pull_request.number), reviews, Rules(), None)
-    found = feedback.unhandled(forge, seen, visit.handled, visit.services.settings.trusted)
+    found = visit.feedback_in(seen)
     was_skipped = (
         visit.state.record.purpose == feedback.PURPOSE
         and visit.candidate.output.get("answer") == ALREADY_LANDED

@@ -164,18 +164,17 @@ def report_round(visit: Visit, seen: Activity) -> None:
     if record is None or visit.is_resumed or not (record.purpose or record.has_requests):
         return
     reply = texts.inert(summary_of(str(visit.candidate.output.get("answer") or "")))
-    if state.is_unchanged:  # only a later approval is a reaction
-        state.handle(*feedback.earlier_approvals(visit.forge, seen, visit.services.settings.trusted))
-    approved = feedback.approvals(visit.forge, seen.reviews, seen.pull_request.head)
-    is_approved = any(f"r{review.id}" not in visit.handled for review in approved)
     if not state.is_unchanged:
         reply = f"Pushed {state.record.head} to {record.purpose or feedback.PURPOSE}.\n\n{reply}"
-    elif record.has_requests and visit.services.rules.merge and not is_approved:
+    elif record.has_requests and visit.services.rules.merge:
         reply += f"\n\n_Nothing has changed. To have this merged, approve it or reply `{PREFIX} {ACCEPT}`._"
     task_id = visit.candidate.task.task_id
     texts.comment_once(
         visit.forge, number, "reply", task_id, reply.strip() or "The agent has changed nothing."
     )
+    if state.is_unchanged:
+        approved = feedback.approvals(visit.forge, seen.reviews, seen.pull_request.head)
+        state.handle(*(f"r{review.id}" for review in approved))  # only a later approval is a reaction
     if record.has_requests and (objectors := feedback.objectors(visit.forge, seen.reviews)):
         visit.forge.request_reviews(number, objectors)
     had_comments = record.has_requests or record.purpose == feedback.PURPOSE

@@ -63,7 +63,6 @@ class Progress(Struct, frozen=True, kw_only=True):
     accepted: frozenset[str] = frozenset()  # the keys of those that a person has accepted
     has_requests: bool = False  # trusted comments that no agent has seen
     has_rounds: bool = True
-    has_spare_round: bool = False  # for remarks, such as an approval's text, that come after the last round
     wants_retry: bool = False  # a person has asked for another round
     has_only_replied: bool = False  # the agent has changed nothing for a comment, and no person has reacted
     wants_changes: bool = False  # by a trusted account's latest review
@@ -166,8 +165,6 @@ def _respond(now: Progress) -> Action | None:
         return Action(Do.WAIT, _unfinished(jobs), Awaited.CI, CI_WAIT_US - now.failure_age_us)
     if now.has_rounds and (now.has_requests or is_new):
         return Action(Do.SEND_BACK, problems=unaccepted)
-    if now.has_spare_round and now.has_requests and not unaccepted:
-        return Action(Do.SEND_BACK)
     if now.has_requests or unaccepted:
         return Action(Do.ASK, problems=unaccepted)
     if left := next((each for each in found if not each.is_waivable), None):

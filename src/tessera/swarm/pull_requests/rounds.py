@@ -43,9 +43,7 @@ class Round:
         self._pull_request = activity.pull_request
         self._suffix = f":{activity.pull_request.head[:12]}"  # of the keys that apply to one commit
         self._jobs = target_ci.jobs_of(visit, activity)
-        self._feedback = feedback.unhandled(
-            visit.forge, activity, visit.handled, visit.services.settings.trusted
-        )
+        self._feedback = visit.feedback_in(activity)
         self._messages = visit.read_issue()
         approvals = feedback.approvals(visit.forge, activity.reviews, activity.pull_request.head)
         self.approvals = {f"r{review.id}" for review in approvals}
@@ -89,7 +87,6 @@ class Round:
             accepted=frozenset(key.partition(" ")[2] for key in keys if key.startswith(f"{ACCEPT} ")),
             has_requests=bool(self._comment_count),
             has_rounds=self._rounds < services.rules.rounds,
-            has_spare_round=self._rounds == services.rules.rounds and not self._objections,
             wants_retry=bool(self._retries),
             has_only_replied=self._has_only_replied,
             wants_changes=bool(feedback.objectors(visit.forge, activity.reviews)),
@@ -156,7 +153,8 @@ class Round:
             f" to the agent, or `{PREFIX} {ACCEPT}` to {accepts}."
         )
         count = min(self._comment_count, NOTICES_MAX)
-        subject = f"{visit.candidate.task.task_id} {keys} {count}"
+        oldest = "".join(self._unread[:1])  # tells new comments from those that a person has waived
+        subject = f"{visit.candidate.task.task_id} {keys} {count}{oldest}"
         texts.comment_once(visit.forge, pull_request.number, "handover", subject, notice)
         if self._question is None:
             state.asked_about = keys
@@ -193,10 +191,9 @@ class Round:
         if (accepts or self.approvals - self._visit.handled) and (asked or self._has_only_replied):
             state.is_unchanged = False
             state.handle(*self.approvals)
-            if asked is not None and self._rounds >= self._visit.services.rules.rounds:
-                everything = [*self._feedback.requests, *(note.note_id for note in self._messages)]
-                if waived := everything if accepts else self._objections:
-                    self._leave_unread(waived, "the new comments, because a person has accepted this work")
+            waived = self._unread if accepts else self._objections
+            if waived and asked is not None and self._rounds >= self._visit.services.rules.rounds:
+                self._leave_unread(waived, "the new comments, because a person has accepted this work")
         state.handle(*accepts)
         inherited = self._jobs.inherited()
         if accepts and asked is None and inherited and inherited.text in state.detail:  # it was reported
@@ -215,9 +212,13 @@ class Round:
             self._feedback.requests.pop(key, None)
 
     @property
+    def _unread(self) -> list[str]:
+        """The keys of the unread comments on the pull request and on its issue."""
+        return [*self._feedback.requests, *(note.note_id for note in self._messages)]
+
+    @property
     def _comment_count(self) -> int:
-        """The number of unread comments on the pull request and on its issue."""
-        return len(self._feedback.requests) + len(self._messages)
+        return len(self._unread)
 
     @property
     def _objections(self) -> list[str]:

@@ -161,6 +161,8 @@ class PullRequestTarget:
                 return result
             problems.append(Problem(rounds.CHECK, rounds.CHECK, result))
             action = next_action(replace(seen, progress=current.progress(problems)))
+        if action.do in (Do.SEND_BACK, Do.ASK):
+            merging.leave_queue(visit, observed)
         if action.do is Do.SEND_BACK:
             return current.send_back(action.problems)
         if action.do is Do.ASK:

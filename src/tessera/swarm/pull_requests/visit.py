@@ -7,7 +7,7 @@ called a visit.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -22,7 +22,7 @@ from tessera.features.queue.models import Note
 from tessera.features.user_tasks.stored import BRANCH_PREFIX, Record
 from tessera.library.admin_check import is_admin
 from tessera.swarm import blockers, config
-from tessera.swarm.forges.model import Forge, PullRequest
+from tessera.swarm.forges.model import Comment, Forge, PullRequest
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.landing.candidate import Candidate
@@ -32,7 +32,7 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, NeedsChanges, Postponed
 from tessera.swarm.lifecycle.pull_request_state import Awaited, State
 from tessera.swarm.lifecycle.work import Cause
-from tessera.swarm.pull_requests import activity
+from tessera.swarm.pull_requests import activity, feedback
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.branch import Branches
 
@@ -50,8 +50,11 @@ class IssueComments(Protocol):
     def read(self, candidate: Candidate) -> list[Note]:
         """Read the task's issue now, and return the messages from it that no agent has read."""
 
-    def hold_early(self, candidate: Candidate) -> NeedsChanges | None:
+    def hold_early(self, candidate: Candidate) -> NeedsChanges | Postponed | None:
         """Return the outcome that gives those messages to an agent before a pull request is opened."""
+
+    def answers_in(self, candidate: Candidate, comments: Sequence[Comment]) -> set[int]:
+        """Return the ids of the comments that have reached the task as answers."""
 
 
 @dataclass(frozen=True)
@@ -144,6 +147,12 @@ class Visit:
             saved.changed_at = self.now_us
             saved.refusals = 0
         return seen
+
+    def feedback_in(self, seen: Activity) -> feedback.Feedback:
+        """Return the trusted comments on the pull request that have not reached the task."""
+        answers = self.services.issue_comments.answers_in(self.candidate, seen.comments)
+        handled = self.handled | {f"c{each}" for each in answers}
+        return feedback.unhandled(self.forge, seen, handled, self.services.settings.trusted)
 
     def read_issue(self) -> list[Note]:
         """Read the task's issue, and return the messages that no agent has read and no person has waived."""

@@ -128,7 +128,9 @@ class TaskHandler(ABC):
             message = recording.current().redact(str(error))
             limits.failed(lease.task_id, message)
             # A cause would be stored without this redaction.
-            raise Failed(f"git: {message}" if isinstance(error, GitError) else message) from None
+            if isinstance(error, GitError):
+                raise Failed(f"git: {message}") from None
+            raise Failed(message, retry=error.retry) from None
         finally:
             limits.invalidate()
             self._announced.pop(lease.task_id, None)
@@ -235,7 +237,10 @@ class TaskHandler(ABC):
                 news += await asyncio.to_thread(self._attempts.fast_forward, lease, saved, worktree)
             news += await asyncio.to_thread(self._attempts.prepare, context, saved, worktree, is_resumed)
             outcome = _AGAIN
+            runs = 0
             while outcome is _AGAIN:
+                await asyncio.to_thread(Mailbox(context, saved).limit_dialogue, runs)
+                runs += 1
                 prompt = await asyncio.to_thread(self._prompt, context, saved, news, is_resumed)
                 outcome = await self._run_agent(context, saved, worktree, prompt)
                 is_resumed = True

@@ -97,12 +97,16 @@ class Repository(Merges):
         """Respond to the GraphQL queries that Tessera sends. The OpenAPI description does not cover them."""
         if query == "{ viewer { login } }":
             return {"data": {"viewer": {"login": user}}}
+        if match := re.fullmatch(r'mutation { dequeuePullRequest\(input: {id: "PR_(\d+)"}\) {.*} }', query):
+            self._dequeue(self.items[int(match[1])])
+            return {"data": {"dequeuePullRequest": {"clientMutationId": None}}}
         owner, name = self.full_name.split("/")
         start = re.escape(f'{{ repository(owner: "{owner}", name: "{name}") {{ pullRequest(number: ')
-        match = re.fullmatch(start + r"(\d+)\) { (isMergeQueueEnabled|timelineItems)\b.* } } }", query)
+        match = re.fullmatch(start + r"(\d+)\) { (id|isMergeQueueEnabled|timelineItems)\b.* } } }", query)
         assert match, f"unknown query {query}"
         item = self.items[int(match[1])]
         fields = {
+            "id": f"PR_{match[1]}",
             "isMergeQueueEnabled": bool(self._parameters(item, "merge_queue")),
             "timelineItems": {"nodes": item.removals[-1:]},
         }

@@ -15,8 +15,10 @@ from tessera.features.queue.models import Note, TaskView
 from tessera.library import Tessera
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.runners import checkpoint
+from tessera.worker import Failed
 
 SUBJECT_PREFIX: Final = "issue:"
+RUNS_MAX: Final = 20  # which ends a dialogue with an auto-responder, or of an agent with itself
 
 
 def all_messages(store: Tessera, task_ids: Iterable[str]) -> list[Note]:
@@ -49,6 +51,12 @@ def unread(store: Tessera, task: TaskView) -> list[Note]:
 def first_read_by(store: Tessera, task: TaskView) -> list[Note]:
     """Return the messages from the issue that were new in the finished round `task`."""
     return [note for note, reader in _first_readers(store, task) if reader == task.task_id]
+
+
+def endless_dialogue() -> Failed:
+    """Return the failure of a task whose issue gets a new comment whenever the agent runs."""
+    problem = f"its issue still has new comments after {RUNS_MAX} runs of the agent"
+    return Failed(f"{problem}. Retry it to continue", retry=False)
 
 
 def _first_readers(store: Tessera, task: TaskView) -> list[tuple[Note, str | None]]:

@@ -58,6 +58,11 @@ class Mailbox:
             return bool(self._unsent())
         return False
 
+    def limit_dialogue(self, runs: int) -> None:
+        """Raise `Failed` if the task's issue still has new comments after too many `runs` of the agent."""
+        if runs >= issue_messages.RUNS_MAX and any(map(issue_messages.is_from_issue, self.unread())):
+            raise issue_messages.endless_dialogue()
+
     async def watch(self, interrupt: Callable[[], Awaitable[None]]) -> None:
         """Call `interrupt` at each poll that finds something to take. Run until cancelled."""
         while True:
