@@ -328,8 +328,7 @@ def _change(
                 hint_at_children(store, task_id)
             if action in ("retry", "cancel") and (step := landing_hints.next_step(store, task_id, action)):
                 options.hint(step)
-        is_for_people = click.get_current_context().info_name == "retry" and not options.wants_json()
-        if result.passed_over and is_for_people:  # programs expect each id in `requeued` or `passed_over`
+        if result.passed_over and click.get_current_context().info_name == "retry":
             if may_be_queue and is_unknown(store, task_ids[0]):
                 raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")
             raise click.exceptions.Exit(1)  # only here: scripts rely on `tasks requeue` exiting 0
