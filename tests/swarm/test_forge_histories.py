@@ -50,6 +50,7 @@ class History(ForgeSwarm):
         self.prompt_file = project.path.with_name("prompts")
         self.prompt_file.touch()
         self.words = {}  # each trusted text's thread, and the number of comments that preceded it
+        self.after_landing = set()  # those of the places in `words` whose issue awaited its next task
         self.foreign = set()  # the pull requests of the first clone, after the move
         self.is_quiet = True
         self.green = set()
@@ -86,6 +87,12 @@ class History(ForgeSwarm):
             unread = [word for word in self.unread() if self.words[word][0] in threads]
             self.violations += [f"merged without {word}" for word in unread]
 
+    def status_of(self, number):
+        """Return the status of an issue's latest task, or None."""
+        tasks = reported.of_queue(self.store, QUEUE)
+        own = [task for task in tasks if re.search(rf"-issue-{number}\b", task.task_ids[0])]
+        return own[-1].status if own else None
+
     def unread(self):
         return [word for word in self.words if word not in self.prompt_file.read_text()]
 
@@ -99,6 +106,8 @@ class History(ForgeSwarm):
         number = self.random.choice(threads)
         word = f"[word {len(self.words)}]"
         self.words[word] = number, len(team.comments(number))
+        if self.status_of(number) == "landed":
+            self.after_landing.add(self.words[word])
         self.log.append((word, number))
         for by, text in (("outsider", "EVIL"), ("maintainer", f"> EVIL\n\n{word}")):
             self.seconds += 1
@@ -238,9 +247,8 @@ class History(ForgeSwarm):
                 )
         taken = {issue_of(pull) for pull in team.pulls("open") if pull["number"] in self.foreign}
         for issue in map(team.issue, ISSUES):
-            own = [task for task in tasks if re.search(rf"-issue-{issue['number']}\b", task.task_ids[0])]
             if is_wanted(issue) and issue["number"] not in taken:
-                assert own[-1].status in ("waiting", "failed")
+                assert self.status_of(issue["number"]) in ("waiting", "failed")
         assert self.violations == []
         assert [word for word in self.unread() if not self._is_explained(*self.words[word])] == []
         self._verify_prompts()
@@ -260,7 +268,8 @@ class History(ForgeSwarm):
             id_prefix=f"{self.team.repository.partition('/')[2]}-issue-{number}"
         ).tasks:
             return any("No second task" in post for post in posts) or not is_wanted(issue)
-        return not is_wanted(issue) and any("Stopped, because" in post for post in posts)
+        was_stopped = any("Stopped, because" in post for post in posts)
+        return not is_wanted(issue) and (was_stopped or (number, position) in self.after_landing)
 
     def _verify_prompts(self):
         """A new conversation needs the issue's earlier comments too, but none may start a second round."""
