@@ -87,18 +87,20 @@ def test_an_edit_is_reported_once_and_applied_by_the_printed_command(watched, cl
     assert watched.edit(EDITED + "\n") == ""
     assert watched.tasks() == before
     assert APPLY in advice_in(cli.run("status"))
+    assert "Nothing." not in cli.run("status")
     assert json.loads(cli.run("status", "--json"))["report"]["plan_edits"][0]["command"] == APPLY
 
     cli.paste(APPLY)
     assert set(watched.tasks()) == {"home", "news", "shop"}
     assert "90" in watched.tasks()["news"].brief["do"]
     assert APPLY not in cli.run("status")
-    assert watched.poll() == "applied the edit of tasks.md"
+    assert watched.poll() == "the edit of tasks.md was applied"
 
 
 def test_an_undone_edit_and_the_tick_of_a_finished_item_need_nothing(watched, project, cli):
     watched.start(PLAN, "--sequential")
     assert APPLY in watched.edit(EDITED)
+    assert watched.edit(PLAN) == "the edit of tasks.md no longer changes any task"
     lease = project.store.claim("fixes", "w")
     project.store.submit(lease.task_id, lease.fencing_token, {}, "key")
     assert watched.edit(PLAN.replace("[ ]", "[x]", 1)) == ""
@@ -176,8 +178,26 @@ def test_a_dry_run_and_another_store_change_nothing(watched, project, cli, tmp_p
     assert watched.tasks() == before
 
 
-def test_an_edit_of_a_failed_item_is_refused_with_a_command_that_works(watched, project, cli):
+def test_a_move_is_refused_aloud(watched):
+    watched.start("- [ ] Add the home page\n- [ ] Add the help page")
+    assert "'Add the help page' starts after" in watched.edit(
+        "- [ ] Add the help page\n- [ ] Add the home page"
+    )
+
+
+def test_a_task_that_starts_while_its_edit_waits_is_reported_once(watched, project):
+    watched.start()
+    watched.edit(PLAN.replace("[ ]", "[x]", 1))
+    lease = project.store.claim("fixes", "w")
+    project.store.heartbeat(lease.task_id, lease.fencing_token, checkpoint={"session": "s"})
+    assert watched.poll().count("'Add the home page' has started without the edit") == 1
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_an_edit_of_a_stopped_item_is_refused_with_a_command_that_works(watched, project, cli, is_cancelled):
     watched.start("- [ ] Add the home page")
+    if is_cancelled:
+        cli.run("cancel", "1")
     while lease := project.store.claim("fixes", "w"):
         project.store.submit(lease.task_id, lease.fencing_token, {}, str(lease.fencing_token), ok=False)
     (command,) = advice_in(watched.edit("- [ ] Add the home page\n  In blue."))
@@ -274,6 +294,15 @@ def test_a_number_never_overrules_those_of_the_plan(watched, cli, item):
     assert "help" not in cli.run("cancel", "2", code=0 if "id=" in item else 1)
 
 
+def test_rerun_accepts_a_number(watched, project, cli):
+    watched.start("- [ ] Add the home page")
+    swarm = Swarm(project)
+    swarm.scripts(watched.tasks()["home"].task_id, "echo home > home")
+    swarm.drain()
+    project.git("update-ref", "refs/heads/main", "main~")
+    assert "add     #1 Add the home page" in cli.paste(f"{APPLY} --rerun 1")
+
+
 def hold_agents(project):
     """Configure an agent that saves its prompt, once the returned file exists."""
     gate = project.path.with_name("gate")
@@ -285,9 +314,13 @@ def hold_agents(project):
 
 def test_in_a_shell_one_key_applies_the_edit_even_after_a_pause(project):
     gate = hold_agents(project)
+    project.write("tasks.md", "- [ ] Add a mistake")
     with shell_in(project) as shell:
         shell.start("up tasks.md --drain")
         shell.read_until("Press a key")
+        project.write("tasks.md", PLAN)
+        shell.type("\n")
+        assert "#3 Add the news page" in shell.read_until("Press a key")
         shell.type("\n")
         until(lambda: project.store.counts().queues["fixes"].leased)
         project.write("tasks.md", EDITED)

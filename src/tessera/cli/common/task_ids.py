@@ -77,7 +77,11 @@ def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
     from tessera.swarm.plans import lookup
 
     with suppress(Forbidden, InvalidRequest, ScopeDenied):
-        return [store.find_tasks(limit=1, id_prefix=each).tasks[0] for each in lookup.task_ids(store, key)]
+        return [
+            task
+            for each in lookup.task_ids(store, key)
+            for task in store.find_tasks(limit=1, id_prefix=each).tasks
+        ]
     return []
 
 

@@ -596,7 +596,8 @@ def _status(dashboard: Dashboard) -> Renderable:
     if found:
         tables = (section for section in dashboard.sections if section.title == _PULL_REQUESTS)
         parts += _report_lines(found, {row.shown_id for table in tables for row in table.rows})
-    if problems or not (covered or (found and found.plan_edits)):
+    is_calm = not (problems or covered or (found and found.plan_edits))
+    if problems or is_calm:
         parts += [Text(), Text("Needs attention", "bold")]
     seen = Counter[str]()
     for problem in map(dashboard.names.problem, problems):
@@ -609,7 +610,7 @@ def _status(dashboard: Dashboard) -> Renderable:
             parts.append(Text.assemble(label, (f"\n{'':10}".join(lines), "")))
             if problem.command:
                 parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
-    if not seen and not covered:
+    if is_calm:
         parts.append(Text("Nothing."))
     parts += [section.table(STATUS_ROWS_MAX) for section in dashboard.sections[1:]]
     if max(0, *seen.values(), *(len(section.rows) for section in dashboard.sections[1:])) > STATUS_ROWS_MAX:

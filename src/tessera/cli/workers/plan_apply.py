@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import nullcontext
 from pathlib import Path
+from typing import Final
 
 import click
 
@@ -14,8 +15,10 @@ from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.plans import difference
-from tessera.swarm.supervisor import default_store, last_run, plan_record, validation
+from tessera.swarm.supervisor import default_store, last_run, plan_record, processes, validation
 from tessera.swarm.supervisor.advice import Advice
+
+_UNCHANGED: Final = "No task changes. A finished one runs again only with `tessera retry TASK -m TEXT`."
 
 
 def apply(
@@ -57,10 +60,11 @@ def apply(
         )
         validation.require_agents_for(plan.tasks, swarm)
         edit = plan.edit(store, target, advice)
-        click.echo("\n".join(difference.lines(edit.changes)) or "No task changes.")
+        click.echo("\n".join(difference.lines(edit.changes)) or _UNCHANGED)
         if not dry_run:
             plan.store(store, target, advice, click.echo)
-            click.echo(f"If no agents are running: {advice.command('up')}")
+            if not processes.is_running(checkout.control_path(processes.LOCK)):
+                click.echo(f"No agents are running. To start them: {advice.command('up')}")
     for text in edit.refused:
         if text not in plan.version.refused:  # storing has printed those
             click.echo(f"warning: {text}")

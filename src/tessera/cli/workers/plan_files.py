@@ -92,6 +92,12 @@ class PlanFile:
             self._plan.checkout = str(root)
         self.tasks = tasks.of(self._plan, queue)
 
+    @property
+    def is_outdated(self) -> bool:
+        """True if the plan has been edited since it was read."""
+        is_saved = self._path.is_file() or self._path.is_dir()
+        return is_saved and reading.signature(self._path) != self.version.signature
+
     def arguments(self) -> list[str]:
         """Return the `tessera up` arguments that select this plan: its absolute path and format flags.
 
@@ -148,7 +154,7 @@ class PlanFile:
         with plan_record.exclusive(target.checkout):
             counts = storing.store(store, self._plan, self.tasks, self._queue, reruns.history)
         kept = frozenset(task.task_id for task in self._removed(counts.unmatched, target))
-        late = self._too_late(counts, target, advice)
+        late = self._unapplied(self.tasks, counts, target, advice)
         self.version = structs.replace(self.version, kept=kept, refused=frozenset(counts.refused + late))
         with plan_record.updating(target.checkout) as record:
             record.plans[self.version.path] = self.version
@@ -166,7 +172,7 @@ class PlanFile:
         reruns = self._recall(store, target, advice)
         _, planned, counts = self._compare(store, reruns.history)
         removed = self._removed(counts.unmatched, target)
-        refused = counts.refused + self._too_late(counts, target, advice)
+        refused = counts.refused + self._unapplied(planned, counts, target, advice)
         if removed and not is_admin(store):
             refused.append(f"only an admin key can cancel the tasks of removed items ({len(removed):,})")
             removed = []
@@ -183,12 +189,21 @@ class PlanFile:
     def _removed(self, unmatched: list[TaskView], target: Target) -> list[TaskView]:
         return [task for task in unmatched if was_removed(task, self._path, target.checkout.root)]
 
-    def _too_late(self, counts: comparison.Counts, target: Target, advice: Advice) -> list[str]:
-        return [
-            f"{preview.title_of(task)!r} has left the plan, but its work is about to land. "
+    def _unapplied(
+        self, planned: list[tasks.PlannedTask], counts: comparison.Counts, target: Target, advice: Advice
+    ) -> list[str]:
+        """Return warnings about the removals and moves of items that have no effect."""
+        warnings = [
+            f"{preview.title_of(task)!r} has left the plan, but its work may still land. "
             f"To stop it: {advice.command('cancel', task.task_id)}"
             for task in self._removed(counts.unmatched_landings, target)
         ]
+        if item := difference.out_of_turn(planned, counts):
+            warnings.append(
+                f"{item.label} starts after the items that were queued before it. "
+                "To change that, make them wait with `after=`"
+            )
+        return warnings
 
     def _put_in_order(self, store: Tessera, history: comparison.History) -> None:
         chosen_order.choose(store, self._plan, self._queue, history)

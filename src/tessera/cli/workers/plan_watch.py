@@ -16,7 +16,8 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.text.safe_text import visible
 from tessera.library import Tessera
 from tessera.swarm.config import Swarm
-from tessera.swarm.plans import difference, reading
+from tessera.swarm.lifecycle.listing import tasks_in
+from tessera.swarm.plans import difference, preview, reading
 from tessera.swarm.supervisor import plan_record, validation
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.plan_record import PlanEdit, StoredPlan
@@ -59,6 +60,7 @@ class PlanWatch:
         self._refused = stored.refused
         self._shown: list[difference.Change] = []
         self._shown_error = ""
+        self._started: set[str] = set()
         self.applied: Run | None = None
 
     def poll(self, stored: StoredPlan | None, *, is_last: bool) -> None:
@@ -70,17 +72,33 @@ class PlanWatch:
             return
         was_applied = stored != self._stored  # by another process
         if self._seen == self._compared and not was_applied:
+            self._warn_of_started_tasks()
             return
         with self._reporting_errors():
             edit = self._read(stored).edit(self._store, self._target, self._advice)
             if was_applied:
                 self.applied = edit.run
-                self._say(visible(f"applied the edit of {self._path}"))
+            if self._shown and (was_applied or not edit.changes):
+                outcome = "was applied" if was_applied else "no longer changes any task"
+                self._say(visible(f"the edit of {self._path} {outcome}"))
             self._warn(edit.refused)
             is_new = any(change.task_id not in stored.kept for change in edit.changes)
             self._show(edit.changes if is_new else [], may_offer=not is_last)
         self._stored = stored
         self._compared = self._seen
+
+    def _warn_of_started_tasks(self) -> None:
+        """Warn if an agent has started a task that the waiting edit would change or cancel."""
+        affected = {change.task_id for change in self._shown if change.action != "add"} - self._started
+        running = tasks_in(self._store, self._swarm.queues[0], "leased") if affected else ()
+        # A task that waits for a landing is claimed too, but gets no checkpoint.
+        for task in (each for each in running if each.task_id in affected):
+            if self._store.handover(task.task_id).checkpoint is not None:
+                self._started.add(task.task_id)
+                cancel = self._advice.command("cancel", task.task_id)
+                self._say(
+                    f"warning: {preview.title_of(task)!r} has started without the edit. To stop it: {cancel}"
+                )
 
     def _answer(self, is_accepted: bool) -> None:
         if is_accepted:
@@ -102,6 +120,7 @@ class PlanWatch:
             changes = plan.edit(self._store, self._target, self._advice).changes
             if set(changes).issubset(shown):
                 self.applied = plan.store(self._store, self._target, self._advice, self._say)
+                self._say(visible(f"the edit of {self._path} was applied"))
                 self._stored = plan.version
                 self._refused = plan.version.refused
                 if late := sorted(set(shown).difference(changes)):

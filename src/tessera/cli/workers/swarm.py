@@ -98,7 +98,7 @@ def up(
       tessera up --app migrate.py:migrate
       tessera up
     """
-    from tessera.cli.workers import plan_apply, plan_files
+    from tessera.cli.workers import plan_apply, plan_files, plan_prompt
     from tessera.cli.workers.watched_plans import WatchedPlans
     from tessera.swarm import config
     from tessera.swarm.git.checkout import Checkout
@@ -182,9 +182,14 @@ def up(
         repository = Repository(checkout, runtime, swarm.landing, say, swarm.forge)
         console.open_log(repository.clone.state)
         with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
-            if plan:
+            while tasks and plan:
                 target = Target.fetched(repository)
                 _confirm(partial(plan.confirm, store, target, advice, runtime), signals, drain=drain)
+                if not (plan_prompt.is_possible() and plan.is_outdated):
+                    break
+                say(f"{tasks} was edited meanwhile:")
+                plan = read_plan(tasks, swarm.queues[0], checkout=checkout, format=plan.version.format)
+                validation.require_agents_for(plan.tasks, swarm)
             running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers)
             run = plan.store(store, target, advice, say) if plan else Run()
             plans = WatchedPlans(swarm, repository, store, advice, say)

@@ -63,6 +63,7 @@ class Counts:
         unmatched_landings: Such tasks whose work only has to land.
         closed: The tasks that are cancelled because their items are no longer open, by id.
         numbers: The number by which commands know an item's task, if it has one.
+        unstarted: The items whose tasks have yet to start.
         outdated: The stored task of each item that is updated or replaced.
         refused: The plan's warnings about edits that cannot be applied.
     """
@@ -72,6 +73,7 @@ class Counts:
     unmatched_landings: list[TaskView] = field(default_factory=list)
     closed: dict[str, TaskView] = field(default_factory=dict)
     numbers: dict[Item, int] = field(default_factory=dict)
+    unstarted: set[Item] = field(default_factory=set)
     outdated: dict[Item, TaskView] = field(default_factory=dict)
     refused: list[str] = field(default_factory=list)
 

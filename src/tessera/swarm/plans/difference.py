@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from tessera.core.credentials.redaction import redact
@@ -12,6 +13,7 @@ from tessera.core.text.safe_text import shortened, visible
 from tessera.features.queue.models import TaskView
 from tessera.swarm.plans import identity, preview
 from tessera.swarm.plans.comparison import WRITTEN, Counts, Status
+from tessera.swarm.plans.model import Item
 from tessera.swarm.plans.tasks import PlannedTask
 
 _CHANGES_MAX: Final = 20  # that are shown for each action
@@ -42,6 +44,16 @@ def changes_of(planned: Sequence[PlannedTask], counts: Counts, removed: Sequence
         else:
             changes.append(Change("add", task.task_id, title))
     return changes
+
+
+def out_of_turn(planned: Sequence[PlannedTask], counts: Counts) -> Item | None:
+    """Return an item that the file lists before an equal one that was queued earlier, and so starts first."""
+    free = (task.item for task in planned if not task.request.get("depends_on") and not task.is_join)
+    queued = [item for item in free if item in counts.unstarted and item in counts.numbers]
+    for item, later in pairwise(queued):
+        if item.priority == later.priority and counts.numbers[item] > counts.numbers[later]:
+            return item
+    return None
 
 
 def tally(changes: Sequence[Change]) -> str:

@@ -7,6 +7,7 @@ from typing import Final
 
 from tessera.core.errors import NotFound
 from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.names import original_id
 from tessera.library import Tessera
 from tessera.swarm.plans import numbering
 from tessera.swarm.plans.identity import ID_PREFIX, number_in, source_in
@@ -31,13 +32,13 @@ def task_ids(store: Tessera, name: str) -> list[str]:
         return list(named.values())
     number = name.removeprefix("#")
     numbered = {  # moving an item changes its id, but not its title
-        (task.queue, source.title): task.task_id
+        (task.queue, source.title): original_id(task.task_id)
         for task, source in items
         if source.number and str(source.number) == number
     }
     if not numbered:
         return []
-    if name == number and any(_counts_differently(task, source.key, number) for task, source in items):
+    if name == number and any(_counts_differently(task, number) for task, _ in items):
         raise NotFound(
             f"{number} is ambiguous, because a plan has numbers of its own. "
             f"For the task that the preview calls #{number}, write '#{number}' with the quotes"
@@ -48,9 +49,19 @@ def task_ids(store: Tessera, name: str) -> list[str]:
     ]
 
 
-def _counts_differently(task: TaskView, key: str, number: str) -> bool:
+def number_names(task: TaskView) -> tuple[str, ...]:
+    """Return the ways to write the number of a plan item's task, if it has one."""
+    number = str(number_in(task.brief))
+    if number == "0":
+        return ()
+    return (f"#{number}",) if _counts_differently(task, number) else (f"#{number}", number)
+
+
+def _counts_differently(task: TaskView, number: str) -> bool:
     """Return True if an item has two different numbers, one of which is `number`."""
     text = str(task.brief.get("do"))
+    source = source_in(task.brief)
+    key = source.key if source else ""
     own = [key, numbering.parts(text.partition("\n")[0]).value, *_ITEM_KEY.findall(text)]
     numbers = {str(number_in(task.brief)), *(each.lstrip("0") for each in own if each.isdecimal())}
     return number in numbers and len(numbers) > 1

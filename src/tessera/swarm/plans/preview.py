@@ -81,7 +81,7 @@ def summary(
     ]
     line = f"tasks from {file} ({plan.format}): {', '.join(numbers)}, {skipped.total():,} skipped"
     if counts and counts.closed:
-        line += f", {len(counts.closed):,} cancelled because they are no longer open"
+        line += f", {len(counts.closed):,} cancelled"
     unfinished = [task for task in planned if not counts or counts.statuses.get(task.item) not in NOT_RUN]
     free = sum("depends_on" not in task.request for task in unfinished)
     if free > 1:

@@ -138,9 +138,14 @@ class _Changes:
         self.counts.refused.append(self._plan.remarks[-1].text)
 
     def _refuse_change(self, item: Item, task_id: str) -> Status:
-        has_ended = self._store.task(task_id).state in ENDED_STATES
-        command = f"retry {task_id} -m" if has_ended else f"tell {task_id}"
-        self._refuse(item, f"has already started, so changes do not reach it. Use: tessera {command} TEXT")
+        if self._store.task(task_id).state in ENDED_STATES:
+            self._refuse(
+                item, f"is not queued, so changes do not reach it. Use: tessera retry {task_id} -m TEXT"
+            )
+        else:
+            self._refuse(
+                item, f"has already started, so changes do not reach it. Use: tessera tell {task_id} TEXT"
+            )
         return Status.QUEUED
 
     def _add_in_place_of(
@@ -207,7 +212,10 @@ class _Changes:
             self.counts.statuses[task.item] = status
             old = self._stored.latest(stored_id) if stored_id else None
             self._number(task, old, status)
-            if old and (status is Status.FAILED or self._is_landing(old)) and _has_new_text(task, old):
+            if status in WRITTEN or (old and old.state in UNSTARTED and not old.attempts):
+                self.counts.unstarted.add(task.item)
+            has_stopped = status in (Status.FAILED, Status.CANCELLED)
+            if old and (has_stopped or self._is_landing(old)) and _has_new_text(task, old):
                 self._refuse_change(task.item, old.task_id)
         self._register(task, task_id)
         if self._plan.has_chosen_order and task.item not in self._plan.out_of_order:

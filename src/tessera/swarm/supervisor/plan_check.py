@@ -15,7 +15,7 @@ from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
 from tessera.swarm.lifecycle.work import stored_output
-from tessera.swarm.plans import identity, matching
+from tessera.swarm.plans import lookup, matching
 from tessera.swarm.plans.model import DONE, Item, Plan
 from tessera.swarm.supervisor.target_check import Target, TaskIds
 
@@ -30,7 +30,7 @@ class Earlier:
         retry: The `tessera` arguments that continue the stored task. Empty if it needs a new task.
         holds: True if the item's dependents must wait, although the store has no task for them to wait for.
         is_lost: True if its work has landed, and is certainly gone.
-        number: The item's number in the preview, if it has one.
+        numbers: The ways to write the item's number in the preview.
     """
 
     task_ids: TaskIds
@@ -42,7 +42,7 @@ class Earlier:
     retry: tuple[str, ...] = ()
     holds: bool = False
     is_lost: bool = False
-    number: int = 0
+    numbers: tuple[str, ...] = ()
 
 
 def landing_ids(store: Tessera, queue: str, target: Target) -> set[str]:
@@ -77,7 +77,7 @@ def undone_items(store: Tessera, plan: Plan, queue: str, target: Target | None) 
         elif latest is None or (task and latest.state == "done"):
             found[item] = _follow(store, task_id)
         if latest and item in found:
-            found[item] = replace(found[item], number=identity.number_in(latest.brief))
+            found[item] = replace(found[item], numbers=lookup.number_names(latest))
     if target is not None:
         found |= _missing(found, target)
     return {

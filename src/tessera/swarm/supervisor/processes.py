@@ -110,7 +110,7 @@ def only_one(path: Path) -> Iterator[None]:
     """
     running = InvalidRequest(
         "the agents of this repository are already running: stop them with `tessera down`,"
-        " or give them a new or edited plan with `tessera up FILE --apply`"
+        " or add --apply to give them a plan or a --rerun"
     )
     with locked(path, busy=running) as fd:
         os.ftruncate(fd, 0)
@@ -119,6 +119,13 @@ def only_one(path: Path) -> Iterator[None]:
             yield
         finally:
             os.ftruncate(fd, 0)
+
+
+def is_running(path: Path) -> bool:
+    """Return True if the process that the lock file `path` names is alive."""
+    with suppress(OSError, ValueError):
+        return started(int(path.read_text())) is not None
+    return False
 
 
 def was_killed(path: Path) -> bool:

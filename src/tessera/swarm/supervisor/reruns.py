@@ -61,8 +61,7 @@ class Reruns:
         record = last_run.read(target.checkout) if target else None
         for item, earlier in plan_check.undone_items(store, plan, queue, target).items():
             names = {earlier.task_ids[0], *([ALL_MISSING] if earlier.status is Status.MISSING else ())}
-            if earlier.number:
-                names |= {str(earlier.number), f"#{earlier.number}"}
+            names.update(earlier.numbers)
             if not earlier.retry and not names.isdisjoint(requested):
                 self._unused -= names
                 self._superseded.add(earlier.last_id)
