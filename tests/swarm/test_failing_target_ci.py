@@ -10,7 +10,7 @@ import pytest
 from tessera.core.runtime import real_runtime
 from tessera.swarm.forges.github_checks import Checks
 from tessera.swarm.forges.model import Check, ForgeError, ForgeUnavailable
-from tessera.swarm.lifecycle.pull_request_state import link_of
+from tessera.swarm.lifecycle.pull_request_state import FROM_PEOPLE, link_of
 from tessera.swarm.supervisor.drain import Drain
 from tests.support.long_runs import LONG
 from tests.swarm.forge_swarm import ForgeSwarm
@@ -151,3 +151,14 @@ def test_a_job_of_github_actions_and_a_target_that_cannot_be_read(scene: Scene) 
         scene.waits("waiting for the forge")
         error = ForgeError("the token lacks a permission")
         assert "line too long" in scene.round()
+
+
+def test_a_drain_lets_the_agent_try_in_the_end(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tessera.swarm.pull_requests.target_ci.DRAIN_WAIT_MINUTES", 0)
+    scene.on_main("failure")
+    scene.waits()
+    scene.swarm.step()
+    scene.waits()
+    assert link_of(scene.store, scene.store.task("a")).waiting_for in FROM_PEOPLE
+    scene.swarm.sections["drains"] = True
+    assert "line too long" in scene.round()

@@ -157,3 +157,15 @@ def test_a_pull_request_waits_for_people_once_ci_has_passed(project, make_team, 
         assert "Nothing." not in text
         assert not INTERNAL.search(text)
     assert json.loads(cli.run("status", "--json"))["attention"] == []
+
+
+@pytest.mark.parametrize("stage", ["task", "landing"])
+def test_repeating_a_retry_starts_no_further_run(project, cli, stage):
+    scenario = Scenario(project.store)
+    scenario.add("a")
+    scenario.fail("a")
+    retried = project.store.requeue("a")
+    scenario.fail(retried if stage == "task" else scenario.finish(retried))
+    Repository(project.path, real_runtime())
+    assert "already" in cli.run("retry", "a", code=1)
+    assert "1 retried" in cli.paste(advice_in(cli.run("status"))[1])

@@ -27,3 +27,4 @@ class WorkerSpec(Struct, frozen=True):
     forge: Forge | None = None
     provenance: Provenance = Provenance(publish=False)
     state: str = ""  # the state directory, in which a supervised worker logs
+    drains: bool = False  # the command is meant to end by itself, perhaps with no person at hand

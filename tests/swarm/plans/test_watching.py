@@ -135,7 +135,7 @@ def test_an_edit_of_a_started_item_is_refused_with_a_command_that_works(watched,
     (cancel,) = advice_in(watched.edit("- [x] Add the home page"))
     (deliver,) = advice_in(watched.edit("- [ ] Add the home page\n  In blue."))
     cli.paste(deliver)
-    cli.paste(cancel)
+    assert cli.paste(cancel) == f"{task_id}: cancelled\n"
     assert [row["status"] for row in json.loads(cli.run("status", "--json"))["report"]["tasks"]] == [
         "cancelled"
     ]

@@ -313,11 +313,15 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
     if len(reasons) > 1:
         raise click.UsageError('give one reason, as in: tessera cancel TASK "no longer needed"')
     try:
-        emit(Canceller(store, reasons[0] if reasons else bulk.DEFAULT_REASON).cancel(task_id))
+        cancelled = Canceller(store, reasons[0] if reasons else bulk.DEFAULT_REASON).cancel(task_id)
     except InvalidState as error:
         if advice := landing_hints.next_step(store, task_id, "cancel"):
             raise InvalidState(f"{error.detail}. {advice}", **error.extra) from None
         raise
+    if options.wants_json() or not landing_hints.is_internal(cancelled):
+        emit(cancelled)
+    else:
+        click.echo(f"{task_id}: cancelled")
     if reason and re.fullmatch("t_[0-9a-f]+", reason):
         options.hint(f"The second id was taken as the reason. Cancel it too: {command('cancel', reason)}")
 

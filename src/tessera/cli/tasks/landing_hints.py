@@ -10,6 +10,7 @@ from tessera.cli.common import options
 from tessera.core.errors import TesseraError
 
 if TYPE_CHECKING:
+    from tessera.features.queue.models import TaskView
     from tessera.library import Tessera
 
 
@@ -38,7 +39,9 @@ def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
         swarms = with_landings({queue.name for queue in store.queues()})
         for task_id in task_ids if swarms else ():
             work = resolve(store, task_id)
-            if work and work.task and work.task.queue in swarms and work.state is State.FAILED:
+            has_stopped = work and work.task and work.task.queue in swarms and work.state is State.FAILED
+            # A script may repeat the retry of a task that has failed itself, and expects no further run.
+            if work and has_stopped and store.task(task_id).state == "done":
                 found[task_id] = work.retry_id
     return {task_id: part for task_id, part in found.items() if part and part != task_id}
 
@@ -49,6 +52,14 @@ def own_id(store: Tessera, task_id: str, dead: str) -> str:
 
     own = original_id(task_id)
     return own if own != dead and failed_parts(store, [own]).get(own) == dead else dead
+
+
+def is_internal(task: TaskView) -> bool:
+    """Return True if a swarm has written a task's input, which then means little to its user."""
+    from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, PLAN_ID_PREFIX, original_id
+
+    is_round = original_id(task.task_id) != task.task_id
+    return is_round or task.queue.endswith(LANDING_QUEUE_SUFFIX) or task.task_id.startswith(PLAN_ID_PREFIX)
 
 
 def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:

@@ -75,7 +75,7 @@ def land(
         sections = worker_spec.sections(config, sandbox, check=check, into=into, push=push, force=force)
     except ValueError:
         raise click.UsageError("--force needs a remote: name the remote with --push") from None
-    spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, **sections)
+    spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, drains=drain, **sections)
     runtime = options.awake_runtime()
     with lander.polling(spec, store, warn, runtime) as forge:
         runner = lander.create_worker(

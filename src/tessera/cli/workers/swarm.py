@@ -190,11 +190,11 @@ def up(
                 say(f"{tasks} was edited meanwhile:")
                 plan = read_plan(tasks, swarm.queues[0], checkout=checkout, format=plan.version.format)
                 validation.require_agents_for(plan.tasks, swarm)
-            running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers)
+            running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers, drain=drain)
             run = plan.store(store, target, advice, say) if plan else Run()
             plans = WatchedPlans(swarm, repository, store, advice, say)
             plans.start(plan, options.without_password(env["TESSERA_STORE"]))
-            succeeded = running.run(signals, run, plans, drain=drain)
+            succeeded = running.run(signals, run, plans)
             if workers and workers.task:
                 if problem := workers.report(store, click.echo):
                     raise click.ClickException(problem)

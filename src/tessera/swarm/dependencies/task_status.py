@@ -40,6 +40,14 @@ class UserTask:
     landed: stored.Landed | None = None
     started_ids: tuple[str, ...] = ()  # of the tasks and landings that were claimed, and so may have costs
 
+    @property
+    def own_id(self) -> str:
+        """The id for commands: the original's, or that of its newest retry if it has stopped itself."""
+        if self.first.state == "done":
+            return self.task_ids[0]
+        retries = [each for each in self.task_ids if landing_tasks.original_id(each) == each]
+        return (retries or self.task_ids)[-1]
+
 
 def of_queue(store: Tessera, queue: str) -> list[UserTask]:
     """Return the status of each task in `queue`, oldest first.

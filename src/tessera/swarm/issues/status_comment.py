@@ -99,7 +99,7 @@ def describe(store: Tessera, task: UserTask) -> str:
         case Status.CANCELLED | Status.DISMISSED:
             return f"The task was {task.status}. {RESTART}"
         case Status.FAILED if last.state == "dead":
-            return f"The task failed{place}. {logs} shows why. `tessera retry {own_id}` tries again."
+            return f"The task failed{place}. {logs} shows why. `tessera retry {task.own_id}` tries again."
         case Status.FAILED:
             reopen = "To continue, reopen the pull request. " if link else ""
             return f"This work will not land:\n\n{texts.quotation(task.reason)}\n\n{reopen}{RESTART}"

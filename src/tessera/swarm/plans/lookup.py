@@ -32,9 +32,9 @@ def task_ids(store: Tessera, name: str) -> list[str]:
         return list(named.values())
     number = name.removeprefix("#")
     numbered = {  # moving an item changes its id, but not its title
-        (task.queue, source.title): original_id(task.task_id)
+        (task.queue, source.title): task.task_id
         for task, source in items
-        if source.number and str(source.number) == number
+        if source.number and str(source.number) == number and original_id(task.task_id) == task.task_id
     }
     if not numbered:
         return []

@@ -134,11 +134,12 @@ def _await_target(now: Progress) -> Action | None:
     inherited = now.jobs.inherited()
     if inherited is None or (inherited.is_waivable and inherited.key in now.accepted):
         return None
-    return _poll_target(now.jobs.target, f"{inherited.text} on {now.jobs.target.name} too. Repair it there")
+    target = now.jobs.target
+    return _poll_target(target, f"{inherited.text} on {target.name} too. Repair it there", Awaited.MERGE)
 
 
-def _poll_target(target: Target, text: str) -> Action:
-    return Action(Do.WAIT, text, Awaited.CI, int(target.poll_seconds * SECOND_US))
+def _poll_target(target: Target, text: str, awaited: Awaited = Awaited.CI) -> Action:
+    return Action(Do.WAIT, text, awaited, int(target.poll_seconds * SECOND_US))
 
 
 def _respond(now: Progress) -> Action | None:

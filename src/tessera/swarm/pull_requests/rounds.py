@@ -69,7 +69,8 @@ class Round:
         activity = self._activity
         services = visit.services
         entry = activity.queue_entry
-        state.failed_at = (state.failed_at or visit.now_us) if self._jobs.failure() else 0
+        has_failed = self._jobs.failure() or self._jobs.inherited()
+        state.failed_at = (state.failed_at or visit.now_us) if has_failed else 0
         is_own_entry = state.offered_head == self._pull_request.head
         if entry and is_own_entry and not entry.is_queued and entry.id != state.earlier_entry:
             reason = f" ({entry.reason})" if entry.reason else ""

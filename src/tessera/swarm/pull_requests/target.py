@@ -64,6 +64,7 @@ class PullRequestTarget:
             spec.forge.pull_requests,
             say,
             issue_comments,
+            spec.drains,
         )
         self._destination = destination
         self._review = review

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import cache, partial
 from typing import Final
 
+from tessera.core.limits import SECOND_US
 from tessera.swarm.forges.model import Check, Forge, ForgeError, ForgeUnavailable
 from tessera.swarm.lifecycle.outcomes import Postponed
 from tessera.swarm.pull_requests import activity, ci, texts
@@ -17,6 +18,7 @@ from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.addressing import PREFIX, RETRY
 from tessera.swarm.pull_requests.visit import Visit
 
+DRAIN_WAIT_MINUTES: Final = 10
 COMMITS_READ_MAX: Final = 4  # of the target, in search of a job's latest result
 # Gitea Actions, Jenkins and Travis end a job's name with the event that started it.
 _EVENT: Final = r" \((push|pull_request\w*)\)$|/(push|branch|pr(-merge|-head)?)$| - (Branch|Pull Request)$"
@@ -25,7 +27,8 @@ _EVENT: Final = r" \((push|pull_request\w*)\)$|/(push|branch|pr(-merge|-head)?)$
 def jobs_of(visit: Visit, seen: Activity) -> ci.Jobs:
     """Return a pull request's jobs. Compare the failed ones with the target's, and report a match."""
     jobs = ci.Jobs(seen.checks, seen.rules, visit.services.rules.ignore_jobs)
-    if failed := jobs.own_failures():
+    failed = jobs.own_failures()
+    if failed and not _is_out_of_time(visit):
         jobs.target = _compare(visit, seen.pull_request.head, failed)
     if jobs.target.failed and not _has_waited(visit, seen.pull_request.head):
         _report(visit, seen, jobs.target)
@@ -40,6 +43,12 @@ def update(visit: Visit, seen: Activity) -> Postponed:
     if isinstance(merged, str) and visit.branches.push(merged, pull.branch, pull.head):
         visit.set_head(merged)
     return Postponed()
+
+
+def _is_out_of_time(visit: Visit) -> bool:
+    """Return True if a drain has waited long enough for the target, and so lets the agent try a repair."""
+    failed_at = visit.state.failed_at or visit.now_us
+    return visit.services.drains and visit.now_us - failed_at > DRAIN_WAIT_MINUTES * 60 * SECOND_US
 
 
 def _compare(visit: Visit, head: str, failed: Sequence[str]) -> ci.Target:
@@ -106,5 +115,7 @@ def _report(visit: Visit, seen: Activity, target: ci.Target) -> None:
         f" by itself once `{target.name}` is repaired.\n\nIf it is meant to be that repair, describe the"
         f" change in a comment, or reply `{PREFIX} {RETRY}` to give it to the agent."
     )
+    if visit.services.drains:
+        text += f" With `--drain`, the agent gets it anyway after {DRAIN_WAIT_MINUTES} minutes."
     texts.comment_once(visit.forge, seen.pull_request.number, "target", jobs, text)
     visit.state.handle(_key(seen.pull_request.head))

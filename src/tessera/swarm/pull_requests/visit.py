@@ -68,6 +68,7 @@ class Services:
     rules: config.PullRequests
     say: Callable[[str], object]
     issue_comments: IssueComments
+    drains: bool
 
 
 class Visit:

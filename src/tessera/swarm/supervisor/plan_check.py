@@ -106,7 +106,8 @@ def _follow(store: Tessera, task_id: str) -> Earlier:
     if is_stored and last.state == "done":
         return replace(found, detail=what, retry=("retry", task_id, "-m", "COMMENT"))
     if is_stored:
-        return replace(found, detail="did not land", retry=("retry", task_id))
+        retry_id = task_id if chain.tasks[0].state == "done" else last.task_id
+        return replace(found, detail="did not land", retry=("retry", retry_id))
     if isinstance(last, Removed) and not last.is_final:
         detail = f"{what} once, and retention has left no record of whether it was retried"
         return replace(found, status=Status.UNKNOWN, detail=detail, holds=True)

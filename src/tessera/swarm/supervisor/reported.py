@@ -35,7 +35,7 @@ def of_queue(store: Tessera, queue: str) -> list[UserTask]:
 
 def own_ids(tasks: Iterable[UserTask]) -> dict[str, str]:
     """Return the id that the user knows for the latest retry, round or landing of each task."""
-    return {task.last.task_id: task.task_ids[0] for task in tasks}
+    return {task.last.task_id: task.own_id for task in tasks}
 
 
 def _detailed(store: Tessera, task: UserTask, newest: dict[str, int]) -> UserTask:

@@ -87,10 +87,13 @@ class RunningSwarm:
         say: Callable[[str], object],
         runtime: Runtime,
         app: AppWorkers | None = None,
+        *,
+        drain: bool = False,
     ) -> None:
         """Set up the swarm and create any missing queues, without starting a process.
 
-        `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`.
+        `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`. With `drain`,
+        the swarm also stops when there is nothing left to do.
 
         Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` sets no remote
         through which the clones could share their commits, or if unfinished work is meant for another branch.
@@ -124,26 +127,27 @@ class RunningSwarm:
         self._agents = [
             supervised_worker(spec, state, env, runtime) for spec in parts.agent_specs(swarm, root)
         ]
-        lander = supervised_worker(parts.lander_spec(swarm, root), state, env, runtime)
+        self._drains = drain
+        ends_by_itself = drain or bool(app and app.task)
+        lander_spec = msgspec.structs.replace(parts.lander_spec(swarm, root), drains=ends_by_itself)
+        lander = supervised_worker(lander_spec, state, env, runtime)
         self._processes = [*self._services(env), *self._agents, lander, *workflows]
         self._exited: set[str] = set()  # the names of processes that have not been cleaned up after
         self._other_clones: set[str] = set()
         self._maintain_at_us = self._news_at_us = 0
         self._is_finishing = False
 
-    def run(self, signals: Signals, run: Run, plans: Plans, *, drain: bool) -> bool:
+    def run(self, signals: Signals, run: Run, plans: Plans) -> bool:
         """Run the preflight checks, and then keep all processes running until a signal arrives.
-
-        With `drain`, also stop when there is nothing left to do.
 
         `run` describes the plan that the user gave, if any. Return False if any task is unfinished, if a task
         failed during this run, or if an item of the plan has failed or was lost at any time. Raise
         `InvalidRequest` if the preflight checks fail.
         """
         with job_control.pausing(self._processes, self._store_url, self._runtime):
-            return self._run(signals, run, plans, drain=drain)
+            return self._run(signals, run, plans)
 
-    def _run(self, signals: Signals, run: Run, plans: Plans, *, drain: bool) -> bool:
+    def _run(self, signals: Signals, run: Run, plans: Plans) -> bool:
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
             for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
@@ -172,7 +176,7 @@ class RunningSwarm:
                 try:
                     plans.poll()
                     run = plans.updated(run)
-                    if self._supervise(finish=signals.finish, drain=drain):
+                    if self._supervise(finish=signals.finish):
                         break
                     if not (signals.finish or self._drain.is_giving_up) and self._people.has_news():
                         reporter.interim(run, self._people.other_questions())
@@ -214,7 +218,7 @@ class RunningSwarm:
             SupervisedProcess(name, (*TESSERA, *args), env, self._runtime) for name, args in services.items()
         ]
 
-    def _supervise(self, *, finish: bool, drain: bool) -> bool:
+    def _supervise(self, *, finish: bool) -> bool:
         """Run one pass of the supervisor loop. Return True if `tessera up` should stop.
 
         A pass cleans up after crashed or finished child processes, and starts or restarts children as needed.
@@ -235,7 +239,7 @@ class RunningSwarm:
             self._warn_of_other_clones()
         if self._app and self._app.has_ended(self._store):
             return True
-        if drain and self._has_drained() and self._has_polled():
+        if self._drains and self._has_drained() and self._has_polled():
             return True
         if (
             finish
