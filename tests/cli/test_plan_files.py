@@ -91,7 +91,7 @@ def test_a_doubtful_plan_stores_nothing_and_a_ticked_item_is_cancelled(cli, stor
     assert cli.json("tasks", "list")["tasks"] == []
     (task_id,) = cli("enqueue-batch", "plan.md", *QUEUE, "--format", "checklist").stdout.split()
     Path("plan.md").write_text("## Also\n- [x] Sand\n")
-    assert "1 cancelled because" in cli("enqueue-batch", "plan.md", *QUEUE).stderr
+    assert "1 cancelled" in cli("enqueue-batch", "plan.md", *QUEUE).stderr
     assert store.task(task_id).state == "cancelled"
 
 

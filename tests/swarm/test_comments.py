@@ -15,6 +15,7 @@ import tessera
 from tessera.core.runtime import real_runtime
 from tessera.swarm.attestation.verification import verify
 from tessera.swarm.config import Agents
+from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.forges.model import ForgeNotFound, ForgeUnavailable
 from tessera.swarm.forges.rest import RestForge
 from tessera.swarm.landing import stages
@@ -255,6 +256,22 @@ def test_a_comment_takes_a_pull_request_out_of_the_merge_queue(swarm, rounds):
     swarm.reach(task_id, "the merge queue")
     team.run_merge_queue()
     assert team.files()["days"] == ("90\n" if rounds else "30\n")
+
+
+@pytest.mark.parametrize("swarm", ["github"], indirect=True)
+def test_a_person_can_return_a_pull_request_to_the_merge_queue(swarm):
+    team = swarm.team
+    team.add_ruleset(merge_queue=True)
+    swarm.rules = MERGING | {"rounds": 0}
+    swarm.task("a", "touch a")
+    number = swarm.reach("a", "the merge queue")["number"]
+    team.comment(number, "This ships in 2.1")
+    swarm.reach("a", "an answer")
+    with closing(open_forge(swarm._spec(None, swarm.landing).forge, team.env, swarm._forge_clock)) as forge:
+        forge.merge(number, forge.pull_request(number).head, "squash", "Add a")
+    swarm.step()
+    team.run_merge_queue()
+    assert "a" in team.files()
 
 
 def test_an_unacknowledged_answer_on_a_pull_request_is_no_comment(project, swarm):

@@ -162,3 +162,13 @@ def test_a_drain_lets_the_agent_try_in_the_end(scene: Scene, monkeypatch: pytest
     assert link_of(scene.store, scene.store.task("a")).waiting_for in FROM_PEOPLE
     scene.swarm.sections["drains"] = True
     assert "line too long" in scene.round()
+
+
+def test_a_late_drain_still_notices_the_repair(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
+    scene.on_main("failure")
+    scene.waits()
+    scene.team.push("main", {"repair": "1"})
+    scene.on_main("success")
+    monkeypatch.setattr("tessera.swarm.pull_requests.target_ci.DRAIN_WAIT_MINUTES", 0)
+    scene.swarm.sections["drains"] = True
+    scene.passes_after_an_update()

@@ -12,8 +12,10 @@ import pytest
 from tessera.cli.workers import watched_plans
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
+from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.plans import storing
+from tessera.swarm.supervisor import plan_record
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.up import RunningSwarm
 from tests.support.waiting import until
@@ -131,11 +133,11 @@ def test_an_edit_of_a_started_item_is_refused_with_a_command_that_works(watched,
         swarm = Swarm(project)
         swarm.scripts(task_id, "echo home > home")
         swarm.work()
-        assert f"tessera cancel {task_id}" in watched.edit("- [x] Add the help page")
+        assert f"tessera tasks cancel {task_id}" in watched.edit("- [x] Add the help page")
     (cancel,) = advice_in(watched.edit("- [x] Add the home page"))
     (deliver,) = advice_in(watched.edit("- [ ] Add the home page\n  In blue."))
     cli.paste(deliver)
-    assert cli.paste(cancel) == f"{task_id}: cancelled\n"
+    cli.paste(cancel)
     assert [row["status"] for row in json.loads(cli.run("status", "--json"))["report"]["tasks"]] == [
         "cancelled"
     ]
@@ -147,6 +149,7 @@ def test_an_invalid_or_missing_plan_is_reported_and_stops_nothing(watched, proje
     assert "cannot be applied" in cli.run("status")
     (project.path / "tasks.md").unlink()
     assert "cannot read it" in watched.poll()
+    assert APPLY not in cli.run("status")
     assert watched.poll() == ""
     assert watched.edit(EDITED).startswith(DIFFERENCE)
 
@@ -167,6 +170,14 @@ def test_a_plan_whose_flags_are_unknown_is_reported_as_not_watched(watched, proj
     cli.run("enqueue-batch", "more.md", "--queue", "fixes")
     watched.start()
     assert "more.md are noticed only if" in watched.lines[0]
+
+
+def test_an_order_of_unknown_origin_is_not_dropped(watched, project, cli):
+    watched.start(PLAN, "--sequential")
+    with plan_record.updating(Checkout(project.path)) as record:
+        record.plans.clear()
+    assert "nothing was changed" in cli.run(*APPLY.split()[1:], code=1)
+    assert "No task changes" in cli.paste(f"{APPLY} --sequential")
 
 
 def test_a_dry_run_and_another_store_change_nothing(watched, project, cli, tmp_path):
@@ -276,7 +287,7 @@ def test_numbers_stay_with_their_items_and_commands_accept_them(watched, project
     news = watched.tasks()["news"].task_id
     for command in (["show", "3"], ["logs", "#3"], ["tell", "3", "In blue."], ["tasks", "cancel", "3"]):
         assert f"Using task {news} (Add the news page)" in cli.run(*command)
-    cli.run("cancel", "#4")
+    assert "plan_item" not in cli.run("cancel", "#4")
     assert "Add the cart page" in cli.run("results", "4")
     cli.run("retry", "3")
     assert set(watched.tasks()) == {"home", "news", "shop"}

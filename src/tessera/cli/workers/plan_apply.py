@@ -61,6 +61,11 @@ def apply(
         validation.require_agents_for(plan.tasks, swarm)
         edit = plan.edit(store, target, advice)
         click.echo("\n".join(difference.lines(edit.changes)) or _UNCHANGED)
+        if not (before or sequential) and any(difference.NEW_RULES in each.details for each in edit.changes):
+            raise InvalidRequest(
+                f"nothing was changed, because {path} may have been started with --sequential. If so, add"
+                " that flag. Otherwise stop the agents, and start them again with this plan"
+            )
         if not dry_run:
             plan.store(store, target, advice, click.echo)
             if not processes.is_running(checkout.control_path(processes.LOCK)):

@@ -195,7 +195,7 @@ class PlanFile:
         """Return warnings about the removals and moves of items that have no effect."""
         warnings = [
             f"{preview.title_of(task)!r} has left the plan, but its work may still land. "
-            f"To stop it: {advice.command('cancel', task.task_id)}"
+            f"To stop it: {advice.command('tasks', 'cancel', task.task_id)}"
             for task in self._removed(counts.unmatched_landings, target)
         ]
         if item := difference.out_of_turn(planned, counts):
@@ -252,7 +252,7 @@ def _stored(plan: Plan, queue: str, open_store: Callable[[], AbstractContextMana
 def _unlisted(counts: comparison.Counts, advice: Advice) -> Iterator[str]:
     for task in counts.unlisted[:LINES_MAX]:
         title = preview.title_of(task)
-        cancel = advice.command("tasks", "cancel", task.task_id, "--reason", "Not needed")
+        cancel = advice.command("tasks", "cancel", task.task_id)
         yield f"still to do, but not in this list: {title}. To cancel it: {cancel}"
     if len(counts.unlisted) > LINES_MAX:
         yield f"and {len(counts.unlisted) - LINES_MAX:,} more from earlier lists"

@@ -95,7 +95,7 @@ class PlanWatch:
         for task in (each for each in running if each.task_id in affected):
             if self._store.handover(task.task_id).checkpoint is not None:
                 self._started.add(task.task_id)
-                cancel = self._advice.command("cancel", task.task_id)
+                cancel = self._advice.command("tasks", "cancel", task.task_id)
                 self._say(
                     f"warning: {preview.title_of(task)!r} has started without the edit. To stop it: {cancel}"
                 )
@@ -157,8 +157,7 @@ class PlanWatch:
         self._shown = changes
         if not changes:
             self._withdraw_offer()
-            with plan_record.updating(self._target.checkout) as record:
-                record.edits.pop(self._stored.path, None)
+            self._forget_edit()
             return
         summary = self._record(f"was edited ({difference.tally(changes)})")
         if is_new:
@@ -175,7 +174,11 @@ class PlanWatch:
             raise
         except TesseraError as error:
             self._withdraw_offer()
-            summary = self._record("was edited, but cannot be applied as it is")
+            if reading.signature(self._path):
+                summary = self._record("was edited, but cannot be applied as it is")
+            else:
+                self._forget_edit()
+                summary = "the tasks of a missing plan stay queued"
             if error.detail != self._shown_error:
                 self._say(f"warning: {summary}. {error.detail}")
             self._shown = []
@@ -188,3 +191,7 @@ class PlanWatch:
         with plan_record.updating(self._target.checkout) as record:
             record.edits[self._stored.path] = PlanEdit(self._stored.path, summary, self._command)
         return summary
+
+    def _forget_edit(self) -> None:
+        with plan_record.updating(self._target.checkout) as record:
+            record.edits.pop(self._stored.path, None)

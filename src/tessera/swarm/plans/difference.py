@@ -16,6 +16,7 @@ from tessera.swarm.plans.comparison import WRITTEN, Counts, Status
 from tessera.swarm.plans.model import Item
 from tessera.swarm.plans.tasks import PlannedTask
 
+NEW_RULES: Final = "its dependencies or options differ"
 _CHANGES_MAX: Final = 20  # that are shown for each action
 _DETAILS_MAX: Final = 6  # lines for one change
 _LINE_CHARS_MAX: Final = 160
@@ -83,7 +84,7 @@ def _cancellation(task: TaskView, why: str) -> Change:
 
 def _details(old: TaskView, task: PlannedTask, counts: Counts) -> Iterator[str]:
     if counts.statuses[task.item] is Status.REPLACED:
-        yield "its dependencies or options differ"
+        yield NEW_RULES
     if task.request["priority"] != old.priority:
         yield f"priority {task.request['priority']} instead of {old.priority}"
     before = str(old.brief.get("do")).splitlines()

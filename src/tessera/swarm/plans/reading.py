@@ -59,8 +59,8 @@ def includes(path: Path, file: Path) -> bool:
         return file == path
     directory = _tasks_directory(path)
     if directory == path and (path / "tasks.md").is_file():
-        return file == path / "tasks.md"
-    return file.parent == directory
+        return file == (path / "tasks.md").resolve()
+    return file.parent == directory.resolve()
 
 
 def text_of(path: Path, encoding: str | None = None) -> str:

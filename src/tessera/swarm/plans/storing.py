@@ -129,7 +129,7 @@ class _Changes:
                 self._cancelled[task.task_id] = CLOSED_IN_PLAN
                 self.counts.closed[task.task_id] = task
             else:
-                started = f"has already started. To stop it: tessera cancel {task.task_id}"
+                started = f"has already started. To stop it: tessera tasks cancel {task.task_id}"
                 why = started if self._may_edit else "can be cancelled only with an admin key"
                 self._refuse(item, f"is skipped ({item.skipped}), but its task {task.task_id} {why}")
 

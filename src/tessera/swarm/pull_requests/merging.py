@@ -10,7 +10,7 @@ from tessera.core.limits import SECOND_US
 from tessera.features.user_tasks.names import original_id
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Strategy
-from tessera.swarm.forges.model import MergeRefused, PullRequest, Review, Rules
+from tessera.swarm.forges.model import ForgeError, ForgeUnavailable, MergeRefused, PullRequest, Review, Rules
 from tessera.swarm.git import provenance
 from tessera.swarm.landing import advances
 from tessera.swarm.landing.history import message_of
@@ -108,9 +108,20 @@ def leave_queue(visit: Visit, seen: Activity) -> None:
         return
     visit.state.earlier_entry = entry.id  # so that no person is asked about this removal
     visit.save()
-    if not visit.forge.dequeue(pull_request.number):
+    if _dequeue(visit, pull_request):
+        visit.state.offered_head = None  # a later entry is a person's
+    else:
         problem = "has new comments, but could not be removed from the merge queue"
         visit.services.say(f"warning: {visit.candidate.title}: {pull_request.url} {problem}")
+
+
+def _dequeue(visit: Visit, pull_request: PullRequest) -> bool:
+    try:
+        return visit.forge.dequeue(pull_request.number)
+    except ForgeUnavailable:
+        raise
+    except ForgeError:
+        return False
 
 
 def _wait_after_refusal(visit: Visit, action: Action) -> Postponed:

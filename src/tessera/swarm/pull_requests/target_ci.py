@@ -27,9 +27,10 @@ _EVENT: Final = r" \((push|pull_request\w*)\)$|/(push|branch|pr(-merge|-head)?)$
 def jobs_of(visit: Visit, seen: Activity) -> ci.Jobs:
     """Return a pull request's jobs. Compare the failed ones with the target's, and report a match."""
     jobs = ci.Jobs(seen.checks, seen.rules, visit.services.rules.ignore_jobs)
-    failed = jobs.own_failures()
-    if failed and not _is_out_of_time(visit):
-        jobs.target = _compare(visit, seen.pull_request.head, failed)
+    if failed := jobs.own_failures():
+        target = _compare(visit, seen.pull_request.head, failed)
+        if target.is_repaired or not _is_out_of_time(visit):
+            jobs.target = target
     if jobs.target.failed and not _has_waited(visit, seen.pull_request.head):
         _report(visit, seen, jobs.target)
     return jobs

@@ -21,7 +21,7 @@ OPEN = Request("execute", "make install")
 
 def landing_outcomes(store: Tessera, task_id: str, file: str = "swarm.toml") -> list[Any]:
     """Return what two stages decide about a branch that needs approval for every reason."""
-    repository, candidate = mock.Mock(target="main"), mock.Mock()
+    repository, candidate = mock.Mock(target="main"), mock.Mock(reply=None)
     repository.clone.git.text.return_value = "abc1234 One\ndef5678 Two"
     repository.clone.used_by_git.return_value = [file]
     repository.clone.git.is_ancestor = lambda _, descendant: descendant != "base"
