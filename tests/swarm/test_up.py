@@ -438,7 +438,7 @@ def test_tasks_start_in_list_order(project: Project, cli: InProcess, tmp_path: P
     assert (tmp_path / "order").read_text().splitlines() == ["Step 0", *steps]
     assert "4 new, 0 already done, 0 skipped" in output
     assert output.count("not in this list") == 1
-    assert f"Step 0. To cancel it: tessera tasks cancel {earlier} --reason 'Not needed'" in output
+    assert f"Step 0. To cancel it: tessera tasks cancel {earlier}\n" in output
     assert "finished without changes: Step 4 (" in output
     assert "tasks: 5 finished without changes" in output
     assert "git rm swarm.toml" in cli.run("down", "--undo")
