@@ -59,6 +59,7 @@ PARTS = {
     "durable": under("tests", "durable worker"),
     "pipelines": under("tests/system", "durable production"),
     "manual": ["tests/system/manual"],
+    "pages": ["tests/system/pages"],
     "releases": ["tests/system/released"],
     "storage": under("tests", "storage system/chaos system/cloudflare system/fleet"),
     "faults": ["tests/features/upkeep", *under("tests/system", "crash model powercut race sizes")],

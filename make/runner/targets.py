@@ -27,6 +27,7 @@ JOBS: dict[str, list[Group]] = {
     "packaging": [
         part("conventions"),
         part("repository"),
+        part("pages"),
         part("other"),
         Check("macos-types", "make macos-types"),
         Check("wheels", "make wheels"),

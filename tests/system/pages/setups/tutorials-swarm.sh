@@ -1,0 +1,2 @@
+repository
+scripted_agent "write README.md Hello"
