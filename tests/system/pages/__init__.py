@@ -1,6 +1,6 @@
 """The manual's examples run as printed, and print what the manual shows.
 
-On a page, `sh` and `python` blocks run in order, in a terminal and an empty directory, with the offline model.
+A page's `sh` and `python` blocks run in order, in a terminal and an empty directory, with the offline model.
 
 - A `text` block is the output of the block before it. See `comparison.py` for what may differ.
 - A Python block that begins with `# NAME.py` is saved under that name, and so is a TOML block. Other

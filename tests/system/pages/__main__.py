@@ -1,5 +1,6 @@
 """Print the output of each example on the given pages, unless the page already shows it."""
 
+# ruff: noqa: T201
 import sys
 import tempfile
 from pathlib import Path

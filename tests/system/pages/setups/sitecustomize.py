@@ -1,5 +1,8 @@
-"""Give the machine the name that the manual shows. Its length affects how output wraps."""
+"""Give the machine and the user the names that the manual shows. Their length affects how output wraps."""
 
-import socket
+import platform
+import pwd
 
-socket.gethostname = lambda: "laptop"
+_getpwuid = pwd.getpwuid
+pwd.getpwuid = lambda uid: pwd.struct_passwd(("you", *_getpwuid(uid)[1:]))
+platform.node = lambda: "laptop"
