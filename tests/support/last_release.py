@@ -6,7 +6,7 @@ from io import BytesIO
 from pathlib import Path
 from zipfile import ZipFile
 
-LAST_RELEASE = "0781d31c88564d9201986d45b1a4e75ac8daf4a5"  # 0.5.0
+LAST_RELEASE = "03a7432cad56d1e896220c9fb12c29a5263a4a4c"  # 0.6.0
 ROOT = Path(__file__).parents[2]
 UNPACKED = ROOT / "build" / "released"
 

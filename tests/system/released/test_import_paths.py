@@ -69,7 +69,7 @@ if not is_old:
 """
 
 
-@pytest.fixture(scope="module", params=["ce57eb98", "0781d31c"])
+@pytest.fixture(scope="module", params=["ce57eb98", "0781d31c", "03a7432c"])
 def source(request):
     return released_source(request.param)
 

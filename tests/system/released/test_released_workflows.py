@@ -132,7 +132,7 @@ def test_workflows_continue(workflows: tuple[str, Tessera], released: Path) -> N
     assert len(store.task("parent").children) == 2
 
 
-@pytest.mark.parametrize("released", ["0.6.0"], indirect=True)
+@pytest.mark.parametrize("released", ["0.6.0", "0.7.0"], indirect=True)
 @pytest.mark.parametrize("workflows", ["store", "backup", "export", "postgres"], indirect=True)
 def test_turns_and_erasures_are_kept(workflows: tuple[str, Tessera]) -> None:
     _, store = workflows

@@ -1,4 +1,4 @@
-"""Runs the commands of version 0.5, and of this version, on one store."""
+"""Runs the commands of an earlier release, and of this version, on one store."""
 
 import os
 import shutil
@@ -43,9 +43,9 @@ class Installations:
         return process.log.read_text()
 
 
-@pytest.fixture(scope="session")
-def old_source():
-    return released_source("0781d31c")
+@pytest.fixture(params=["0781d31c", "03a7432c"], ids=["0.5", "0.6"])
+def old_source(request):
+    return released_source(request.param)
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""A fleet of version 0.5 is upgraded under load, as docs/guides/upgrading.md describes."""
+"""A fleet of an earlier release is upgraded under load, as docs/guides/upgrading.md describes."""
 
 import json
 import re
@@ -124,8 +124,9 @@ def test_a_rolling_upgrade_loses_no_lease_and_repeats_no_step(dsn, installations
         fleet.await_results(client)
         with fleet.under_load(client):
             fleet.await_calls_by(*workers)
+            old_schema = version_of(server)
             assert "research" in installations.run("new", dsn, "counts")
-            assert version_of(server) == 36
+            assert version_of(server) == old_schema < migrations()[-1][0]
 
             fleet.start_node("node-1", "new")
             assert version_of(server) == migrations()[-1][0]

@@ -1,4 +1,4 @@
-"""An app may declare `turns_by` while workers of version 0.5 are still running."""
+"""An app may declare `turns_by` while workers of an earlier release are still running."""
 
 import pytest
 
