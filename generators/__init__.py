@@ -1,4 +1,4 @@
-"""The generators of source files and reference pages. `make generate` runs them all.
+"""The generators of source files, reference pages and a chart. `make generate` runs them all.
 
 A generator is a module whose `files()` returns the content of its files, by path.
 """
@@ -19,6 +19,7 @@ GENERATORS: Final = (
     "async_client",
     "error_scan",
     "tool_lists",
+    "peers_chart",
     "reference.pages",
 )
 

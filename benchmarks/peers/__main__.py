@@ -1,7 +1,7 @@
 """Compare the workers of Tessera and other queues with an empty handler, each at its durable setting.
 
 `make bench-peers` installs the dependencies. Progress goes to stderr, and the results to stdout as Markdown.
-For the method, see docs/performance.md.
+For the method, see benchmarks/README.md.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import argparse
 import multiprocessing
 import os
 import platform
+import re
 import sys
 import tempfile
 import time
@@ -22,7 +23,7 @@ from statistics import median
 import psycopg
 
 from benchmarks.peers.measure import Plan, measure
-from benchmarks.peers.report import CONCURRENCIES, FILE, HTTP, POSTGRES, Results, markdown
+from benchmarks.peers.report import CONCURRENCIES, FILE, HTTP, POSTGRES, Results, markdown, write_csv
 from benchmarks.postgres import SETTINGS
 from benchmarks.queue import disk
 from tessera.testing_postgres import Server
@@ -50,12 +51,22 @@ def parse_arguments() -> argparse.Namespace:
     add("--seconds", type=float, default=1.0, help="of each throughput measurement (default: %(default)s)")
     add("--concurrency", type=int, choices=CONCURRENCIES, action="append", help="repeatable (default: all)")
     add("--directory", type=Path, default="/var/tmp", help="on the disk to measure (default: %(default)s)")
+    add("--csv", type=Path, metavar="FILE", help="also write the results to FILE, unless a product fails")
     arguments = parser.parse_args()
     if unknown := set(arguments.products) - set(PRODUCTS):
         parser.error(f"unknown product {', '.join(sorted(unknown))}: choose from {', '.join(PRODUCTS)}")
     if arguments.rounds < 1 or arguments.seconds <= 0:
         parser.error("--rounds and --seconds must be positive")
+    if arguments.csv and (arguments.csv.is_dir() or not arguments.csv.parent.is_dir()):
+        parser.error(f"cannot write {arguments.csv}: --csv must name a file in an existing directory")
     return arguments
+
+
+def processor() -> str:
+    """Return the processor's model, or its architecture if the system does not report one."""
+    info = Path("/proc/cpuinfo")
+    model = re.search(r"model name\s*: (.+)", info.read_text()) if info.exists() else None
+    return model[1] if model else platform.machine()
 
 
 def run_rounds(plans: dict[str, Plan], rounds: int, directory: Path) -> tuple[Results, float]:
@@ -112,13 +123,15 @@ def main() -> None:
             for name in names
         }
         results, syncs = run_rounds(plans, arguments.rounds, directory)
+    machine = f"{processor()}, {os.cpu_count()} cores, {syncs:,.0f} syncs per second"
+    conditions = f"Rounds: {arguments.rounds}. {machine}, {software}."
     if results:
         print(markdown(results), end="\n\n")
-        print(
-            f"Rounds: {arguments.rounds}. {os.cpu_count()} cores, {syncs:,.0f} syncs per second, {software}."
-        )
+        print(conditions)
     if failed := [label for label in plans if label not in results]:
         sys.exit(f"Could not measure {', '.join(failed)}: see the errors above.")
+    if arguments.csv:
+        write_csv(arguments.csv, results, conditions)
 
 
 if __name__ == "__main__":

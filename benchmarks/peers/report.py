@@ -1,9 +1,11 @@
-"""Format the results of the comparison as Markdown."""
+"""Format the results of the comparison as Markdown or CSV."""
 
 from __future__ import annotations
 
+import csv
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from statistics import median, quantiles
 
 from benchmarks.peers.measure import Round
@@ -27,6 +29,16 @@ GOALS: tuple[tuple[Cell, Cell, str], ...] = (
     ((POSTGRES, 64), ("pgqueuer", 64), "at least 1, target 1.3"),
     *(((name, 1_024), (name, 64), "at least 1") for name in (FILE, HTTP, POSTGRES)),
 )
+CSV_COLUMNS = (
+    "product",
+    *(f"tasks_per_s_at_{concurrency}" for concurrency in CONCURRENCIES),
+    "enqueues_per_s",
+    "batched_enqueues_per_s",
+    "latency_p50_ms",
+    "latency_p99_ms",
+    "settings",
+    "conditions",
+)
 
 Results = dict[str, list[Round]]
 
@@ -43,17 +55,37 @@ def markdown(results: Results) -> str:
     return "\n\n".join(sections)
 
 
+def write_csv(path: Path, results: Results, conditions: str) -> None:
+    """Replace a file with one row for each product. A rate that was not measured is left empty."""
+    with path.open("w", encoding="utf-8", newline="") as file:
+        writer = csv.writer(file, lineterminator="\n")
+        writer.writerow(CSV_COLUMNS)
+        for name, rounds in results.items():
+            rates = [round(rate) if rate else "" for rate in _rates(rounds)]
+            writer.writerow([name, *rates, *_latencies(rounds), rounds[0].settings, conditions])
+
+
 def _table(header: list[str], rows: Iterable[list[str]]) -> str:
     first, *rest = (f"| {' | '.join(row)} |" for row in (header, *rows))
     return "\n".join([first, "|---" * len(header) + "|", *rest])
 
 
 def _row(name: str, rounds: list[Round]) -> list[str]:
+    rates = [f"{rate:,.0f}" if rate else "" for rate in _rates(rounds)]
+    return [name, *rates, ", ".join(_latencies(rounds))]
+
+
+def _rates(rounds: list[Round]) -> list[float]:
+    """Return the throughput at each concurrency, then the rates of single and batched enqueues."""
     rates = [_throughput(rounds, concurrency) for concurrency in CONCURRENCIES]
     rates += [_median(each.enqueue_rate for each in rounds), _median(each.batch_rate for each in rounds)]
+    return rates
+
+
+def _latencies(rounds: list[Round]) -> list[str]:
+    """Format the median and the 99th percentile, in milliseconds."""
     percentiles = quantiles((1e3 * s for each in rounds for s in each.latencies), n=100, method="inclusive")
-    latency = ", ".join(f"{ms:.1f}" if ms < 10 else f"{ms:.0f}" for ms in (percentiles[49], percentiles[98]))
-    return [name, *(f"{rate:,.0f}" if rate else "" for rate in rates), latency]
+    return [f"{ms:.1f}" if ms < 10 else f"{ms:.0f}" for ms in (percentiles[49], percentiles[98])]
 
 
 def _median(rates: Iterable[float | None]) -> float:

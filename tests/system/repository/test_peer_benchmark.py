@@ -11,14 +11,16 @@ import pytest
 
 from benchmarks import durable, streams
 from benchmarks.peers.measure import Round, verify
-from benchmarks.peers.report import FILE, markdown
+from benchmarks.peers.report import FILE, markdown, write_csv
+from generators import peers_chart
 
 
 @pytest.mark.costly
 def test_command_prints_a_row(tmp_path: Path) -> None:
-    """A run with one product and one concurrency prints those figures and leaves no files behind."""
+    """A run with one product and one concurrency prints those figures and leaves only its CSV file."""
+    saved = tmp_path / "results.csv"
     options = ["--rounds=1", "--seconds=0.001", "--concurrency=8", f"--directory={tmp_path}"]
-    command = [sys.executable, "-m", "benchmarks.peers", "tessera-file", *options]
+    command = [sys.executable, "-m", "benchmarks.peers", "tessera-file", *options, f"--csv={saved}"]
 
     stdout = subprocess.check_output(command, cwd=Path(__file__).parents[3], text=True)
 
@@ -26,7 +28,8 @@ def test_command_prints_a_row(tmp_path: Path) -> None:
         r"\| Tessera on a file \|  \| [\d,]+ \|  \|  \|( [\d,]+ \|){2} [\d.]+, [\d.]+ \|", stdout
     )
     assert "No warnings were logged." in stdout
-    assert list(tmp_path.iterdir()) == []
+    assert re.search(r"\nTessera on a file,,\d+,,,\d+,\d+,.*Rounds: 1", saved.read_text())
+    assert list(tmp_path.iterdir()) == [saved]
 
 
 def test_repeated_task_does_not_hide_a_missing_one() -> None:
@@ -44,6 +47,27 @@ def test_report_has_medians_ratios_and_warnings() -> None:
     assert "| Tessera on a file |  | 3,000 |  |  |  |  | 2.0, 2.0 |" in report
     assert "| Tessera on a file at 8 | huey at 8 | 1.50 | at least 1 |" in report
     assert "Warnings from Tessera on a file: 3, such as `slow`" in report
+
+
+def test_chart_shows_saved_results_and_marks_the_fastest(tmp_path: Path) -> None:
+    """The chart reads what the benchmark writes, and marks another product when that one wins."""
+    slow = Round("1.0", {1: 10, 8: 20, 64: 30}, enqueue_rate=40, latencies=[0.002] * 2)
+    fast = Round("2.0", {1: 1_500, 8: 2, 64: 3}, enqueue_rate=4, latencies=[0.002] * 2)
+    results = {name: [slow] for names in peers_chart.GROUPS.values() for name in names}
+    write_csv(tmp_path / "results.csv", results | {"huey": [fast]}, "Rounds: 1.")
+
+    chart = peers_chart.draw(peers_chart.read_rates(tmp_path / "results.csv"))
+
+    assert 'class="bold">1,500<' in chart
+    assert 'class="plain">2<' in chart
+
+
+def test_chart_rejects_a_partial_run(tmp_path: Path) -> None:
+    """The error names the first missing figure."""
+    write_csv(tmp_path / "results.csv", {FILE: [Round("1.0", {1: 10}, latencies=[0.002] * 2)]}, "Rounds: 1.")
+
+    with pytest.raises(ValueError, match="has no tasks_per_s_at_8 for Tessera on a file"):
+        peers_chart.read_rates(tmp_path / "results.csv")
 
 
 @pytest.mark.parametrize(("unit", "style"), [("steps", "sync"), ("tasks", "async")])
