@@ -4,7 +4,7 @@
 #   make/runner/         runs groups of tests concurrently
 #   make/tests.mk        the jobs of `make test-all`, and the conformance suite
 #   make/soak.mk         the same tests with more seeds and larger sizes
-#   make/benchmarks.mk   the measurements in docs/performance.md
+#   make/benchmarks.mk   the measurements in benchmarks/README.md
 .DEFAULT_GOAL := help
 BIN := .venv/bin
 # Where the released package links to. Default: the remote `origin`, if that is a web URL.

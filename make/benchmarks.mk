@@ -1,6 +1,6 @@
 ##@ Benchmarks
 
-bench: .venv/dev  ## measure the queue operations in docs/performance.md; the bench-* targets measure the rest
+bench: .venv/dev  ## measure the queue operations in benchmarks/README.md; the bench-* targets measure the rest
 	$(BIN)/python -m benchmarks.startup
 	$(BIN)/python -m benchmarks.queue
 	$(BIN)/python -m benchmarks.floor_sqlite

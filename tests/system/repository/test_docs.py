@@ -20,7 +20,7 @@ from tessera.testing import serving
 from tests.system.repository.test_doc_examples import PASTED
 
 ROOT = Path(__file__).parents[3]
-FOLDERS = ("docs", "conformance", "examples", "deploy", "interop", "src", "tests")
+FOLDERS = ("docs", "benchmarks", "conformance", "examples", "deploy", "interop", "src", "tests")
 PAGES = sorted([*ROOT.glob("*.md"), *(page for name in FOLDERS for page in (ROOT / name).rglob("*.md"))])
 
 
@@ -128,9 +128,10 @@ def test_glossary_is_in_order() -> None:
     ("term", "guide"),
     [
         *(
-            (term, "guides/tasks")
-            for term in ("retry", "backoff", "dead letter", "at-least-once", "idempotency", "deduplicate")
+            (term, "guides/retries")
+            for term in ("retry", "backoff", "dead letter", "at-least-once", "idempotency")
         ),
+        ("deduplicate", "guides/tasks"),
         ("rate limit", "guides/limits"),
         ("concurrency", "guides/limits"),
         ("cron", "guides/schedules"),
