@@ -9,6 +9,7 @@ from pathlib import Path
 from markdown_it import MarkdownIt
 
 ROOT = Path(__file__).parents[3]
+PAGES = ("README.md", "docs/**/*.md", "tests/system/pages/unlisted/*.md")
 DURABLE = re.compile(
     r"@\w+\.task\b|\.step\(|\bcurrent_context\(|\bregister_codec\(|\bcoder\.run\("
     r"|\bcontext\.(approval|call|continue_as_new|enqueue|map|options|patched|receive|sleep)\("
@@ -28,7 +29,7 @@ def blocks(page: str) -> list[str]:
 
 def durable_blocks() -> set[tuple[str, str]]:
     """Return each block that declares a task or makes a durable call, with its page."""
-    pages = ["README.md", *(path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").rglob("*.md"))]
+    pages = [path.relative_to(ROOT).as_posix() for pattern in PAGES for path in ROOT.glob(pattern)]
     return {(page, text) for page in pages for text in blocks(page) if DURABLE.search(text)}
 
 

@@ -48,6 +48,10 @@ def guide(name: str) -> str:
     return f"docs/guides/{name}.md"
 
 
+def unlisted(name: str) -> str:
+    return f"tests/system/pages/unlisted/{name}.md"
+
+
 def agent_output(prompt: str) -> Any:
     if prompt.startswith("List"):
         return ["api.py", "web.py"]
