@@ -81,7 +81,7 @@ def environment_variables() -> str:
         ),
         "Wakes": ("These configure the [wake service](../guides/wake.md).", _plain(environment.WAKE)),
         "Lite claims": (
-            "These configure the log that orders [lite claims](../guides/lite.md).",
+            "These configure the log that orders [lite claims](lite-claims.md).",
             table(headers, _variable_rows(LogSettings)),
         ),
         "Testing": (

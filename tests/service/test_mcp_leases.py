@@ -75,7 +75,7 @@ def test_a_lite_task_is_claimed_with_its_proof(service, store, lite_key, path):
 
 @pytest.mark.external
 def test_the_lite_guides_request_claims_a_task(service, store, lite_key, monkeypatch):
-    guide = (Path(__file__).parents[2] / "docs/guides/lite.md").read_text()
+    guide = (Path(__file__).parents[2] / "docs/reference/lite-claims.md").read_text()
     command = re.search(r"curl .*\n.*", guide)[0].replace("8787", str(service.port))
     task_id = put(store)
     monkeypatch.setenv("TESSERA_KEY", lite_key)

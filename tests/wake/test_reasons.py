@@ -171,10 +171,9 @@ def test_unknown_repository_suggests_gita_add(daemon: Daemon) -> None:
     assert daemon.run("attach", "--repo", "api", "--file", str(daemon.directory / "p")).stderr == ""
 
 
-def test_guide_quickstart_works(directory: Path) -> None:
-    """The guide's first example, run in an empty directory, types one wake into a tmux pane."""
-    guide = (ROOT / "docs" / "guides" / "wake.md").read_text()
-    block = re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)[0]
+def test_tmux_example_works(directory: Path) -> None:
+    """The example, run in an empty directory, types one wake into a tmux pane."""
+    block = Path(__file__).with_name("tmux_example.sh").read_text()
     home = directory / "work"
     home.mkdir()
     own = {name: str(directory) for name in ("HOME", "TMUX_TMPDIR", "GITA_PROJECT_HOME")} | {

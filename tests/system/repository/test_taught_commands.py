@@ -40,12 +40,10 @@ SOURCE_EXCEPTIONS = {
 # Guides about stored files, and those whose examples act as a worker by hand.
 GUIDE_EXCEPTIONS = {
     "erasing.md": {"blobs", "objects"},
-    "lite.md": {"submit"},
     "postgres.md": {"claim", "submit"},
-    "recall.md": {"buckets", "claim", "documents", "objects", "reflex", "submit"},
+    "recall.md": {"documents", "reflex"},
     "retention.md": {"blobs"},
     "store.md": {"blobs", "buckets", "feeds", "objects"},
-    "wake.md": {"claim"},
 }
 
 
