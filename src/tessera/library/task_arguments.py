@@ -10,6 +10,7 @@ from tessera.core.errors import InvalidRequest
 
 CANCEL_REASON: Final = "cancelled by its caller"
 _ADDRESSES: Final = ("sender", "recipient")
+_REWRITTEN: Final = frozenset(("input", *_ADDRESSES))
 _FORMS: Final = 'use enqueue("jobs", "words"), enqueue("jobs", {...}) or enqueue("jobs", "kind", {...})'
 
 
@@ -22,7 +23,9 @@ def task_fields(
     elif values:
         raise TypeError(f"the first argument is not the name of a queue: {_FORMS}")
     else:
-        fields = _without_null_addresses({**(spec or {}), **keywords})
+        fields = {**(spec or {}), **keywords}
+        if not _REWRITTEN.isdisjoint(fields):
+            fields = _without_null_addresses(fields)
         if "input" not in fields:
             return fields  # the protocol's own fields have no defaults
         fields = with_brief(fields)
@@ -61,7 +64,11 @@ def with_briefs(tasks: Any) -> Any:
     """List tasks with each `input` renamed to `brief`. Leave anything invalid for validation to reject."""
     if isinstance(tasks, str) or not isinstance(tasks, Iterable):
         return tasks
-    return [with_brief(_without_null_addresses(task)) for task in tasks]
+    listed = list(tasks)
+    for index, task in enumerate(listed):
+        if type(task) is not dict or not _REWRITTEN.isdisjoint(task):
+            listed[index] = with_brief(_without_null_addresses(task))
+    return listed
 
 
 def brief_or_input(brief: Any, input: Any) -> Any:

@@ -1375,7 +1375,9 @@ def _listed(items: Iterable[Any] | None) -> Any:
 
     Strings and non-iterables are returned unchanged, so that request validation can reject them.
     """
-    return list(items) if isinstance(items, Iterable) and not isinstance(items, str) else items
+    if items is None or isinstance(items, str) or not isinstance(items, Iterable):
+        return items
+    return list(items)
 
 
 def _output(task: models.TaskView, results: list[models.Result]) -> Any:

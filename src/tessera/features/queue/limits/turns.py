@@ -31,10 +31,10 @@ def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | No
 
     Tasks without the queue's label count as one tenant.
     """
+    if not (queue.limited or uses or labels):
+        return None
     key = queue_settings.get(tx, queue, "turns_by") if queue.limited else None
     recipient = label_text.value_of(labels, RECIPIENT) if labels else None
-    if key is None and uses is None and recipient is None:
-        return None
     entries = [entry for entry in _entries(uses) if not entry.startswith((_PREFIX, recipients.ENTRY_PREFIX))]
     if recipient is not None:
         entries.append(recipients.ENTRY_PREFIX + recipient)

@@ -315,15 +315,18 @@ def add_all(
         return
     tx.save_all("insert_task", new)
     tx.save_all("insert_brief", new)
-    if labelled := [task for task in new if task.labels]:
-        label_index.save(tx, labelled)
-        sent_lists.add_new(tx, labelled)
+    labelled: list[NewTask] = []
     unique: list[NewTask] = []
+    budgeted: list[NewTask] = []
     using: list[NewTask] = []
     counted: dict[tuple[int, int], int] = {}
     for task in new:
+        if task.labels:
+            labelled.append(task)
         if task.unique_key is not None:
             unique.append(task)
+        if task.budget_usd or task.budget_tokens:
+            budgeted.append(task)
         if task.uses is not None:
             using.append(task)
         place = task.queue, task.state
@@ -331,10 +334,13 @@ def add_all(
         if (task.not_before or task.cancel_at) and (due := next_due(task)) is not None:
             tx.alarm(task.queue, due)
         tx.event(event, task.queue, task.task_id, None, None, key_id, data.get(task.task_id))
+    if labelled:
+        label_index.save(tx, labelled)
+        sent_lists.add_new(tx, labelled)
     if unique:
         tx.save_all("hold_unique_key", sorted(unique, key=lambda task: (task.queue, task.unique_key)))
         tx.save_all("remember_key", unique)
-    if budgeted := [task for task in new if task.budget_usd or task.budget_tokens]:
+    if budgeted:
         tx.save_all("insert_budget", budgeted)
     if using:
         task_groups.added(tx, using)

@@ -38,7 +38,7 @@ def given(title: str | None) -> str | None:
 
 def of_task(title: str | None, brief: str) -> str:
     """Return `title`, or a title derived from `brief` (the task's input) if `title` is blank."""
-    return given(title) or of_brief(brief)
+    return (title and given(title)) or of_brief(brief)
 
 
 def of_brief(brief: str) -> str:
