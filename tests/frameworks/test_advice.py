@@ -88,7 +88,7 @@ def test_a_step_with_retries_needs_its_own_no_retry(app, own, tries):
 
 def test_the_tutorials_retries_outlast_an_outage():
     text = (ROOT / TUTORIAL).read_text()
-    retries = int(re.search(r"options\(retries=(\d+)\).* at least two and a half minutes", text)[1])
+    retries = int(re.search(r"(?s)options\(retries=(\d+)\).* at least two and a half minutes", text)[1])
     shortest = SimpleNamespace(uniform=min, now_us=int)
 
     assert sum(StepOptions().pause(n + 1, ConnectionError(), shortest) for n in range(retries)) >= 150
@@ -100,6 +100,6 @@ def test_parsing_inside_the_step_asks_again(app):
         return context.step("ask", names["ask_for_reply"], "Hello").text
 
     names = {"Reply": Reply, "ask_model": Mock(side_effect=["Sure!", '{"text": "Hi"}'])}
-    exec(block(TUTORIAL, "def ask_for_reply"), names)
+    exec(block("docs/guides/failures.md", "def ask_for_reply"), names)
 
     assert run_task(flow).result == "Hi"

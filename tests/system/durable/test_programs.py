@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.usefixtures("new_interpreters"), pytest.mark.costly]
 
 HERE = Path(__file__).parent
 EXAMPLE = HERE.parents[2] / "examples" / "durable_pipeline.py"
-README = HERE.parents[2] / "README.md"
+GUIDE = HERE.parents[2] / "docs/guides/waits.md"
 # What a worker rightly logs if it or its store is paused.
 DELAY_WARNING = re.compile("has blocked the event loop|could not submit task|No worker has taken task")
 Start = Callable[..., subprocess.Popen[str]]
@@ -87,9 +87,9 @@ def check_program(path: Path, deployment: Deployment, start: Start, summaries: l
 
 
 @pytest.mark.external
-def test_the_readme(deployment: Deployment, start: Start, tmp_path: Path) -> None:
-    """The README's program runs as it is printed."""
-    (source,) = re.findall(r"^# pipeline\.py\n(.*?)^```", README.read_text(), re.MULTILINE | re.DOTALL)
+def test_the_guide(deployment: Deployment, start: Start, tmp_path: Path) -> None:
+    """The guide's program runs as it is printed."""
+    (source,) = re.findall(r"^# pipeline\.py\n(.*?)^```", GUIDE.read_text(), re.MULTILINE | re.DOTALL)
     (tmp_path / "pipeline.py").write_text(source)
 
     tickets = ["I was charged twice for my March invoice.", "Exports of over 10,000 rows time out."]
@@ -103,9 +103,9 @@ def test_the_readme(deployment: Deployment, start: Start, tmp_path: Path) -> Non
 @pytest.mark.external
 @pytest.mark.parametrize("deployment", ["file"], indirect=True)
 @pytest.mark.parametrize("platform", [simulating("darwin")], ids=["macos"])
-def test_the_readme_on_macos(deployment: Deployment, start: Start, tmp_path: Path) -> None:
-    """The README's program also runs with the macOS code paths forced."""
-    test_the_readme(deployment, start, tmp_path)
+def test_the_guide_on_macos(deployment: Deployment, start: Start, tmp_path: Path) -> None:
+    """The guide's program also runs with the macOS code paths forced."""
+    test_the_guide(deployment, start, tmp_path)
 
 
 @pytest.mark.parametrize("deployment", EVERYWHERE_IF_LONG, indirect=True)

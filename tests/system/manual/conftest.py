@@ -80,7 +80,7 @@ def load(import_source, monkeypatch):
         for name, page in IMPORTABLE.items():
             if f"from {name} import" in source:
                 import_source(name, block(page, f"# {name}.py"))
-        if "from django" in source:  # its settings are global, so the real one runs in test_doc_examples.py
+        if "from django" in source:  # its settings are global, so the real one runs in tests/system/pages
             django = Mock(**{"User.objects.get.return_value.username": "Ann"})
             monkeypatch.setitem(sys.modules, "django.contrib.auth.models", django)
             monkeypatch.setitem(sys.modules, "django.db", django)

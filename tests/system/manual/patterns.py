@@ -4,11 +4,11 @@ from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from typing import Any
 
-REPLAY, REFERENCE, TUTORIAL = (
-    "docs/explanations/replay.md",
-    "docs/reference/python.md",
-    "docs/tutorials/durable.md",
-)
+TUTORIAL = "docs/tutorials/durable.md"
+REPLAY = "docs/explanations/replay.md"
+REPLAY_RULES = "docs/reference/replay.md"
+PIPELINES = "docs/reference/pipelines.md"
+REFERENCE = "docs/reference/python.md"
 
 
 @dataclass(frozen=True)
@@ -62,10 +62,8 @@ COMMIT = "a commit"  # stands for any hash
 UPLOAD = b"two words"  # is in every store
 FIX = 'await context.step("list", lambda: list(pending))'
 ROWS = [{"id": 1}, {"id": 2}, {"id": 3}]
-KEYED = Pattern(REPLAY, "in pending_rows()", ["summarise"] * 3, ROWS)
-CHAT = Pattern(
-    guide("applications"), "# chats.py", ["reply"] * 2, None, ("chat",), messages=["a", "b", "bye"]
-)
+KEYED = Pattern(REPLAY_RULES, "in pending_rows()", ["summarise"] * 3, ROWS)
+CHAT = Pattern(guide("streaming"), "# chats.py", ["reply"] * 2, None, ("chat",), messages=["a", "b", "bye"])
 SDK = 'client, messages = OpenAI(), [{"role": "user", "content": "Ann"}]'
 RAW_RESPONSE = Pattern(
     guide("steps"),
@@ -76,7 +74,7 @@ RAW_RESPONSE = Pattern(
     returns="[reply.choices[0].message.content, request_id]",
 )
 CODECS = """[type(each).__name__ for each in await context.step("make", make_objects)]"""
-INVOICE = Pattern(guide("applications"), "def invoice", [], "overdue", ("invoice",), follows="# chats.py")
+INVOICE = Pattern(guide("waits"), "def invoice", [], "overdue", ("invoice",))
 
 PATTERNS = [
     Pattern(
@@ -88,7 +86,7 @@ PATTERNS = [
         returns="orders",
     ),
     Pattern(
-        "README.md",
+        guide("waits"),
         "# pipeline.py",
         ["ask"] * 2,
         [f"You said: Summarise in five words: {each}" for each in "ab"],
@@ -97,13 +95,33 @@ PATTERNS = [
     Pattern(
         TUTORIAL,
         "# reviews.py",
-        ["draft"],
-        {"text": "You said: Reply to: Bad", "refund": True},
-        ("answer", "Bad", 1),
+        ["draft", "post"],
+        "You said: Reply to: Bad. We will refund you.",
+        ("reply", "Bad.", 1),
     ),
-    Pattern(REPLAY, 'print("drafted")', ["draft", "publish"], ["hello", "<hello>"]),
+    Pattern(TUTORIAL, "retries=10", ["draft"], "<Reply to: a>", before="review = 'a'", returns="text"),
+    Pattern(guide("steps"), "def find_order", ["extract"], {"number": 7}, ("find_order", "Order 7")),
     Pattern(
-        REPLAY,
+        guide("failures"),
+        "# reports.py",
+        ["summarise", "save"],
+        None,
+        ("report",),
+        setup="import os; os.mkdir('out')",
+    ),
+    Pattern(
+        guide("costs"),
+        "# essays.py",
+        ["outline", "write"],
+        "You said: You said: Outline: a",
+        ("essay", "a"),
+        edit=("budget_usd=0.001", "budget_usd=1"),
+    ),
+    Pattern(guide("costs"), "def research", ["search"], None, ("research", "tides")),
+    Pattern(REPLAY, "def onboard", ["welcome", "tips"], None, ("onboard",)),
+    Pattern(unlisted("pipelines"), 'print("drafted")', ["draft", "publish"], ["hello", "<hello>"]),
+    Pattern(
+        unlisted("pipelines"),
         "set(devices)",
         ["owner"] * 2,
         {"a": "<a>", "b": "<b>"},
@@ -111,13 +129,13 @@ PATTERNS = [
         returns="owners",
     ),
     Pattern(REPLAY, '"now"', ["now", "save"], True, returns="effects[0]['at'] == now"),
-    Pattern(REPLAY, "read_text", ["summarise"] * 2, ["text", "text"]),
+    Pattern(REPLAY_RULES, "read_text", ["summarise"] * 2, ["text", "text"]),
     Pattern(REPLAY, '"pending"', ["pending", *KEYED.steps], ROWS),
     KEYED,
     replace(KEYED, setup=f"rows = {ROWS}", edit=("row.id", "row['id']")),
     replace(KEYED, setup="rows = 'abc'", edit=("row.id", "row"), result=["a", "b", "c"]),
     Pattern(REPLAY, "messages.append", ["ask"], [1, "<[1]>"], before="messages = [1]", returns="messages"),
-    Pattern(REPLAY, "Bot()", ["say"] * 3, "a b c", before="texts = 'abc'", returns="reply"),
+    Pattern(REPLAY_RULES, "Bot()", ["say"] * 3, "a b c", before="texts = 'abc'", returns="reply"),
     Pattern(
         REPLAY,
         "mark failed",
@@ -126,20 +144,20 @@ PATTERNS = [
         returns="effects[-1]",
         extra_steps={"publish": ["mark failed"]},
     ),
-    Pattern(REPLAY, "finally:", ["analyse", "delete"], "<2>", extra_steps={"analyse": ["delete"]}),
+    Pattern(guide("failures"), "finally:", ["analyse", "delete"], "<2>", extra_steps={"analyse": ["delete"]}),
     Pattern(guide("agent-workflows"), "# bugs.py", ["agent"], COMMIT, ("fix", "slow")),
     Pattern(guide("agent-workflows"), "# migrate.py", ["agent"] * 3, [COMMIT] * 2, ("migrate", "requests")),
     Pattern(guide("agent-workflows"), "# reviewed.py", ["agent"] * 2, COMMIT, ("build", "cache")),
     CHAT,
-    replace(CHAT, phrase="stoppable=True", call=("assistant",), follows="# chats.py"),
+    replace(CHAT, phrase="stoppable=True", call=("assistant",)),
     INVOICE,
     replace(INVOICE, messages={"payments": [500]}, result="paid 500"),
-    Pattern(guide("deploying"), "# replies.py", ["draft"], "You said: Reply briefly: a", ("reply", "a")),
+    Pattern(unlisted("pipelines"), "# replies.py", ["draft"], "You said: Reply briefly: a", ("reply", "a")),
     Pattern(guide("deploying"), "context.patched", ["moderate"], ["help"]),
     Pattern(guide("deploying"), '"charge"', ["charge"], [{"id": 7}]),
     Pattern(guide("failures"), "retries=5", ["draft"], "<hello>", returns="text"),
     Pattern(
-        guide("failures"),
+        unlisted("pipelines"),
         "def study",
         ["upload", "analyse", "delete"],
         "You said: b",
@@ -177,30 +195,31 @@ PATTERNS = [
         answer={"order": 9, "dollars": 5},
     ),
     Pattern(guide("production"), "timeout=120", ["draft"], ["hello"]),
-    Pattern(guide("providers"), "def summarise", ["summarise"], "You said: Summarise: a", ("summarise", "a")),
     Pattern(
-        guide("providers"),
+        unlisted("pipelines"), "def summarise", ["summarise"], "You said: Summarise: a", ("summarise", "a")
+    ),
+    Pattern(
+        guide("costs"),
         "def translate",
         ["reply"],
         "You said: In French: a",
         ("translate", "a"),
-        follows="def summarise",
     ),
     Pattern(guide("schedules"), "def digest", [], "Nothing new.", ("digest",)),
     Pattern(
-        guide("steps"),
+        unlisted("pipelines"),
         '"extract"',
         ["extract"],
         "Ann",
         setup=SDK,
         returns="reply.choices[0].message.parsed.name",
     ),
-    Pattern(guide("steps"), "register_codec", ["make"], ["Money", "Prediction", "Agent"], returns=CODECS),
+    Pattern(PIPELINES, "register_codec", ["make"], ["Money", "Prediction", "Agent"], returns=CODECS),
     RAW_RESPONSE,
-    Pattern(guide("tenants"), "def research", ["ask"], "Notes on tides", ("research", "tides")),
-    Pattern(guide("tenants"), "ignore_budget", ["save"], ["text"], setup="summary = draft"),
+    Pattern(unlisted("pipelines"), "def research", ["ask"], "Notes on tides", ("research", "tides")),
+    Pattern(PIPELINES, "ignore_budget", ["save"], ["text"], setup="summary = draft"),
     Pattern(
-        guide("testing"),
+        unlisted("pipelines"),
         "def archive",
         ["list", "archive", "archive"],
         None,
@@ -208,7 +227,7 @@ PATTERNS = [
         edit=("list(pending):  # the fix: " + FIX, FIX + ":"),
     ),
     Pattern(
-        guide("testing"),
+        PIPELINES,
         "def count_words",
         ["count"],
         2,
@@ -216,15 +235,15 @@ PATTERNS = [
         setup="from reviews import app",
     ),
     Pattern(guide("transactions"), "connection=db", [], "receipt for order 1", ("send_receipt", 1)),
-    Pattern(guide("transactions"), "OUTBOX", [], "receipt for order 1", ("send_receipt", 1)),
-    Pattern(guide("waits"), "def publish", ["draft"], "You said: Reply to: a", ("publish", "a")),
+    Pattern(guide("transactions"), "def relay", [], "receipt for order 1", ("send_receipt", 1)),
+    Pattern(PIPELINES, "def feature", ["draft", "post"], "You said: Reply to: a", ("feature", "a")),
     Pattern(
-        guide("waits"),
+        PIPELINES,
         "def chat",
         ["reply"] * 6,
         12,
         ("chat", []),
-        follows="def publish",
+        follows="def feature",
         messages=[*"abcdef", "bye"],
     ),
     Pattern(guide("web-apps"), "# web.py", ["summarise"], "You said: Summarise: a", ("summarise", "a")),

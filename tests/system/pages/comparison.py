@@ -15,10 +15,15 @@ VARYING = {
     "BORDER": r"─+",
     "WORKER": r"\blaptop[-:]\d+",
 }
+# A busy machine can add these lines anywhere.
+DELAY_WARNING = re.compile(
+    r"(?m)^.*(has blocked the event loop|a worker has not responded|No worker has taken task).*"
+)
 
 
 def normalised(output):
     """Return the lines that are not blank, without what varies between runs."""
+    output = DELAY_WARNING.sub("", output)
     for name, pattern in VARYING.items():
         output = re.sub(pattern, name, output)
     return [" ".join(line.split()) for line in output.splitlines() if line.strip()]

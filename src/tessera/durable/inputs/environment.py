@@ -19,7 +19,7 @@ from tessera.durable.inputs.snapshot import encode, is_simple, with_text_replace
 
 SECRET_CHARS_MIN: Final = 12  # a shorter value can occur by chance
 _REFERENCE: Final = "\ue000{}\ue001"
-# The names that docs/explanations/replay.md lists. Others, such as OBJECT_KEY, may hold data.
+# The names that docs/reference/replay.md lists. Others, such as OBJECT_KEY, may hold data.
 _CREDENTIAL_NAME: Final = re.compile(
     r"(API_?KEY|ACCESS_KEY|SECRET_KEY|SECRET|TOKEN|PASSWORD)$", re.IGNORECASE
 )

@@ -3,6 +3,9 @@ set -euo pipefail
 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT
 export TERM=xterm PAGER=cat GIT_PAGER=cat TZ=UTC
 export USER=you LOGNAME=you PYTHONPATH="$CHECKOUT/tests/system/pages/setups" LC_ALL=C.UTF-8
+# Keep away from the developer's own agents and wake service.
+export TESSERA_WAKE_FIND=none XDG_RUNTIME_DIR=$HOME
+export PYDANTIC_AI_NO_BANNER=1 PYDANTIC_AI_NO_VERSION_CHECK=1  # in a terminal, it would check for updates online
 unset COLUMNS LINES
 
 # An HTTP error fails the page.

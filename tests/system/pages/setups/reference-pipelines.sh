@@ -1,0 +1,1 @@
+file_from tutorials/durable.md reviews.py

@@ -1,0 +1,1 @@
+file_from guides/frameworks.md support.py
