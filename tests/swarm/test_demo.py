@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import os
 import pty
+import re
 import select
 import signal
 import socket
@@ -13,8 +14,10 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from threading import Event
 from unittest.mock import Mock, patch
 
+import click
 import pytest
 from click.testing import CliRunner
 
@@ -26,12 +29,40 @@ from tessera.core.runtime import real_runtime
 from tessera.features.user_tasks.reviews.verdicts import REQUEST_CHANGES, Verdict
 from tessera.swarm import config
 from tessera.swarm.demo import scratch
+from tessera.swarm.demo.team_scene import TeamScene
 from tessera.swarm.supervisor.processes import Signals
 from tests.support.platforms import simulating
 from tests.support.waiting import until
 
 DEMO = (sys.executable, "-m", "tessera", "demo", "--fast")
 TIMEOUT_SECONDS = 300  # generous, for busy machines
+LINES_MAX = 68
+COLUMNS_MAX = 100
+TEAM_STORY = """\
+you       "Have the others check cart.py, login.py and tax.py for bugs, then report to me."
+lead      delegates 3 tasks, and goes idle
+worker-1  is woken, and takes "Check cart.py for bugs"
+worker-2  is woken, and takes "Check login.py for bugs"
+worker-3  is woken, and takes "Check tax.py for bugs"
+worker-1  submits its result, and gets the receipt HASH
+
+worker-3  leaves a note on its task
+worker-3  is killed with kill -9, so its lease (its hold on the task) runs out
+worker-1  is woken, and takes over "Check tax.py for bugs"
+worker-1  is warned: "The lease expired: its worker stopped or ran out of time, and may have left
+          partial work."
+worker-1  gets the note: "Do not trust the tests of tax.py: they skip rounding."
+worker-3  is restarted and submits late, but is refused: it has lost the task
+worker-2  submits its result, and gets the receipt HASH
+worker-1  submits its result, and gets the receipt HASH
+
+lead      is woken with 3 results, and reports to you:
+          - cart.py accepts a negative quantity.
+          - login.py has no bugs.
+          - tax.py rounds twice, so a total can be a cent off.
+
+Verified: each task has one result, and all 3 match their receipts (SHA-256 hashes).
+"""
 
 
 @pytest.fixture
@@ -63,6 +94,32 @@ def processes_in(directory: Path) -> list[str]:
     return found
 
 
+def without_hashes(text: str) -> str:
+    return re.sub(r"\b[0-9a-f]{12}\b", "HASH", text)
+
+
+def assert_is_short(output: str, directory: Path) -> None:
+    """Check the size of the output, apart from colors, the sign-in token and this machine's paths."""
+    output = re.sub(r"(?<=/admin/swarm#)\S+", "", click.unstyle(output))
+    lines = output.replace(str(directory), "").replace(str(Path(sys.executable).parent), "").splitlines()
+    assert len(lines) <= LINES_MAX, output
+    assert [line for line in lines if len(line) > COLUMNS_MAX] == []
+
+
+@pytest.mark.costly
+def test_the_team_scene_can_be_interrupted(tmp_path: Path) -> None:
+    """It stops after its current line, and leaves no processes."""
+    stop = Event()
+    with (
+        patch.dict(os.environ),
+        scratch.created(tmp_path, 0) as place,
+        TeamScene(place, stop, lambda _: stop.set(), 0) as scene,
+        pytest.raises(KeyboardInterrupt),
+    ):
+        scene.play()
+    until(lambda: not processes_in(tmp_path))
+
+
 # One run takes a minute, and the other swarm tests cover the Linux code paths.
 @pytest.mark.costly
 @pytest.mark.parametrize(
@@ -84,24 +141,26 @@ def test_the_demo_lands_everything_in_hostile_surroundings(
 
     assert (result.returncode, result.stderr) == (0, ""), result.stdout
     (directory,) = tmp_path.glob("tessera-demo-*")
+    assert TEAM_STORY in without_hashes(result.stdout)
+    assert_is_short(result.stdout, directory)
+    assert result.stdout.count("\nmerged ") == 6
     for expected in (
-        "is woken, because a task can be claimed",
-        "wins the lease on count-2, with fencing token 2",
-        "to the shared record, as version 5",
-        "is woken by the mail: 'Please write the report.'",
-        "submits count-2 late, with token 1, and is refused: stale_lease",
-        "Verified: 5 receipts match their results, and 1 claim matches the log.",
-        "count as the same word? [yes/no] yes (answered by the scripted user)",
-        "Conflicts in README.md",
-        "-def wc(text):",
-        "approved by the scripted user: Remove the deprecated wc function",
-        "tasks: 6 landed; $0.00, 0 tokens",
-        "Ran 5 tests",
+        "count as the same word? [yes/no] yes (scripted answer)",
+        "conflict  in README.md",
+        "- def wc(text):",
+        "Every task has landed in main, and the tests pass.",
+        "tessera mcp install claude --queue jobs",
         f"rm -rf {directory}\n",
     ):
         assert expected in result.stdout
     assert "http://" not in result.stdout  # a log gets no sign-in link
+    full_log = (directory / "up.log").read_text()
+    assert "approved by the scripted user: Remove the deprecated wc function" in full_log
+    assert "tasks: 6 landed; $0.00, 0 tokens" in full_log
     repository = directory / "wordstats"
+    assert "Ran 5 tests" in subprocess.check_output(
+        ["scripts/check"], cwd=repository, stderr=subprocess.STDOUT, text=True
+    )
     log = subprocess.check_output(["git", "log", "-z", "--format=%B"], cwd=repository, text=True)
     assert ["[scripted, no model]" in message for message in log.split("\0")[:-2]] == [True] * 6
     readme = (repository / "README.md").read_text()
@@ -138,7 +197,7 @@ def test_the_demo_needs_no_web_ui(
         log = io.StringIO()
         Console(place, up, log, Signals(), is_interactive=False, is_paced=False).follow(real_runtime())
         assert store.task("a").state == "ready"
-    assert "Which? [b] b (answered by the scripted user)" in capsys.readouterr().out
+    assert "Which? [b] b (scripted answer)" in capsys.readouterr().out
 
 
 def test_a_directory_with_other_content_is_refused(tmp_path: Path) -> None:
@@ -159,12 +218,15 @@ class Terminal:
         self.process = process
         self._fd = fd
         self._unread = b""
+        self.output = b""
 
     def expect(self, text: str) -> None:
         """Read the output up to the next occurrence of `text`."""
         while text.encode() not in self._unread:
             assert select.select([self._fd], [], [], TIMEOUT_SECONDS)[0], self._unread.decode()
-            self._unread += os.read(self._fd, 65_536)
+            chunk = os.read(self._fd, 65_536)
+            self._unread += chunk
+            self.output += chunk
         self._unread = self._unread.partition(text.encode())[2]
 
     def answer(self, prompt: str, line: str) -> None:
@@ -197,13 +259,13 @@ def test_a_user_answers_in_the_terminal_and_elsewhere(tmp_path: Path, home: Path
         terminal.expect(f"top --store '{repository}/tessera.db'")
         terminal.answer("same word? [yes/no]", "perhaps")
         terminal.answer("same word? [yes/no]", "n")
-        terminal.expect("Land this change?")
+        terminal.expect("Merge this change?")
         with tessera.open(str(repository / "tessera.db")) as store:
             (entry,) = lookup.waiting(store).reviews
             lookup.of_task(store, entry.task_id).decide(store, Verdict(REQUEST_CHANGES, "Keep it.", ()))
         terminal.expect("(answered elsewhere)")
         terminal.expect("A script cannot act on your comments")
-        terminal.answer("Land this change?", "Y")
+        terminal.answer("Merge this change?", "Y")
         terminal.answer("Press Enter", "")
         terminal.expect("Every task has landed")
         assert terminal.process.wait(TIMEOUT_SECONDS) == 0
@@ -211,11 +273,24 @@ def test_a_user_answers_in_the_terminal_and_elsewhere(tmp_path: Path, home: Path
 
 
 @pytest.mark.slow
+def test_the_demo_is_short_in_a_terminal_too(tmp_path: Path, home: Path) -> None:
+    with in_terminal(tmp_path / "demo", home) as terminal:
+        terminal.answer("same word? [yes/no]", "yes")
+        terminal.answer("Merge this change?", "yes")
+        terminal.answer("Press Enter", "")
+        terminal.expect("ask one to delegate")
+        assert terminal.process.wait(TIMEOUT_SECONDS) == 0
+    output = terminal.output.decode().replace("\r\n", "\n")
+    assert TEAM_STORY in without_hashes(output)
+    assert_is_short(output, tmp_path / "demo")
+
+
+@pytest.mark.slow
 def test_a_rejected_change_does_not_land(tmp_path: Path, home: Path) -> None:
     """The other tasks land, and the exit code is 1."""
     with in_terminal(tmp_path / "demo", home) as terminal:
         terminal.answer("same word? [yes/no]", "yes")
-        terminal.answer("Land this change?", "no")
+        terminal.answer("Merge this change?", "no")
         terminal.answer("Press Enter", "")
         terminal.expect("5 landed")
         terminal.expect("Not every task has landed")
@@ -229,7 +304,7 @@ def test_an_interrupted_demo_leaves_no_processes_and_runs_again(tmp_path: Path, 
     directory = tmp_path / "demo"
     for number in (signal.SIGINT, signal.SIGKILL):
         with in_terminal(directory, home) as terminal:
-            terminal.expect("started: ")
+            terminal.expect("same word?")
             assert processes_in(directory)
             assert "a demo is running" in CliRunner().invoke(main, ["demo", str(directory)]).stderr
             terminal.process.send_signal(number)

@@ -26,6 +26,8 @@ REMOVED = {
     "tessera.recall.index_words",
     "tessera.service.repeated_heads",
     "tessera.service.response_writers",
+    "tessera.swarm.demo.queue_agent",
+    "tessera.swarm.demo.queue_scene",
     "tessera.swarm.forges.cache",
     "tessera.swarm.gates.weakened_tests",
     "tessera.swarm.runners.agent_limits.queue_budgets",

@@ -21,7 +21,6 @@ BANNED = {
     r"\breal_runtime\b": (
         "tessera/cli/",
         "swarm/supervisor/worker_process.py",
-        "demo/queue_agent.py",
         "worker/monitoring.py",
         "core/runtime.py",
         "tessera/app.py",
@@ -148,7 +147,7 @@ def test_no_file_contains_a_local_path() -> None:
     """No tracked file contains a path from a developer's machine."""
     tracked = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True, check=False)
     # Only these directories, because a checkout may be at a path that the deployment files also use.
-    local_path = re.compile(re.escape(bytes(ROOT)) + rb"/(?:src/tessera|tests/system)/|/hom[e]/\w")
+    local_path = re.compile(re.escape(bytes(ROOT)) + rb"/(?:src/tessera|tests/system)/|/hom[e]/(?!you\b)\w")
     named = [
         name
         for name in tracked.stdout.splitlines()

@@ -12,10 +12,10 @@ import click
 @click.option("--auto", is_flag=True, help="Let a scripted user answer and approve, as without a terminal.")
 @click.option("--fast", is_flag=True, help="Do not slow the agents down for watching.")
 def demo(directory: Path | None, auto: bool, fast: bool) -> None:
-    """Watch scripted agents work on a queue and on a scratch repository.
+    """Watch scripted agents work as a team, and then change a scratch repository.
 
-    First, idle agents are woken, race for tasks, and share a record and mail, while one of them is killed.
-    Then `tessera up` runs on a small Python project for about a minute. You answer a question and review a
+    First, a lead delegates three tasks, and gets every result although one worker is killed. Then
+    `tessera up` runs on a small Python project for about a minute. You answer a question and review a
     diff, in this terminal, in the web UI or in `tessera top`. The agents follow a script, so the demo needs
     only git: no model, account or network.
 

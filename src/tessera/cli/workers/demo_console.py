@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import select
 import shlex
 import shutil
@@ -18,8 +17,9 @@ from typing import Final, TextIO
 import click
 
 from tessera.app import LocalTransport
-from tessera.cli.common import options, text_layout
-from tessera.cli.review import lookup, views
+from tessera.cli.common import options
+from tessera.cli.review import lookup
+from tessera.cli.workers import demo_events
 from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.locations import service_address
 from tessera.core.runtime import Runtime
@@ -32,35 +32,28 @@ from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.config import DEFAULT_QUEUE
 from tessera.swarm.demo import agent, scratch
-from tessera.swarm.demo.queue_scene import QueueScene
+from tessera.swarm.demo.team_scene import TeamScene, labelled
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.processes import STOP_SECONDS, Signals
-from tessera.swarm.supervisor.run_reporter import STILL_RUNNING, WAITING
-from tessera.swarm.supervisor.up import STARTED
 
 PAUSE_SECONDS: Final = 1.2  # after each step of an agent
 READING_SECONDS: Final = 4.0  # before the scripted user answers
 POLL_SECONDS: Final = 0.2
-# These lines of `tessera up` have instructions that work only in the repository. The demo prints its own.
-_HINT: Final = re.compile(
-    rf"^({STARTED}|the key for|http://|needs an answer|needs review|The reviewer still)|sign-in`$"
+LOG_LINES_MAX: Final = 15  # shown if a task has not landed
+_OPENING: Final = (
+    "The agents follow a script instead of a model. Everything else is real. Ctrl-C stops the demo."
 )
-_OPENING: Final = "Part 1: the queue, store, mail and wakes, with scripted agents"
-_INTRODUCTION: Final = """\
-Three scripted agents work through a plan of {tasks} tasks. No model is involved,
-and nothing costs money. The worktrees, tests and merge queue are real.
-"""
+_INTRODUCTION: Final = (
+    "Three agents work on {tasks} tasks. Each change is reviewed and tested before it is merged."
+)
 _NEXT_STEPS: Final = """
-The repository is {repository}
-The demo wrote nothing outside its directory. To remove it:
+The repository (wordstats) and the full logs are in one directory. To remove it:
   rm -rf {directory}
-
-To run real agents (Claude Code, Codex or opencode) in your own repository:
-  {tessera} init
-  echo "- [ ] Your first task" > tasks.md
-  {tessera} up tasks.md"""
+Next, lead your own team. In your repository:
+  {tessera} mcp install claude --queue jobs
+  claude --allowedTools mcp__tessera    # in two or more terminals; ask one to delegate"""
 
 
 def run(directory: Path | None, runtime: Runtime, *, auto: bool, fast: bool) -> bool:
@@ -68,13 +61,13 @@ def run(directory: Path | None, runtime: Runtime, *, auto: bool, fast: bool) -> 
     is_paced = sys.stdout.isatty() and not fast
     is_interactive = sys.stdout.isatty() and sys.stdin.isatty() and not auto
     with Signals() as signals, scratch.created(directory, PAUSE_SECONDS * is_paced) as place:
-        click.secho(_OPENING, bold=True)
-        with QueueScene(place, signals.stop, click.echo, PAUSE_SECONDS / 2 * is_paced) as scene:
+        click.echo(_OPENING)
+        click.secho("\nPart 1: a team of agents", bold=True)
+        with TeamScene(place, signals.stop, click.echo, PAUSE_SECONDS * is_paced) as scene:
             scene.play()
         signals.stop.wait(READING_SECONDS * is_paced)
-        click.secho("\nPart 2: coding agents, built on the same queue", bold=True)
+        click.secho(f"\nPart 2: coding agents with a merge queue (tessera up {scratch.PLAN})", bold=True)
         click.echo(_INTRODUCTION.format(tasks=len(agent.SCRIPT["tasks"])))
-        click.secho(f"$ tessera up {scratch.PLAN}", bold=True)
         argv = (*TESSERA, "up", scratch.PLAN)
         with (
             place.log.open("w") as output,
@@ -92,7 +85,7 @@ def run(directory: Path | None, runtime: Runtime, *, auto: bool, fast: bool) -> 
 
 
 class Console:
-    """The demo's terminal interface: relays the output of `tessera up` and prompts for answers.
+    """The demo's terminal interface: shows the main events of `tessera up` and prompts for answers.
 
     Output is held back while a prompt is waiting for the user's input.
     """
@@ -115,7 +108,6 @@ class Console:
         self._is_paced = is_paced
         self._partial_line = ""
         self._has_invited = False
-        self._is_in_report = False
 
     def follow(self, runtime: Runtime) -> bool:
         """Show output and handle questions until the agents finish or the demo is stopped.
@@ -142,18 +134,14 @@ class Console:
             self.show_output()
             statuses = {task.status for task in task_status.of_queue(store, DEFAULT_QUEUE)}
             if self._is_interactive and self._continues() and service_address.find(url):
-                click.echo("\nNothing is left to do. The web UI still has every transcript and diff.")
-                self._read("Press Enter to stop it and see the result.", lambda: True)
+                self._read("The web UI has every transcript and diff. Press Enter to stop it.", lambda: True)
             return statuses == {task_status.Status.LANDED}
 
     def show_output(self) -> None:
-        """Print the new lines from `tessera up`, except interim reports: the demo asks its own way."""
+        """Print the main events among the new lines from `tessera up`."""
         *lines, self._partial_line = (self._partial_line + self._log.read()).split("\n")
-        for line in lines:
-            if line in (WAITING, STILL_RUNNING):
-                self._is_in_report = line == WAITING
-            elif not (self._is_in_report or _HINT.search(line)):
-                click.echo(line)
+        for event in filter(None, map(demo_events.of_log, lines)):
+            click.echo(event)
 
     def _has_tasks(self) -> bool:
         """Return True once `tessera up` has created the store and added the plan's tasks."""
@@ -179,44 +167,35 @@ class Console:
         )
 
     def _invite(self, store: Tessera) -> None:
-        """Print how to watch the demo, and announce its upcoming question and review.
-
-        Only the first call prints anything.
-        """
+        """Print how to watch the demo. Only the first call prints anything."""
         if self._has_invited:
             return
         self._has_invited = True
         self.show_output()
         if sys.stdout.isatty():  # anything else may be a log, which must not get a sign-in link
-            click.secho("\nWatch in your browser (the link signs you in, once):", bold=True)
+            click.echo(
+                "Watch or answer in your browser (the link signs you in, once), or in a second terminal:"
+            )
             click.echo(f"  {self._link(store)}")
-            click.secho("or in a second terminal:", bold=True)
             click.echo(f"  {_command()} top --store {shlex.quote(str(self._place.store))}")
-        who = "You" if self._is_interactive else "A scripted user"
-        click.echo(f"{who} will be asked one question and for one review. Ctrl-C stops the demo.\n")
 
     def _answer(self, store: Tessera, asked: Question) -> None:
         name = "you" if self._is_interactive else "the scripted user"
         if asked.purpose == "review":
             pending = lookup.of_question(store, asked)
-            click.secho("\nThe agent and its reviewer disagree, so a person decides.", fg="yellow", bold=True)
-            parts = [part for row in views.rows(pending.review) for part in (*row.parts, ("\n", ""))]
-            text_layout.write(text_layout.Text.assemble(*parts))
-            if choice := self._choose(store, asked, "Land this change?", ("yes", "no")):
+            click.echo("\n".join(demo_events.of_review(pending.review)))
+            if choice := self._choose(store, asked, "Merge this change?", ("yes", "no")):
                 verdict = Verdict(APPROVE if choice == "yes" else REJECT, "", ())
                 store.answer(asked.question_id, questions.answer_for(pending.review, verdict), worker=name)
-        else:
-            click.secho("\nAn agent has a question. Tasks that need its work wait.", fg="yellow", bold=True)
-            if choice := self._choose(store, asked, asked.question, asked.answer_schema["enum"]):
-                store.answer(asked.question_id, choice, worker=name)
-        click.echo()
+        elif choice := self._choose(store, asked, asked.question, asked.answer_schema["enum"]):
+            store.answer(asked.question_id, choice, worker=name)
 
     def _choose(self, store: Tessera, asked: Question, prompt: str, choices: Sequence[str]) -> str | None:
         """Return the user's choice, or None if the question was answered elsewhere or the demo is ending."""
-        prompt = f"{prompt} [{'/'.join(choices)}]"
+        prompt = labelled("question", f"{prompt} [{'/'.join(choices)}]")
         if not self._is_interactive:
             self._stop.wait(READING_SECONDS * self._is_paced)
-            click.echo(f"{prompt} {choices[0]} (answered by the scripted user)")
+            click.echo(f"{prompt} {choices[0]} (scripted answer)")
             return choices[0]
 
         def is_open() -> bool:
@@ -224,7 +203,6 @@ class Console:
                 one.question_id == asked.question_id for one in blockers.all_open_questions(store, None)
             )
 
-        click.echo(f"Answer here, in `tessera top`, or in the browser:\n  {self._link(store)}")
         while (typed := self._read(prompt, is_open)) is not None:
             if matches := [choice for choice in choices if typed and choice.startswith(typed)]:
                 return matches[0]
@@ -255,17 +233,20 @@ def _conclude(place: scratch.Scratch, has_landed: bool) -> bool:
     Return True if every task's branch was merged (`has_landed`) and the tests pass.
     """
     click.secho("\n$ git log --oneline", bold=True)
-    click.echo(place.run("git", "log", "--oneline").stdout)
+    click.echo(place.run("git", "log", "--oneline").stdout, nl=False)
     check = place.run(agent.CHECK, check=False)
-    click.secho(f"$ {agent.CHECK}", bold=True)
-    click.echo(check.stderr)
-    if succeeded := has_landed and check.returncode == 0:
-        click.secho("Every task has landed, and the tests pass.", fg="green", bold=True)
+    if check.returncode:
+        click.echo(check.stderr)
+        click.secho("The tests fail.", bold=True)
+    elif has_landed:
+        click.secho("Every task has landed in main, and the tests pass.", fg="green", bold=True)
     else:
-        click.secho("The tests fail." if check.returncode else "Not every task has landed.", bold=True)
+        click.secho(f"\n$ tail -n {LOG_LINES_MAX} {place.log.name}", bold=True)
+        click.echo("\n".join(place.log.read_text(errors="replace").splitlines()[-LOG_LINES_MAX:]))
+        click.secho("Not every task has landed.", bold=True)
     directory = shlex.quote(str(place.directory))
-    click.echo(_NEXT_STEPS.format(repository=place.repository, directory=directory, tessera=_command()))
-    return succeeded
+    click.echo(_NEXT_STEPS.format(directory=directory, tessera=_command()))
+    return has_landed and check.returncode == 0
 
 
 def _command() -> str:

@@ -50,7 +50,7 @@ enabled = {has_sandbox}
 
 
 class Scratch:
-    """The demo's directory, with its repository, its state directory and the output of `tessera up`."""
+    """The demo's directory, with its repository, its state directory and its logs."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -58,6 +58,7 @@ class Scratch:
         self.store = self.repository / "tessera.db"
         self.state = directory / "state"
         self.log = directory / "up.log"
+        self.team_log = directory / "team.log"
 
     def run(self, *command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run a command in the repository, and capture its output."""

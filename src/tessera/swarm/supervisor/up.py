@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 POLL_SECONDS: Final = 0.5
 MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
 NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
-# Starts the line that is printed once the plan is stored and the preflight is over. The demo waits for it.
+# Starts the line that is printed once the plan is stored and the preflight is over.
 STARTED: Final = "To see the agents and their questions"
 
 
