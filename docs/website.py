@@ -126,9 +126,7 @@ def _for_zensical(name: str, text: str) -> str:
     """Add what only the HTML version of a page needs."""
     if "```mermaid" in text:  # the theme would otherwise load Mermaid from a CDN
         text += f'\n<script src="{"../" * name.count("/")}assets/mermaid/dist/mermaid.tiny.js"></script>\n'
-    # Search ranks headings first, so the decisions, whose headings are sentences, would precede the guides.
-    is_searched = name in navigation() and not name.startswith("decisions/")
-    return text if is_searched else _NOT_SEARCHED + text
+    return text if name in navigation() else _NOT_SEARCHED + text
 
 
 def _llms_txt(pages: Mapping[str, str]) -> str:

@@ -1,4 +1,4 @@
-"""Install the release in each documented way, and run the README's quick starts and the demo.
+"""Install the release in each documented way, and run the quick start, the tutorials and the demo.
 
 Everything runs outside the checkout, with a new home directory. Only the installers see the real one, which
 has their caches and index settings. They ignore constraints.txt, as they do for users.
@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
-import signal
 import subprocess
 import tempfile
 import tomllib
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -23,19 +21,13 @@ from release.build import ROOT, UV, git
 from release.pythons import NEWEST, OLDEST, TUTORIAL, find_python
 from release.test_artifacts import WHEEL
 from tessera.core.names import VERSION
-from tests.system.agents import homes, test_coordination
+from tests.system.agents import homes, test_tutorial
 from tests.system.agents.model import Model
-from tests.system.repository.test_doc_examples import AGENT, BLOCK, OFFLINE_MODEL, PROLOGUE, free_port
+from tests.system.pages.terminal import assert_as_shown, paste
 
-TIMEOUT_SECONDS = 300
 PROJECT = tomllib.loads(git("show", "HEAD:pyproject.toml"))["project"]
 SOURCES = {"wheel": str(WHEEL), "git": f"git+{ROOT.as_uri()}@{git('rev-parse', 'HEAD')}"}
-# The README describes these commands in prose. The approval is rejected until the task has asked for it.
-PIPELINE = f"""
-python "{OFFLINE_MODEL}" python pipeline.py &
-until tessera answer report-1 true 2> /dev/null; do kill -0 $!; sleep 0.5; done
-wait $!
-"""
+PAGES = ("README.md", *(f"docs/tutorials/{name}.md" for name in ("install", "tasks", "swarm")))
 
 
 @pytest.fixture(params=sorted({OLDEST, TUTORIAL, NEWEST}))
@@ -63,55 +55,20 @@ def install(installer: str, source: str, python: str, home: Path) -> list[Path]:
     return [scripts, tools / PROJECT["name"] / "bin"]
 
 
-def shell(script: str, directory: Path, env: dict[str, str]) -> str:
-    """Run a script without a terminal, stop what it leaves running, and return its output."""
-    directory.mkdir(exist_ok=True)
-    with tempfile.TemporaryFile("w+") as file:
-        process = subprocess.Popen(
-            ["bash", "-c", PROLOGUE + script],
-            cwd=directory,
-            env=env,
-            stdin=subprocess.DEVNULL,
-            stdout=file,
-            stderr=file,
-            start_new_session=True,
-        )
-        with suppress(subprocess.TimeoutExpired):
-            process.wait(TIMEOUT_SECONDS)
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
-        file.seek(0)
-        output = file.read()
-    assert process.returncode == 0, output
-    assert not re.search(r"Traceback|\wWarning: ", output), output
-    return output
-
-
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize("installer", ["uv", "pip"])
-def test_the_quick_starts_and_the_demo_work(installer: str, source: str, python: str, home: Path) -> None:
-    path = [*map(str, install(installer, SOURCES[source], python, home)), "/usr/local/bin", os.defpath]
-    env = {"HOME": str(home), "PATH": os.pathsep.join(path), "LANG": "C.UTF-8", "TESSERA_PORT": free_port()}
-    blocks = [block for _, block in BLOCK.findall(git("show", "HEAD:README.md"))]
-    (plain,) = (block for block in blocks if "tessera queues define" in block)
-    (agents,) = (block for block in blocks if "tessera init" in block)
-    (pipeline,) = (block for block in blocks if block.startswith("# pipeline.py\n"))
+def test_the_first_pages_and_the_demo_work(installer: str, source: str, python: str, home: Path) -> None:
+    scripts = install(installer, SOURCES[source], python, home)
+    path = os.pathsep.join([*map(str, scripts), "/usr/local/bin", os.defpath])
 
-    assert shell("tessera --version", home, env) == f"tessera, version {VERSION}\n"
+    for page in PAGES:
+        assert_as_shown(ROOT / page, path)
+    assert not re.search(r"Traceback|\wWarning: ", paste("tessera demo", home, path))
 
-    assert "HELLO" in shell(plain, home / "plain", env)
-
-    shell(f"{AGENT}\n{agents}", home / "repository", env)
-    assert "Hello" in shell("git show HEAD:README.md", home / "repository", env)
-
-    shell("tessera demo", home, env)
-
-    (home / "pipeline").mkdir()
-    (home / "pipeline" / "pipeline.py").write_text(pipeline, encoding="utf-8")
-    installed = shutil.which("python", path=env["PATH"])
-    subprocess.run([UV, "pip", "install", "-q", f"--python={installed}", "openai"], cwd=home, check=True)
-    assert "in five words: Exports" in shell(PIPELINE, home / "pipeline", env)
+    subprocess.run(
+        [UV, "pip", "install", "-q", f"--python={scripts[-1]}/python", "openai"], cwd=home, check=True
+    )
+    assert_as_shown(ROOT / "docs/tutorials/durable.md", path)
 
 
 @pytest.mark.parametrize("source", SOURCES)
@@ -119,7 +76,7 @@ def test_the_quick_start_wakes_a_real_agent(source: str, home: Path, monkeypatch
     scripts, _ = install("uv", SOURCES[source], find_python(TUTORIAL), home)
     monkeypatch.setattr(homes, "TESSERA", scripts)
     with closing(Model()) as model:
-        test_coordination.test_the_readme_quick_start(model)
+        test_tutorial.test_the_readme_quick_start(model)
 
 
 def test_uvx_runs_the_wheel(python: str, home: Path) -> None:

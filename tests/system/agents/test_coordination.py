@@ -1,17 +1,15 @@
 """Claude Code and Codex, both idle in one repository, work off a queue and talk without a keystroke."""
 
-import json
 import re
 from contextlib import ExitStack, closing
 
 import pytest
 
 import tessera
-from tessera.cli.common import answer_text
 from tessera.wake.client import Client
 from tests.service.running import serving
-from tests.system.agents.homes import ROOT, TESSERA, Home
-from tests.system.agents.scripts import Call, Say, document, work
+from tests.system.agents.homes import TESSERA, Home
+from tests.system.agents.scripts import Call, Say, document
 from tests.system.agents.terminals import Terminal
 from tests.system.agents.waiting import until
 
@@ -106,23 +104,3 @@ def test_idle_agents_work_and_talk(model, tmp_path, backend):
         assert [store.task(task).failures for task in tasks] == [0, 0]
         senders = [wake["provenance"] for wake in client.call("history")["messages"]]
         assert senders == ["bridge", "bridge", "message", "message"]
-
-
-def test_the_readme_quick_start(model):
-    section = re.search(r"## Quick start: a queue.*?\n## ", (ROOT / "README.md").read_text(), re.DOTALL)[0]
-    install, start, enqueue = (line.split("  #")[0].strip() for line in re.findall("(?m)^    .*", section))
-    model.script = work("jobs")
-    model.script_for = None
-    with closing(Home(model)) as home, closing(Terminal(home)) as terminal:
-        (home.path / ".config/gita/repos.csv").unlink()
-        terminal.enter(install)
-        terminal.until("Make these changes")
-        terminal.press("y", "Enter")
-        terminal.until("This repository is set up")
-        terminal.enter(start)
-        terminal.until_ready("claude")
-        answer = home.run("bash", "-c", enqueue, seconds=400)
-
-        result = json.loads(home.run("tessera", "results", "jobs", "--json"))
-        assert result["worker"].endswith("api-claude-1")
-        assert answer == answer_text.whole(result["output"]) + "\n"

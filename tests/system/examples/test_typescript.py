@@ -18,7 +18,7 @@ import tessera
 from tessera.service.openapi.document import document, text
 from tests.service.running import HOST, RunningService, serving
 from tests.support.waiting import until
-from tests.system.repository.test_doc_examples import free_port, paste, session
+from tests.system.pages.terminal import follow
 
 ROOT = Path(__file__).parents[3]
 SOURCE = ROOT / "examples" / "typescript"
@@ -123,14 +123,18 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService
 @pytest.fixture
 def project(tmp_path: Path) -> Path:
     """A directory with only the example and the programs in its README."""
-    shutil.copy(SOURCE / "tessera.mts", tmp_path)
+    project = tmp_path / "project"
+    project.mkdir()
+    shutil.copy(SOURCE / "tessera.mts", project)
     for name, code in re.findall(r"```ts\n// (\S+)\n(.*?)```", (SOURCE / "README.md").read_text(), re.DOTALL):
-        (tmp_path / name).write_text(code)
-    return tmp_path
+        (project / name).write_text(code)
+    return project
 
 
 def test_the_readme_can_be_pasted(project: Path) -> None:
-    assert "{ words: 3 }" in paste(session(SOURCE / "README.md", project, free_port()), project)
+    [(_, printed)] = follow(SOURCE / "README.md", project.parent)
+
+    assert "{ words: 3 }" in printed
 
 
 def test_the_example_and_the_generated_types_compile(project: Path) -> None:

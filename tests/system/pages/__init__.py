@@ -6,7 +6,7 @@ A page's `sh` and `python` blocks run in order, in a terminal and an empty direc
 - A Python block that begins with `# NAME.py` is saved under that name, and so is a TOML block. Other
   consecutive Python blocks are one program.
 - A command must succeed, unless it ends in `# exits with N`.
-- Indented blocks and other languages do not run here.
+- Indented blocks and other languages do not run here. `console` blocks need agents, whose tests run them.
 - `setups/guides-waits.sh`, if it exists, runs before `guides/waits.md`. It can call `setups/common.sh`.
 - `unlisted/` has pages with supported patterns that the manual does not show.
 

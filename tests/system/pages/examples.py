@@ -44,6 +44,14 @@ def examples_in(markdown):
     return examples
 
 
+def transcripts_in(markdown):
+    """Return the `console` blocks, each of which has a command and its output."""
+    blocks = [token for token in MarkdownIt().parse(markdown) if token.info == "console"]
+    return [
+        Example(each.map[0] + 1, "sh", *each.content.removeprefix("$ ").split("\n", 1)) for each in blocks
+    ]
+
+
 def script_of(examples):
     """Return a script that prints `SEPARATOR` before each example, and after the last."""
     lines = []

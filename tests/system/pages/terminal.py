@@ -7,18 +7,21 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import termios
 from contextlib import suppress
 from pathlib import Path
 
+from tests.system.pages.comparison import matches
 from tests.system.pages.examples import SEPARATOR, examples_in, script_of
 
 ROOT = Path(__file__).parents[3]
 SETUPS = Path(__file__).parent / "setups"
-SCRIPTS = Path(sys.executable).parent
+PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 OFFLINE_MODEL = ROOT / "examples" / "offline_model.py"
 PORTS = ("8787", "9464")  # the service and a worker's metrics
 ROWS_AND_COLUMNS = (200, 100)
+ERASED_LINE = re.compile(r"^.*\n.*\x1b\[1A\x1b\[2K", re.MULTILINE)
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[\d;?]*[A-Za-z]")
 
 
@@ -27,33 +30,53 @@ def free_port():
         return str(free.getsockname()[1])
 
 
-def follow(page, home, scripts=SCRIPTS):
+def assert_as_shown(page, path=PATH):
+    # The home directory's path is short, so that printed paths do not wrap.
+    with tempfile.TemporaryDirectory(dir="/tmp", ignore_cleanup_errors=True) as home:
+        outputs = follow(page, Path(home).resolve(), path)
+    for example, printed in outputs:
+        failure = f"{page.name}, line {example.line}, printed:\n{printed}"
+        assert not re.search(r"\wWarning: ", printed), failure
+        if example.output is None:
+            assert "Traceback" not in printed, failure
+        else:
+            assert matches(example.output, printed), failure
+
+
+def follow(page, home, path=PATH):
     """Run a page in `home/project`, and return each example with its output.
 
-    `scripts` has the commands `tessera` and `python`. In the output, `home` is `/home/you`.
+    In the output, `home` is `/home/you`.
     """
     examples = examples_in(page.read_text(encoding="utf-8"))
-    setup = SETUPS / f"{page.parent.name}-{page.stem}.sh"
+    prefix = "" if page.parent == ROOT else f"{page.parent.name}-"
+    setup = SETUPS / f"{prefix}{page.stem}.sh"
     script = f"export TESSERA_PORT=8787\n{setup.read_text() if setup.exists() else ''}\n{script_of(examples)}"
     ports = {port: free_port() for port in PORTS}
 
-    output = paste(_replace_words(script, ports), home, scripts)
+    output = paste(_replace_words(script, ports), home, path)
 
     output = output.replace(str(home), "/home/you")
     output = _replace_words(output, {actual: shown for shown, actual in ports.items()})
     return list(zip(examples, output.split(f"{SEPARATOR}\n")[1:-1], strict=True))
 
 
-def paste(script, home, scripts=SCRIPTS):
-    """Run a script that must succeed, and return what its terminal shows. Nothing is typed."""
+def paste(script, home, path=PATH):
+    """Run a script in `home/project`, with the offline model, and return its output."""
     (home / "project").mkdir(exist_ok=True)
     env = {name: value for name, value in os.environ.items() if not name.startswith(("TESSERA_", "XDG_"))}
-    env |= {"HOME": str(home), "PATH": f"{scripts}:{env['PATH']}", "CHECKOUT": str(ROOT)}
+    env |= {"HOME": str(home), "PATH": path, "CHECKOUT": str(ROOT)}
+    command = [sys.executable, OFFLINE_MODEL, "bash", "-c", f". '{SETUPS}/common.sh'\n{script}"]
+    return run_in_terminal(command, home / "project", env)
+
+
+def run_in_terminal(command, directory, env):
+    """Run a command that must succeed, and return what its terminal shows. Nothing is typed."""
     screen, terminal = os.openpty()
     termios.tcsetwinsize(terminal, ROWS_AND_COLUMNS)
     process = subprocess.Popen(
-        [sys.executable, OFFLINE_MODEL, "bash", "-c", f". '{SETUPS}/common.sh'\n{script}"],
-        cwd=home / "project",
+        command,
+        cwd=directory,
         env=env,
         stdin=subprocess.DEVNULL,
         stdout=terminal,
@@ -84,6 +107,7 @@ def _read_until_exit(screen, process):
 
 def _displayed(output):
     """Remove colours, and progress lines that were overwritten."""
+    output = ERASED_LINE.sub("", output)
     lines = ESCAPE_SEQUENCE.sub("", output).split("\r\n")
     return "\n".join(line.rpartition("\r")[2].rstrip() for line in lines)
 

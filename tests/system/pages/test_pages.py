@@ -2,8 +2,7 @@
 
 import pytest
 
-from tests.system.pages.comparison import matches
-from tests.system.pages.terminal import ROOT, follow
+from tests.system.pages.terminal import ROOT, assert_as_shown
 
 PATTERNS = ("README.md", "examples/README.md", "docs/*/*.md", "tests/system/pages/unlisted/*.md")
 # These show fragments from the source, which have their own tests.
@@ -18,9 +17,5 @@ PAGES = [
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.relative_to(ROOT).as_posix())
-def test_examples_print_what_the_page_shows(page, home):
-    for example, printed in follow(page, home):
-        if example.output is None:
-            assert "Traceback" not in printed
-        else:
-            assert matches(example.output, printed), f"line {example.line} printed:\n{printed}"
+def test_examples_print_what_the_page_shows(page):
+    assert_as_shown(page)

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import msgspec
@@ -16,8 +13,6 @@ from generators import GENERATORS, stale_files
 from generators.reference.python_api import members
 from generators.reference.settings_pages import described_fields
 from tessera.cli.common import environment
-from tessera.testing import serving
-from tests.system.repository.test_doc_examples import PASTED
 
 ROOT = Path(__file__).parents[3]
 FOLDERS = ("docs", "benchmarks", "conformance", "examples", "deploy", "interop", "src", "tests")
@@ -161,69 +156,9 @@ def headings(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-SECTIONS = ("tutorials", "guides", "explanations")
-GUIDES = [ROOT / "README.md", *sorted(page for name in SECTIONS for page in ROOT.glob(f"docs/{name}/*.md"))]
-ELSEWHERE = {ROOT / name for name, *_ in PASTED}  # test_doc_examples.py runs these pages
-
-
-@pytest.mark.costly
-@pytest.mark.parametrize(
-    "page",
-    [page for page in GUIDES if page not in ELSEWHERE and "```python" in page.read_text()],
-    ids=lambda page: page.name,
-)
-def test_python_examples_run(page: Path, tmp_path: Path) -> None:
-    """A page's Python blocks run in order, in an empty directory, against a running service."""
-    with tessera.open(str(tmp_path / "served.db")) as owner, serving(tmp_path / "served.db") as service:
-        key = owner.issue_key(scopes=["admin"]).key
-        _run(page, tmp_path, {**os.environ, "TESSERA_STORE": service.url, "TESSERA_KEY": key})
-
-
-@pytest.mark.costly
-def test_mail_example_runs_again(tmp_path: Path) -> None:
-    """The mail guide's Python runs twice in the same directory."""
-    for _ in range(2):
-        _run(ROOT / "docs" / "guides" / "message-ledger.md", tmp_path, dict(os.environ))
-
-
-@pytest.mark.costly
-def test_mail_shell_lines_run(tmp_path: Path) -> None:
-    """The mail guide's first shell block runs, and the reply is delivered."""
-    guide = (ROOT / "docs" / "guides" / "message-ledger.md").read_text(encoding="utf-8")
-    block = re.findall(r"(?:^    .*\n)+", guide, re.MULTILINE)[0]
-    ran = subprocess.run(
-        ["bash", "-euo", "pipefail", "-c", re.sub(r"^    ", "", block, flags=re.MULTILINE)],
-        env={
-            **os.environ,
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-            "TESSERA_CATALOG": str(tmp_path / "catalog"),
-        },
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-
-    assert ran.returncode == 0, ran.stderr
-    assert "to dev4.reviewer  pull 7" in ran.stdout
-    assert "# 2 agent(s), 0 damaged" in ran.stdout
-
-
-def _run(page: Path, tmp_path: Path, env: dict[str, str]) -> None:
-    blocks = re.findall(r"```python\n(.*?)```", page.read_text(encoding="utf-8"), re.DOTALL)
-    blocks = [block for block in blocks if not re.match(r"# \w+\.py\n", block)]  # skip named files
-    assert blocks
-    ran = subprocess.run(
-        [sys.executable, "-W", "error", "-c", "\n".join(blocks)],
-        env=env,
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-
-    assert (ran.returncode, re.sub(r"(?m)^worker \S+ started \(.*\)\n", "", ran.stderr)) == (0, "")
+@pytest.mark.parametrize("guide", ["alerts", "retention", "service", "steps", "transactions"])
+def test_pages_that_released_messages_name_still_exist(guide: str) -> None:
+    assert (ROOT / f"docs/guides/{guide}.md").exists()
 
 
 def test_every_conformance_file_is_described() -> None:

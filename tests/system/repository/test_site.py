@@ -25,9 +25,8 @@ pytestmark = pytest.mark.external
 WAIT_MS = 180_000  # for Mermaid and the search index to load on a busy machine
 BLOCKS = ("table", "tr", "li", "ul", "ol", "pre", "h1", "h2", "h3", "blockquote")
 SEARCHES = {
-    **dict.fromkeys(
-        ("retry", "backoff", "dead letter", "at-least-once", "idempotency", "deduplicate"), "tasks"
-    ),
+    **dict.fromkeys(("retry", "backoff", "dead letter", "at-least-once", "idempotency"), "retries"),
+    "deduplicate": "tasks",
     **dict.fromkeys(("rate limit", "concurrency"), "limits"),
     "cron": "schedules",
 }
@@ -80,10 +79,12 @@ def page(site: Path) -> Iterator[Page]:
 
 
 def test_every_page_is_in_the_navigation_and_no_generator_is_published(site: Path) -> None:
-    """The navigation lists each page under docs/, and the site has none of the Python files there."""
+    """The navigation lists each page but the design decisions, and the site has no Python files."""
     pages = {path.relative_to(website.DOCS).as_posix() for path in website.DOCS.rglob("*.md")}
+    decisions = {name for name in pages if name.startswith("decisions/")}
 
-    assert pages - website.navigation().keys() == set(), "add it to docs/zensical.toml"
+    assert all((site / name).exists() for name in decisions), "link it from docs/decisions/README.md"
+    assert pages - decisions - website.navigation().keys() == set(), "add it to docs/zensical.toml"
     assert [*site.rglob("*.py"), *site.glob("repository/docs/*.py.*")] == []
 
 
@@ -103,7 +104,8 @@ def test_links_and_anchors_resolve(site: Path, documents: dict[Path, Document]) 
             if not is_valid:
                 broken.append((str(path.relative_to(site)), link))
 
-    assert {"tutorials/install.html", "pictures/swarm.webp"} <= index.links | index.resources
+    assert "tutorials/install.html" in index.links
+    assert "pictures/peers.svg" in documents[site / "performance.html"].resources
     assert broken == []
 
 

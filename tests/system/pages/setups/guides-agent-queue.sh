@@ -1,0 +1,2 @@
+repository
+tessera mcp install claude --queue jobs --yes
