@@ -22,12 +22,12 @@ from tessera.swarm.config import Swarm
 
 _GUIDES = {
     "agents": "[Swarm settings](../guides/swarm-settings.md)",
-    "workspace": "[Workspaces](../guides/workspaces.md)",
+    "workspace": "[Worktrees](../guides/swarm-settings.md#prepare-the-worktrees)",
     "landing": "[Merge queue](../guides/merge-queue.md)",
     "sandbox": "[Security](../explanations/security.md)",
-    "review": "[Review](../guides/review.md)",
+    "review": "[Review](../guides/merge-queue.md#require-a-code-review)",
     "forge": "[Pull requests](../guides/pull-requests.md)",
-    "provenance": "[Provenance](../guides/provenance.md)",
+    "provenance": "[Provenance](provenance.md)",
     "budgets": "[Swarm settings](../guides/swarm-settings.md)",
 }
 _SCALARS = {
@@ -72,7 +72,7 @@ def environment_variables() -> str:
             _plain(environment.FOR_TASKS),
         ),
         "Set in a worktree": (
-            "A swarm sets these for the commands that run in a [worktree](../guides/workspaces.md).",
+            "A swarm sets these for the commands that run in a [worktree](../guides/swarm-settings.md#prepare-the-worktrees).",
             _plain(environment.FOR_WORKTREES | cache),
         ),
         "Messages": (

@@ -1,4 +1,4 @@
-"""Harmless probes, one function for each row of the table in docs/explanations/security.md.
+"""Harmless probes, one function for each row of the table in docs/reference/sandbox.md.
 
 This file runs as a script in a worktree: `sandbox_probes.py KIND REPORTS`. It reads the targets that the test
 has set up from the directory `REPORTS`, and writes the outcomes there. A probe yields its attempts, and an

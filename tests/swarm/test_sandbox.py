@@ -1,4 +1,4 @@
-"""Every cell of the table in docs/explanations/security.md is true, for every kind of process."""
+"""Every cell of the table in docs/reference/sandbox.md is true, for every kind of process."""
 
 import json
 import os
@@ -30,7 +30,7 @@ SETTINGS = {
 def table():
     """Return the page's cells by row and column."""
     section = (
-        (ROOT / "docs/explanations/security.md")
+        (ROOT / "docs/reference/sandbox.md")
         .read_text()
         .partition("## What is enforced")[2]
         .partition("\n### Agent logins")[0]

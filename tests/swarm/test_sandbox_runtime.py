@@ -90,7 +90,7 @@ def test_a_missing_or_unsupported_version_is_refused(sandbox_exec, work, monkeyp
     (work / "package.json").write_text(json.dumps({"name": library.PACKAGE, "version": "0.0.1"}))
     with pytest.raises(SandboxUnavailable, match=f"0.0.1 is not supported.*{library.INSTALL}"):
         backend()
-    assert library.INSTALL in (Path(__file__).parents[2] / "docs/explanations/security.md").read_text()
+    assert library.INSTALL in (Path(__file__).parents[2] / "docs/reference/sandbox.md").read_text()
 
 
 def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec, project, monkeypatch):

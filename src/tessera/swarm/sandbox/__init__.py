@@ -1,1 +1,1 @@
-"""Run agents and their code in a sandbox. docs/explanations/security.md lists the guarantees."""
+"""Run agents and their code in a sandbox. docs/reference/sandbox.md lists the guarantees."""

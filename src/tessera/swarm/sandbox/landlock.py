@@ -1,4 +1,4 @@
-"""The Landlock sandbox backend, which needs no namespaces. docs/explanations/security.md lists its limits."""
+"""The Landlock sandbox backend, which needs no namespaces. docs/reference/sandbox.md lists its limits."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The sandbox backend that runs commands through a user-supplied wrapper, such as `docker run`.
 
-See docs/explanations/security.md for an example.
+See docs/reference/sandbox.md for an example.
 """
 
 from __future__ import annotations

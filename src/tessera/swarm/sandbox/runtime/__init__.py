@@ -1,1 +1,1 @@
-"""The sandbox-runtime backend, on macOS and Linux. docs/explanations/security.md lists its limits."""
+"""The sandbox-runtime backend, on macOS and Linux. docs/reference/sandbox.md lists its limits."""
