@@ -33,6 +33,9 @@ from tessera.swarm.demo.team_scene import TeamScene
 from tessera.swarm.supervisor.processes import Signals
 from tests.support.platforms import simulating
 from tests.support.waiting import until
+from tests.system.pages.comparison import matches
+from tests.system.pages.examples import transcripts_in
+from tests.system.pages.terminal import ROOT
 
 DEMO = (sys.executable, "-m", "tessera", "demo", "--fast")
 TIMEOUT_SECONDS = 300  # generous, for busy machines
@@ -142,6 +145,8 @@ def test_the_demo_lands_everything_in_hostile_surroundings(
     assert (result.returncode, result.stderr) == (0, ""), result.stdout
     (directory,) = tmp_path.glob("tessera-demo-*")
     assert TEAM_STORY in without_hashes(result.stdout)
+    (excerpt,) = transcripts_in((ROOT / "README.md").read_text(encoding="utf-8"))
+    assert matches(excerpt.output, result.stdout)
     assert_is_short(result.stdout, directory)
     assert result.stdout.count("\nmerged ") == 6
     for expected in (
