@@ -72,7 +72,7 @@ def environment_variables() -> str:
             _plain(environment.FOR_TASKS),
         ),
         "Set in a worktree": (
-            "A swarm sets these for the commands that run in a [worktree](../guides/swarm-settings.md#prepare-the-worktrees).",
+            "A swarm sets these for the commands that run in a [worktree](../guides/swarm-settings.md).",
             _plain(environment.FOR_WORKTREES | cache),
         ),
         "Messages": (

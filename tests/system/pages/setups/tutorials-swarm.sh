@@ -1,2 +1,2 @@
-repository
-scripted_agent "write README.md Hello"
+. "$CHECKOUT/tests/system/pages/setups/shop.sh"
+scripted_agent "write README.md Run the tests with make test."
