@@ -2,7 +2,7 @@
 
 python -m benchmarks.d1 [--write]
 
-`--write` updates the table in docs/guides/cloudflare.md. The database runs locally under Miniflare (`make
+`--write` updates the table in docs/reference/cloudflare.md. The database runs locally under Miniflare (`make
 cloudflare`). Its counts match real D1 but its timings do not, so no times are measured.
 """
 
@@ -21,7 +21,7 @@ from tessera.library import Tessera
 from tessera.storage.d1.engine import D1Engine
 from tests.system.cloudflare.databases import Databases
 
-GUIDE = Path(__file__).parent.parent / "docs" / "guides" / "cloudflare.md"
+GUIDE = Path(__file__).parent.parent / "docs" / "reference" / "cloudflare.md"
 TABLE = re.compile(r"(?<=<!-- made by benchmarks/d1\.py -->\n)(\|.*\n)*")
 READY = 200  # ready tasks in the queue
 # US dollars per million, beyond the monthly allowance.

@@ -42,7 +42,7 @@ services:
       POSTGRES_DB: tessera
       POSTGRES_PASSWORD: ${POSTGRES_PASSWORD:?set it, and keep it}
       POSTGRES_INITDB_ARGS: --data-checksums --locale=C.UTF-8
-    # For the server settings that a store needs, see docs/guides/postgres.md.
+    # For the server settings that a store needs, see docs/reference/limits.md.
     command: [postgres, -c, shared_buffers=512MB, -c, max_wal_size=4GB, -c, wal_compression=on]
     volumes: [data:/var/lib/postgresql]
     shm_size: 256mb

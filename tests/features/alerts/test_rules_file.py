@@ -78,7 +78,7 @@ def test_errors_give_the_line_number_and_a_fix(
 
 def test_the_example_in_the_guide_is_valid(tmp_path: Path) -> None:
     """The guide's example file is valid once it has a secret."""
-    (block,) = re.findall(r"```toml\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
+    (block,) = re.findall(r"```toml\n# alerts.toml\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
     assert "Generate one with" in read(tmp_path, block)
     (tmp_path / "alerts.toml").write_text(block.replace("whsec_…", SECRET), encoding="utf-8")
     rules = read_rules(str(tmp_path / "alerts.toml"))

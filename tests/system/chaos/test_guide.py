@@ -1,4 +1,4 @@
-"""The commands in the PostgreSQL guide work when pasted in order."""
+"""The commands in the PostgreSQL guide and reference work when pasted in order."""
 
 from __future__ import annotations
 
@@ -19,7 +19,21 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
 GUIDE = ROOT / "docs" / "guides" / "postgres.md"
+REFERENCE = ROOT / "docs" / "reference" / "operations.md"
 DEPLOY = ROOT / "deploy"
+SQLITE_STORE = "tessera queues define jobs"
+TWO_NODES = """
+tessera queues define review
+export TESSERA_KEY=$(tessera keys issue --queue review | sed -n 1p)
+tessera serve --port 8787 & one=$!
+tessera serve --port 8788 & two=$!
+for port in 8787 8788; do curl -s --retry 5 --retry-connrefused 127.0.0.1:$port/healthz; done
+tessera enqueue review code '{"pull_request": 11}' --task-id pr-11 --store http://127.0.0.1:8787
+tessera claim review --worker me --json --store http://127.0.0.1:8788
+kill -9 $one    # the other node keeps serving
+tessera submit pr-11 1 '{"verdict": "fine"}' --json --store http://127.0.0.1:8788
+kill $two; wait $two || true
+"""
 
 
 def test_postgres_guide_commands_succeed(tmp_path: Path) -> None:
@@ -28,7 +42,9 @@ def test_postgres_guide_commands_succeed(tmp_path: Path) -> None:
     They cover nodes that share a store, restoring a dump into a new epoch, and verifying a partitioned event
     log.
     """
-    blocks = re.findall(r"```sh\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
+    guide = re.findall(r"```sh\n(.*?)```", GUIDE.read_text(encoding="utf-8"), re.DOTALL)
+    reference = re.findall(r"```bash\n(.*?)```", REFERENCE.read_text(encoding="utf-8"), re.DOTALL)
+    blocks = [SQLITE_STORE, *guide, TWO_NODES, *reference]
     script = "\n".join(["trap 'kill $(jobs -p) 2> /dev/null || true' EXIT", *blocks])
     for port in ("8787", "8788"):
         script = script.replace(port, str(free_port()))

@@ -77,7 +77,7 @@ def test_an_alert_opens_once_and_closes_with_its_key(store, world):
 @pytest.mark.parametrize("is_remote", [False, True])
 def test_the_recipe_rotates_keys_under_a_running_task(tmp_path, is_remote):
     section = (ROOT / "docs/guides/production.md").read_text().partition("## Rotate API keys")[2]
-    issue, rotate = [line for line in section.splitlines() if line.startswith("    ")][:2]
+    issue, rotate = [block.splitlines()[0] for block in section.split("```sh\n")[1:]]
     shutil.copy(ROOT / "deploy/rotate_key.py", tmp_path)
     file = tmp_path / "workers.key"
     calls = []

@@ -194,7 +194,8 @@ PATTERNS = [
         ("handle_ticket", "Order 9"),
         answer={"order": 9, "dollars": 5},
     ),
-    Pattern(guide("production"), "timeout=120", ["draft"], ["hello"]),
+    Pattern(guide("production"), "# pipeline.py", ["split"], 2, ("count_words", "two words")),
+    Pattern("docs/reference/operations.md", "timeout=120", ["draft"], ["hello"]),
     Pattern(
         unlisted("pipelines"), "def summarise", ["summarise"], "You said: Summarise: a", ("summarise", "a")
     ),

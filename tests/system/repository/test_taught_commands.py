@@ -39,10 +39,8 @@ SOURCE_EXCEPTIONS = {
 }
 # Guides about stored files, and those whose examples act as a worker by hand.
 GUIDE_EXCEPTIONS = {
-    "erasing.md": {"blobs", "objects"},
-    "postgres.md": {"claim", "submit"},
     "recall.md": {"documents", "reflex"},
-    "retention.md": {"blobs"},
+    "retention.md": {"objects"},
     "store.md": {"blobs", "buckets", "feeds", "objects"},
 }
 

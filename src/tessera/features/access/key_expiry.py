@@ -3,7 +3,7 @@
 Requests do not record that a key was used. The evidence comes from leases, the event log and the
 announcements of workers, and is read only for keys that expire soon.
 
-Why: docs/guides/production.md#expiry-warnings
+Why: docs/reference/operations.md#expiry-warnings
 """
 
 from __future__ import annotations

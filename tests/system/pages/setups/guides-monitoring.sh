@@ -1,0 +1,1 @@
+. "$CHECKOUT/tests/system/pages/setups/second-terminal.sh"

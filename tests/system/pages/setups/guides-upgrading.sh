@@ -1,0 +1,1 @@
+tessera enqueue jobs "Summarise the Q3 report"
