@@ -27,6 +27,11 @@ class Cursor(NamedTuple):
     page_end: int = 0
     seen: Place = (0, 0)
 
+    @property
+    def offset(self) -> int:
+        """The byte offset in the transcript from which to read."""
+        return self.place[0]
+
     def __str__(self) -> str:
         page = f"-{self.page_end}-{self.seen[0]}-{self.seen[1]}" if self.page_end else ""
         return f"{self.place[0]}.{self.place[1]}{page}.{self.task_id}"

@@ -44,6 +44,24 @@ class Label(NamedTuple):
         return cls(*[*label.split(" ", 2), "", ""][:3])
 
 
+class Link(NamedTuple):
+    """The entry of a descendant's transcript that a `LINK` or `WITHDRAWAL` mark refers to."""
+
+    task_id: str
+    position_text: str
+
+    @classmethod
+    def parse(cls, label: str) -> Link:
+        """Read a mark's label, which has the task and the position in place of a step's id and name."""
+        _, task_id, position = Label.parse(label)
+        return cls(task_id, position)
+
+    @property
+    def position(self) -> int:
+        """The byte offset at which the entry ends."""
+        return int(self.position_text)
+
+
 class Text(NamedTuple):
     """An entry to store."""
 

@@ -10,7 +10,7 @@ from msgspec import Raw
 
 from tessera.core.models import NULL
 from tessera.features.transcripts.cursors import Cursor, Place
-from tessera.features.transcripts.entries import CHUNK, LINKS, RESET, Label, Mark
+from tessera.features.transcripts.entries import CHUNK, RESET, Label, Mark
 from tessera.features.transcripts.models import StreamCursor, StreamEvent
 from tessera.features.transcripts.rows import StreamRow
 
@@ -40,7 +40,7 @@ def events_of(
     """Return the events that follow `cursor` in `rows`. Links that are not in `targets` are skipped."""
     events = [
         event
-        for event in _stored(wanted, cursor.place[0], rows, targets)
+        for event in _stored(wanted, cursor.offset, rows, targets)
         if event.place > cursor.place and (wanted.compact or event.type != STEP_END)
     ]
     if not (wanted.compact or cursor.page_end):
@@ -55,7 +55,7 @@ def _stored(
 ) -> Iterator[_Event]:
     missing: set[str | None] = set()  # the tasks whose latest event is a gap
     for row in rows:
-        is_link = row.kind == CHUNK and row.exit_code in LINKS
+        is_link = row.is_link
         start = row.position - row.size
         if start > offset and (wanted.children or not is_link):
             yield _Event((start, 0), GAP, task_id=wanted.task_id)
@@ -76,10 +76,10 @@ def _of_entry(row: StreamRow, entry: StreamRow, task_id: str | None) -> Iterator
     """Yield an entry's events at the place of `row`, which is the entry itself or a link to it."""
     end = (row.position, 0)
     (_, step, name) = Label.parse(entry.label)
-    if entry.kind == RESET or (row.kind, row.exit_code) == (CHUNK, Mark.WITHDRAWAL):
+    if entry.kind == RESET or row.mark == Mark.WITHDRAWAL:
         yield _Event(end, RESET, step, name, NULL, task_id)
-    elif entry.kind == CHUNK and entry.exit_code in _STATES:
-        yield _Event(end, STEP_END, step, name.partition(" ")[2], _STATES[entry.exit_code], task_id)
+    elif entry.mark in _STATES:
+        yield _Event(end, STEP_END, step, name.partition(" ")[2], _STATES[entry.mark], task_id)
     elif entry.kind == CHUNK:
         chunks = _CHUNKS.decode(entry.text)
         for count, chunk in enumerate(chunks, 1):

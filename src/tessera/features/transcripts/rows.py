@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tessera.core.rows import Row
+from tessera.features.transcripts.entries import CHUNK, LINKS
 
 
 class TranscriptRow(Row, frozen=True):
@@ -60,6 +61,16 @@ class StreamRow(Row, frozen=True):
     kind: str
     label: str
     text: str
+
+    @property
+    def mark(self) -> int | None:
+        """The entry's `Mark`, which is stored as its exit code, or None if it is not a mark."""
+        return self.exit_code if self.kind == CHUNK else None
+
+    @property
+    def is_link(self) -> bool:
+        """True if the entry refers to an entry of a descendant. Its label is then a `Link`."""
+        return self.mark in LINKS
 
 
 class Relative(Row, frozen=True):

@@ -21,7 +21,7 @@ from tessera.features.queue.rows import Member, TaskRow
 from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import Lineages
 from tessera.features.transcripts.cursors import LATEST, Cursor
-from tessera.features.transcripts.entries import CHUNK, LINKS, RESET, Label
+from tessera.features.transcripts.entries import RESET, Link
 from tessera.features.transcripts.events import GAP, Targets, events_of
 from tessera.features.transcripts.models import (
     ReadStream,
@@ -68,7 +68,9 @@ def streams(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadStre
         start = _latest_reply(tx, task, lineages) if wanted.after == LATEST else cursor
         readers.append(_Reader(wanted, start, _readable(tx, caller, start.task_id, rows, allowed)))
     _read_entries(tx, readers)
-    targets = _targets(tx, caller, (row for each in readers if each.wanted.children for row in each.rows))
+    targets = _follow_links(
+        tx, caller, (row for each in readers if each.wanted.children for row in each.rows)
+    )
     return StreamPages([_page(tx, reader, targets, lineages) for reader in readers])
 
 
@@ -114,26 +116,25 @@ def _read_entries(tx: Transaction, readers: Sequence[_Reader]) -> None:
     ends = {end.serial: end.position for end in tx.all("transcript_ends", serials=serials)}
     for reader in readers:
         reader.end = ends.get(reader.task.serial, 0)
-    behind = [reader for reader in readers if reader.cursor.place[0] < reader.end]
+    behind = [reader for reader in readers if reader.cursor.offset < reader.end]
     places = []
     for reader in behind:
         page_end = reader.cursor.page_end
-        offset = reader.cursor.place[0]
+        offset = reader.cursor.offset
         size = limits.TRANSCRIPT_PAGE_BYTES_MAX // (1 if page_end else len(behind))
         places.append((reader.task.serial, offset, page_end or reader.end, size, int(reader.wanted.children)))
     for row in tx.all("stream_entries", places=json_text(places)) if places else ():
         behind[row.place].rows.append(row)
 
 
-def _targets(tx: Transaction, caller: Caller, rows: Iterable[StreamRow]) -> Targets:
+def _follow_links(tx: Transaction, caller: Caller, rows: Iterable[StreamRow]) -> Targets:
     """Follow the links among `rows`, except those to tasks that the caller may not read."""
-    links = {
-        row.label: Label.parse(row.label) for row in rows if row.kind == CHUNK and row.exit_code in LINKS
-    }
+    links = {row.label: Link.parse(row.label) for row in rows if row.is_link}
     if not links:
         return {}
-    linked = tasks.tasks_by_id(tx, sorted({link.step for link in links.values()}))
+    linked = tasks.tasks_by_id(tx, sorted({link.task_id for link in links.values()}))
     lineages = Lineages(tx, (task.serial for task in linked.values() if task.requeued_from))
+    # Events name a requeued task by the id that it had first.
     original_ids = {
         task.task_id: next((each.task_id for each in lineages.members(task.serial)), task.task_id)
         for task in linked.values()
@@ -141,23 +142,26 @@ def _targets(tx: Transaction, caller: Caller, rows: Iterable[StreamRow]) -> Targ
         and grants.sees_queue(caller, tasks.queue_of(tx, task).name)
         and tasks.shows_brief(caller, task)
     }
-    readable = {label: link for label, link in links.items() if link.step in original_ids}
-    places = [(linked[link.step].serial, int(link.name)) for link in readable.values()]
+    readable = {label: link for label, link in links.items() if link.task_id in original_ids}
+    places = [(linked[link.task_id].serial, link.position) for link in readable.values()]
     entries = {row.place: row for row in tx.all("linked_entries", places=json_text(places))}
-    return {label: (None, None) for label, link in links.items() if link.step not in linked} | {
-        label: (original_ids[link.step], entries.get(index))
+    removed = {label: (None, None) for label, link in links.items() if link.task_id not in linked}
+    found = {
+        label: (original_ids[link.task_id], entries.get(index))
         for index, (label, link) in enumerate(readable.items())
     }
+    return removed | found
 
 
 def _page(tx: Transaction, reader: _Reader, targets: Targets, lineages: Lineages) -> StreamPage:
+    """Return a reader's next events. At the end of a requeued task, lead on to its replacement."""
     wanted = reader.wanted
     cursor = reader.cursor
     task = reader.task
-    if cursor.place[0] < reader.end:
+    if cursor.offset < reader.end:
         events = events_of(wanted, cursor, reader.rows, targets) if reader.rows else []
-        cursor = Cursor(task.task_id, (reader.rows[-1].position if reader.rows else cursor.place[0], 0))
-        if events or cursor.place[0] < reader.end:
+        cursor = Cursor(task.task_id, (reader.rows[-1].position if reader.rows else cursor.offset, 0))
+        if events or cursor.offset < reader.end:
             return StreamPage(events, str(cursor), None)
     elif not reader.end and cursor != Cursor(task.task_id) and (wanted.children or wanted.compact):
         return _restart(wanted, task.task_id, GAP)  # retention has removed the transcript
