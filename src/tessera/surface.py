@@ -495,7 +495,7 @@ _ROWS: tuple[Row, ...] = (
     ),
     Row(
         "retention.removal.remove_expired", "Nothing", "Removed", "/v1/retention/remove", "admin",
-        "retention run",
+        "retention run", is_multi_transaction=True,
     ),
     Row(
         "retention.proofs.removed_task", "RemovedRef", "RemovedTaskView", "/v1/retention/tasks/{task_id}",

@@ -9,6 +9,7 @@ from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
+from tessera.features.access.guard import Guarded
 from tessera.features.retention import sweeps
 from tessera.features.retention.models import Removed
 from tessera.features.retention.other_removal import (
@@ -20,7 +21,8 @@ from tessera.features.retention.other_removal import (
 )
 from tessera.features.retention.sweeps import Sweep
 from tessera.features.retention.task_removal import remove_outputs, remove_tasks, remove_transcripts
-from tessera.storage.port import Overdue, Transaction
+from tessera.storage.operations import Operation, VerbStep
+from tessera.storage.port import Transaction
 
 REMOVED_PER_CALL_MAX: Final = 20_000  # items removed per call; the response says if more remain
 _REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {
@@ -30,20 +32,19 @@ _REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {
 }  # fmt: skip
 
 
-def remove_expired(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Removed:
+def remove_expired(request: Nothing, log: object = None) -> Operation[Removed]:
     """Remove data that is past its retention period. Data without a retention period is never removed.
 
     The data is removed in a series of small transactions.
     """
-    grants.require_admin(caller)
-    if not tx.overdue_processed:
-        raise Overdue(_restart_sweeps)
-    removed = tx.overdue_processed - 1
-    if removed >= REMOVED_PER_CALL_MAX:
-        return Removed(removed=removed, more=True)
-    if sweeps.next_sweep(tx) is not None:
-        raise Overdue(_remove_page)
-    return Removed(removed=removed, more=False)
+    yield VerbStep(Guarded(_restart_sweeps), request)
+    removed = 0
+    while removed < REMOVED_PER_CALL_MAX:
+        count = yield VerbStep(Guarded(_remove_requested_page), request)
+        if count is None:
+            return Removed(removed=removed, more=False)
+        removed += count
+    return Removed(removed=removed, more=True)
 
 
 def remove_next(tx: Transaction, runtime: Runtime) -> int:
@@ -61,19 +62,23 @@ def is_due(tx: Transaction) -> bool:
     return sweeps.next_sweep(tx) is not None
 
 
-def _restart_sweeps(tx: Transaction, runtime: Runtime) -> int:
-    """Reset every scan for expired data, so that it starts again from the oldest data. Return 1."""
+def _restart_sweeps(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> None:
+    """Reset every scan for expired data, so that it starts again from the oldest data."""
+    grants.require_admin(caller)
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")
 
     if progress:
         tx.write("restart_retention")
     runtime.reach("remove_expired.written")
-    # The engine adds this to `tx.overdue_processed`. `remove_expired` resets the scans only while that is 0.
-    return 1
 
 
-def _remove_page(tx: Transaction, runtime: Runtime) -> int:
-    """Remove one page of expired data and return the number of items removed."""
+def _remove_requested_page(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> int | None:
+    grants.require_admin(caller)
+    return _remove_page(tx, runtime)
+
+
+def _remove_page(tx: Transaction, runtime: Runtime) -> int | None:
+    """Remove one page of expired data. Return the number of items removed, or None if no scan is due."""
     sweep = sweeps.next_sweep(tx)
-    return 0 if sweep is None else _REMOVALS[sweep.what](tx, runtime, sweep)
+    return None if sweep is None else _REMOVALS[sweep.what](tx, runtime, sweep)
