@@ -71,9 +71,8 @@ class Functions:
         self._task_names[task.name] = self.error = None
         if self._checks_replay == "every_step":
             self._runs[context.lease.task_id] += 1
-            context._execution.probe = Restart(
-                context._execution, self._runs[context.lease.task_id], self._fail
-            )
+            restart = Restart(context._execution, self._runs[context.lease.task_id], self._fail)
+            context._execution.attach_probe(restart)
         if task.name in self._tasks:
             call = task.parameters.signature.bind_partial()
             call.arguments.update(arguments)

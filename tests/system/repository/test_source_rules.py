@@ -14,6 +14,10 @@ import tessera
 
 ROOT = Path(__file__).parents[3]
 PACKAGE = Path(tessera.__file__).parent
+EXECUTION = PACKAGE / "durable/running/execution.py"
+MUTATOR = re.compile(
+    r"add|append|clear|discard|extend|insert|pop\w*|remove|reverse|setdefault|sort|\w*update"
+)
 
 # Banned patterns, and the files that are exempt from each.
 BANNED = {
@@ -113,6 +117,36 @@ def test_a_violation_is_found(line: str) -> None:
     assert len(list(_violations("/swarm/new.py", f"{docstring}\n{line}"))) == 1
 
 
+@pytest.mark.costly
+def test_only_its_own_module_changes_an_execution() -> None:
+    """Other modules call a method of `Execution`, so that every change to a run's state is in one file."""
+    violations = [
+        f"{path.relative_to(PACKAGE)}: {change}"
+        for package in ("durable", "testing")
+        for path in sorted((PACKAGE / package).rglob("*.py"))
+        if path != EXECUTION
+        for change in _changes_to_execution(path.read_text(encoding="utf-8"))
+    ]
+
+    assert violations == []
+
+
+@pytest.mark.parametrize(
+    ("line", "is_change"),
+    [
+        ("execution.is_over = True", True),
+        ("self._execution.postponed |= bits", True),
+        ("old, execution.error = execution.error, None", True),
+        ("del calls.execution.running[call]", True),
+        ("execution.begun.discard(call)", True),
+        ("tasks = execution.running.values()", False),
+        ("execution.history.append(event)", False),
+    ],
+)
+def test_a_change_to_an_execution_is_found(line: str, is_change: bool) -> None:
+    assert any(_changes_to_execution(line)) == is_change
+
+
 def test_every_statement_is_used() -> None:
     """Every SQL statement is used by a feature. An operation or field of the same name does not count."""
     interfaces = {"cli", "client", "library", "models.py", "service", "mcp", "surface.py"}
@@ -171,6 +205,25 @@ def _violations(path: str, text: str) -> Iterator[str]:
         is_suspect = not any(f"/{name}" in path for name in allowed) and re.search(pattern, text, re.M | re.S)
         if is_suspect and re.search(pattern, _without_docstrings(tree), re.M):
             yield f"{pattern} is banned"
+
+
+def _changes_to_execution(text: str) -> Iterator[str]:
+    """Yield the expressions that assign a field of an `execution`, or change one of its collections."""
+    if "execution." not in text:
+        return
+    for node in ast.walk(ast.parse(text)):
+        match node:
+            case ast.Attribute(owner, _, ast.Store() | ast.Del()):
+                pass
+            case ast.Subscript(ast.Attribute(owner), _, ast.Store() | ast.Del()):
+                pass
+            case ast.Attribute(ast.Attribute(owner, field), method) if MUTATOR.fullmatch(method):
+                if field in ("history", "journal"):  # objects with methods of their own
+                    continue
+            case _:
+                continue
+        if ast.unparse(owner).endswith("execution"):
+            yield ast.unparse(node)
 
 
 def _packs_assignments(node: ast.AST) -> bool:

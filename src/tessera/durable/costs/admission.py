@@ -23,7 +23,7 @@ from tessera.durable.costs.usage import running_step
 from tessera.durable.costs.waiters import Waiter
 from tessera.durable.errors import OverBudget
 from tessera.durable.history.calls import Call
-from tessera.durable.running.execution import Execution, Line
+from tessera.durable.running.execution import Execution
 from tessera.worker.reports import log
 
 POLL_SECONDS_MIN: Final = 0.02
@@ -41,7 +41,7 @@ class Request:
     """One try of a step that wants to start.
 
     Attributes:
-        rest: Suspends the task if it has nothing to do but wait for limits.
+        suspend: Suspends the task if it has nothing to do but wait for limits.
         stop: Ends the wait of a synchronous step that is stoppable.
     """
 
@@ -49,7 +49,7 @@ class Request:
     uses: Sequence[str]
     permit: str | None
     ignores_budget: bool
-    rest: Callable[[], object]
+    suspend: Callable[[], object]
     stop: Future[None] | None
 
 
@@ -71,8 +71,7 @@ async def admit(execution: Execution, request: Request) -> bool:
 
 async def _end_over_budget(execution: Execution, call: Call) -> None:
     """End the run, unless other branches are still at work. Their next steps may need no budget."""
-    execution.unfunded.add(call)
-    try:
+    with execution.waiting_for_budget(call):
         async with execution.budget_turn:
             for _ in range(round(BUDGET_POLL_SECONDS / REACTION_SECONDS)):
                 if execution.must_stop() or execution.is_refusing:
@@ -83,9 +82,7 @@ async def _end_over_budget(execution: Execution, call: Call) -> None:
                     await asyncio.sleep(REACTION_SECONDS)
                 is_idle = execution.begun <= execution.unfunded
                 if was_idle and is_idle and recorded == len(execution.history.entries):
-                    execution.interruption = execution.interruption or OverBudget()
-    finally:
-        execution.unfunded.remove(call)
+                    execution.end_early(OverBudget())
 
 
 class _Turn:
@@ -94,7 +91,7 @@ class _Turn:
     def __init__(self, execution: Execution, request: Request) -> None:
         self._execution = execution
         self._request = request
-        self._line = execution.lines.setdefault(tuple(request.uses), Line()) if request.uses else Line()
+        self._line = execution.line_for(request.uses)
         self._slot = execution.worker._slot
         self._waiter: Waiter | None = None  # once the store has refused the step
         self._clock = asyncio.get_running_loop().time  # a test's fake clock would not advance during a sleep
@@ -203,7 +200,7 @@ class _Turn:
                 return
             for line in execution.lines.values():
                 line.is_long = line.is_refused
-            self._request.rest()
+            self._request.suspend()
 
     def _warn_if_blocking(self) -> None:
         """Log a long wait in the worker's only slot, which looks the same as a deadlock."""

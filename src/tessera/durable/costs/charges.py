@@ -132,7 +132,7 @@ class Meter:
 
     def _rows(self) -> list[Row]:
         if rows := self.usage.take_rows():
-            self._execution.has_recorded_cost = True
+            self._execution.note_cost()
             _paying_kinds.add(self._execution.held.lease.kind)
             warn_of_unpriced(self._execution, rows)
         return rows

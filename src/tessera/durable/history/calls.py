@@ -120,7 +120,7 @@ class Call:
     def note_differences(self, record: Record, reason: str) -> None:
         """Store a doubt for each input that differs from a record whose outcome the call will get."""
         recorded = record.identity
-        around = self.inputs.around
+        surroundings = self.inputs.surroundings
         is_decided = record.end if self.kind == "step" else record.first
         if not is_decided or self.kind in ("sleep", "timer") or not (recorded.exact or reason):
             return
@@ -128,13 +128,13 @@ class Call:
         argument = self.inputs.difference(recorded.exact, recorded.check, self.run_state.former_ids)
         if argument or not recorded.exact:  # the first format has no hashes
             doubts.add(self.name, REUSED.format(argument or "an input", reason or BY_ROTATION))
-        if around and recorded.check:
-            labels = around.differences(recorded.check)
+        if surroundings and recorded.check:
+            labels = surroundings.differences(recorded.check)
             rotated = self.rotated(recorded, only_certain=True)
             # One doubt for each input, and not for each of its traits.
             found = {
                 (label.partition(".")[0], label in rotated): label
-                for label in reversed(labels + around.changed_objects(recorded.check, labels))
+                for label in reversed(labels + surroundings.changed_objects(recorded.check, labels))
             }
             for label in found.values():
                 remark = BY_ROTATION if label in rotated else reason or UNCHECKED

@@ -163,7 +163,7 @@ class Amended(Event):
 
 
 class Relied(Event):
-    """An effect is about to start in response to these setbacks, so they can never be withdrawn."""
+    """An effect is about to start in response to these failures, so they can never be withdrawn."""
 
     keys: list[str]
 

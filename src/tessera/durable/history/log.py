@@ -1,7 +1,8 @@
 """`History`: a task's entries in order, and which of them a retry may withdraw.
 
-A *setback* is an outcome that another attempt could improve: an exception, a timeout or a cancelled step. It
-stays open until an effect relies on it. When the function fails, its open setbacks are withdrawn.
+A *failure* is an outcome that another attempt could improve: an exception, a timeout or a cancelled step. It
+is *retryable* until an effect relies on it. When the function fails, its retryable failures are withdrawn, so
+that the next attempt makes those calls again.
 """
 
 from __future__ import annotations
@@ -48,8 +49,8 @@ class History:
         lock: Guards the history and its replays, because steps can run in threads.
         former_ids: The task's id, paired with each id that it had before a retry.
         results: The outcomes of steps and children.
-        setbacks: The open setbacks.
-        all_setbacks: The setbacks, including the permanent and the withdrawn ones.
+        retryable_failures: The failures that no effect relies on.
+        all_failures: The failures, including the permanent and the withdrawn ones.
         discarded_children: The ids of the children of discarded calls.
         generation: How often the task has continued as new.
         has_progressed: True if a step or a child has succeeded since the last failed attempt.
@@ -65,7 +66,8 @@ class History:
         self.entries: list[Entry] = []
         self.records: dict[str, Record] = {}
         self.former_ids: list[tuple[str, str]] = []
-        self.results = self.setbacks = self.all_setbacks = self.generation = self.fruitless_attempts = 0
+        self.results = self.retryable_failures = self.all_failures = 0
+        self.generation = self.fruitless_attempts = 0
         self.has_progressed = False
         self.diverged_at = -1
         self.received: dict[str, int] = {}
@@ -128,15 +130,32 @@ class History:
         """Return the set of the entries with these keys."""
         return sum(self._by_key[key].bit for key in keys if key in self._by_key)
 
+    def is_retryable(self, entry: Entry) -> bool:
+        """Return True if an entry is a failure that no effect relies on."""
+        return bool(entry.bit & self.retryable_failures)
+
+    def allow_retry(self, entry: Entry) -> None:
+        """Make a failure retryable again, for the rest of this run."""
+        self.retryable_failures |= entry.bit
+
     def rely_on(self, seen: int) -> None:
-        """Make the open setbacks among `seen` permanent."""
-        if bits := seen & self.setbacks:
+        """Make the retryable failures among `seen` permanent."""
+        if bits := seen & self.retryable_failures:
             self.append(events.Relied([entry.key for entry in self.members(bits)]))
 
     def withdraw(self, bits: int) -> None:
         """Withdraw a set of entries."""
         if bits:
             self.append(events.Withdrawn([entry.key for entry in self.members(bits)]))
+
+    def withdraw_entry(self, entry: Entry) -> None:
+        """Withdraw one outcome, so that its call runs again."""
+        self.withdraw(entry.bit)
+
+    def withdraw_failures_inside(self, outer: str) -> None:
+        """Withdraw the retryable failures of the calls inside the step with the key `outer`."""
+        outcomes = sum(each.end.bit for each in self.inside(outer) if each.end)
+        self.withdraw(outcomes & self.retryable_failures)
 
     def _apply(self, entry: Entry) -> None:
         entry.index = len(self.entries)
@@ -157,7 +176,7 @@ class History:
             case events.Amended(key, changes) if isinstance(end := self._by_key[key].event, events.End):
                 end.changes = changes
             case events.Relied(keys):
-                self.setbacks &= ~self.bits(keys)
+                self.retryable_failures &= ~self.bits(keys)
             case events.Withdrawn(keys, discarded):
                 for withdrawn in self.members(self.bits(keys)):
                     self._remove(withdrawn)
@@ -172,7 +191,7 @@ class History:
                 self.patches[name] = applies
             case events.Cancelled():
                 self.cancellation = entry
-                self.setbacks = 0
+                self.retryable_failures = 0
             case events.Continued(_, generation, received):
                 self.received = dict(received)
                 self.continuation = entry
@@ -185,8 +204,8 @@ class History:
         record.retries = 0
         is_success = isinstance(entry.event, events.Returned)
         if not is_success:
-            self.setbacks |= entry.bit
-            self.all_setbacks |= entry.bit
+            self.retryable_failures |= entry.bit
+            self.all_failures |= entry.bit
             self.streamed.pop(record.identity.key, None)
         event = entry.event
         if isinstance(event, events.Received | events.Refused):
@@ -196,9 +215,9 @@ class History:
             self.has_progressed |= is_success
 
     def _fork(self, entry: Entry) -> None:
-        """Forget the open failures, the original task's waits, and the inside of the chosen step."""
-        for setback in self.members(self.setbacks):
-            self._remove(setback)
+        """Forget the retryable failures, the original task's waits, and the inside of the chosen step."""
+        for failure in self.members(self.retryable_failures):
+            self._remove(failure)
         ended = {key for key, record in self.records.items() if record.end}  # only their chunks were copied
         self.streamed = {key: step for key, step in self.streamed.items() if key in ended}
         inner = list(self.inside((entry.output or {}).get("call", {}).get("key") or "none"))
@@ -221,7 +240,7 @@ class History:
             self._discard(inner, index)
 
     def _remove(self, entry: Entry) -> None:
-        self.setbacks &= ~entry.bit
+        self.retryable_failures &= ~entry.bit
         event = entry.event
         if isinstance(event, events.Received):
             self.received[event.mailbox] = min(self.received[event.mailbox], event.number - 1)

@@ -62,10 +62,10 @@ class Replay:
         # Only a search needs the index, and a replay in the original order makes none.
         self._unindexed = dict.fromkeys([*self._missing, *records])
         self._seen: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)
-        self._telling: defaultdict[str, set[str]] = defaultdict(set)
+        self._distinguishing: defaultdict[str, set[str]] = defaultdict(set)
         for record in records:
             if check := record.identity.check:
-                self._telling[_base(record)].update(check.get("telling", ()))
+                self._distinguishing[_base(record)].update(check.get("telling", ()))
                 self._seen[_run(record)].update(check.get("around", {}).items())
 
     def expected(self) -> Record | None:
@@ -103,11 +103,13 @@ class Replay:
             return True
         if runs := {_run(each) for each in self._named(call, call.inputs.exact)}:
             # A better match shows that the order has changed, unless a value has changed between two runs.
-            around = call.inputs.around
+            surroundings = call.inputs.surroundings
             placed = [
                 each
                 for each in placed
-                if _run(each) not in runs and around and around.differences(each.identity.check or {})
+                if _run(each) not in runs
+                and surroundings
+                and surroundings.differences(each.identity.check or {})
             ]
         return self._claim_first(call, (each for each in placed if self._fits(call, each)))
 
@@ -120,7 +122,7 @@ class Replay:
         """Give a call a record from another place that has the same name and inputs."""
         if not (self._index or self._unindexed):
             return False
-        item = call.inputs.around.item if call.inputs.around else call.inputs.exact
+        item = call.inputs.surroundings.item if call.inputs.surroundings else call.inputs.exact
         others = self._find("keyless" if call.explicit else "name", call.kind, call.name, call.group)
         for records in (self._named(call, call.inputs.exact), self._named(call, item), others):
             found = (each for each in records if self.difference(call, each) is None and not is_excused(each))
@@ -184,14 +186,14 @@ class Replay:
         argument = inputs.difference(recorded.exact, recorded.check, history.former_ids)
         if argument and (self._reruns or ARGUMENTS not in call.rotated(recorded, only_certain=True)):
             return _ARGUMENTS.format(f"{argument} differs")
-        if not (inputs.around and recorded.check):
+        if not (inputs.surroundings and recorded.check):
             return None
         # Data that differs again after a rerun differs on every run, and must not cause endless reruns.
         is_strict = self._reruns and not record.index > history.diverged_at >= 0
         rotated = call.rotated(recorded, only_certain=is_strict)
-        label = inputs.around.mix_up(
+        label = inputs.surroundings.mix_up(
             recorded.check,
-            self._telling[_base(record)],
+            self._distinguishing[_base(record)],
             self._seen[_run(record)],
             rotated,
             is_strict=is_strict,
@@ -246,11 +248,11 @@ class Replay:
     def _conflicts(self, call: Call, record: Record) -> bool:
         first = record.first
         is_ahead = record.index > call.after
-        if first is None or first.bit & self._history.setbacks:
+        if first is None or self._history.is_retryable(first):
             return False
-        if call.explicit and record.identity.explicit and (around := call.inputs.around):
-            item = (record.identity.check or {}).get("loop", around.item)
-            if item != around.item:  # version 0.5 recorded the item only here
+        if call.explicit and record.identity.explicit and (surroundings := call.inputs.surroundings):
+            item = (record.identity.check or {}).get("loop", surroundings.item)
+            if item != surroundings.item:  # version 0.5 recorded the item only here
                 return False
         is_namesake = record.name == call.name and call.kind != "sleep"
         if first.is_legacy:  # without an ordinal, it may have been made inside a step

@@ -44,7 +44,7 @@ class Changes:
         self._watched = inputs.watched | {
             k: Snapshot(v, run.lifetimes, is_explicit=False) for k, v in state.items()
         }
-        self._changed = inputs.around.changed if inputs.around else set()
+        self._changed = inputs.surroundings.changed if inputs.surroundings else set()
         self._unstable: set[str] = set()  # the labels whose values a replay may not reproduce
         self._uses: dict[str, Use] = {}
         self._library_states: dict[str, list[str]] = {}
@@ -65,7 +65,9 @@ class Changes:
                     if key not in joined:
                         joined[key] = sharing.join(each, lifetimes, branch, code, in_thread=self._in_thread)
                     self._uses[label] = joined[key]
-            for label, hashed in self._inputs.around.traits.items() if self._inputs.around else ():
+            for label, hashed in (
+                self._inputs.surroundings.traits.items() if self._inputs.surroundings else ()
+            ):
                 root, _, attribute = label.partition(".")
                 use = self._uses.get(root)
                 if use and use.traits.setdefault(attribute, hashed) != hashed and use.is_common:
@@ -129,11 +131,11 @@ class Changes:
         unstable = common.keys() & self._changed & inputs.watched.keys()
         unstable |= inputs.global_state
         check = inputs.check(unstable)
-        if check and inputs.around:
+        if check and inputs.surroundings:
             unstable |= {
                 k for k, v in common.items() if hash_of(v.first.outline) != hash_of(self._watched[k].outline)
             }
-            check |= inputs.around.check(
+            check |= inputs.surroundings.check(
                 check["classes"], {k.removeprefix("*") for k in unstable | self._unstable}
             )
         return check
@@ -161,7 +163,11 @@ class Changes:
             if label not in self._watched:
                 return f"{phrase(label)}, which it no longer uses"
             try:
-                may_be_older = check and (around := self._inputs.around) and around.may_be_older(label, check)
+                may_be_older = (
+                    check
+                    and (surroundings := self._inputs.surroundings)
+                    and surroundings.may_be_older(label, check)
+                )
                 older = lifetimes.all_older if may_be_older else lifetimes.older
                 patches.apply(self._watched[label].with_copies(), listed, older, is_alone=is_alone)
             except (LookupError, AttributeError, TypeError, ValueError) as error:

@@ -26,7 +26,7 @@ class Inputs:
     Attributes:
         digest: A hash of the function's name and the data in the arguments. It leaves out fields that have
             their default or a default factory, so calls with different inputs can have the same digest.
-        around: What a step can see besides the data in its arguments, if anything.
+        surroundings: What a step can see besides the data in its arguments, if anything.
         watched: Everything that the step might change, including arguments, by label.
         variables: For each argument that is a global variable, "=" and the name of that variable.
     """
@@ -35,12 +35,12 @@ class Inputs:
         self,
         arguments: dict[str, Any],
         watched: dict[str, Snapshot],
-        around: Surroundings | None = None,
+        surroundings: Surroundings | None = None,
         variables: Mapping[str, str] = {},
     ) -> None:
         self._arguments = arguments
         self.watched = watched
-        self.around = around
+        self.surroundings = surroundings
         self.variables = variables
         self._classes = sorted({names for each in watched.values() for names in each.classes})
         self.digest = hash_of(arguments, without_defaults)
@@ -54,19 +54,19 @@ class Inputs:
     @property
     def exact(self) -> str:
         """A hash of all inputs. A recorded call with the same hash needs no further check."""
-        return self._full_hash if self.around or self._classes else self.digest[:HASH_CHARS]
+        return self._full_hash if self.surroundings or self._classes else self.digest[:HASH_CHARS]
 
     @cached_property
     def _full_hash(self) -> str:
-        around = self.around
-        parts = (around.captured, around.traits) if around else ({}, {})
+        surroundings = self.surroundings
+        parts = (surroundings.captured, surroundings.traits) if surroundings else ({}, {})
         hashed = hash_of([self._arguments, *parts, list(self.watched)])[:HASH_CHARS]
-        return around.run.salted(hashed, list(around.states.values())) if around else hashed
+        return surroundings.run.salted(hashed, list(surroundings.states.values())) if surroundings else hashed
 
     @property
     def outlines(self) -> dict[str, Any]:
         """Everything that a replay compares, by label."""
-        return {ARGUMENTS: self._arguments, **(self.around.outlines if self.around else {})}
+        return {ARGUMENTS: self._arguments, **(self.surroundings.outlines if self.surroundings else {})}
 
     @property
     def global_state(self) -> set[str]:
@@ -78,7 +78,7 @@ class Inputs:
 
         `unstable` has the labels of arguments whose contents a replay cannot reproduce.
         """
-        if not (self.around or self._classes or self.variables or unstable):
+        if not (self.surroundings or self._classes or self.variables or unstable):
             return None
         hashed = hasher(self._classes)
         hashes = {
@@ -99,7 +99,11 @@ class Inputs:
 
     def repeats(self, earlier: Inputs) -> bool:
         """Return True if nothing tells this call from an earlier one of the same run."""
-        is_distinct = self.around and earlier.around and self.around.distinctions(earlier.around.trace)
+        is_distinct = (
+            self.surroundings
+            and earlier.surroundings
+            and self.surroundings.distinctions(earlier.surroundings.trace)
+        )
         return not (is_distinct or self.difference(earlier.digest, earlier.check()))
 
     def _differing(self, arguments: dict[str, Any], exact: str, check: dict[str, Any] | None) -> str | None:

@@ -59,9 +59,9 @@ class InputReader:
         If they have the hash `expected`, their long lists are not copied. Only one thread may pass that.
         """
         inputs = (expected and self._confirm(function, expected)) or self._read(function)
-        if around := inputs.around:
-            items = around.repetition.items if around.is_numbered else ()
-            around.join(self._first_calls.setdefault((name, inputs.digest, *items), around.trace))
+        if surroundings := inputs.surroundings:
+            items = surroundings.repetition.items if surroundings.is_numbered else ()
+            surroundings.join(self._first_calls.setdefault((name, inputs.digest, *items), surroundings.trace))
         return inputs
 
     def current_item(self) -> str:
@@ -106,10 +106,10 @@ class InputReader:
         if not (call.captured or call.objects):
             return Inputs(arguments, call.watched, None, variables)
         has_data = bool(arguments.keys() - {*call.objects, "the function"})
-        around = Surroundings(
+        surroundings = Surroundings(
             self.run, call.watched, call.captured, call.objects, call.frames, has_data_arguments=has_data
         )
-        return Inputs(arguments, call.watched, around, variables)
+        return Inputs(arguments, call.watched, surroundings, variables)
 
 
 class _Call:

@@ -25,8 +25,8 @@ class Trace(NamedTuple):
     owners: dict[str, object]
     arguments: list[str]
     changed: set[str]
-    telling: set[str]
-    accepted: set[str]
+    distinguishing: set[str]
+    tolerated: set[str]
 
 
 class Surroundings:
@@ -40,8 +40,8 @@ class Surroundings:
             may differ for harmless reasons.
         is_numbered: True if the step captures the counter of every loop that has no other item.
         changed: The inputs that the step has changed.
-        telling: The labels in which this run's calls with the same name, arguments and item differ.
-        accepted: The labels in which one of those calls has differed from its record.
+        distinguishing: The labels in which this run's calls with the same name, arguments and item differ.
+        tolerated: The labels in which one of those calls has differed from its record.
     """
 
     def __init__(
@@ -68,8 +68,8 @@ class Surroundings:
         self.outlines = outlines | captured | self.repetition.outlines
         self.is_numbered = self.repetition.counters <= captured.keys()
         self.changed = set[str]()
-        self.telling = set[str]()
-        self.accepted = set[str]()
+        self.distinguishing = set[str]()
+        self.tolerated = set[str]()
 
     @cached_property
     def item(self) -> str:
@@ -85,7 +85,9 @@ class Surroundings:
         """What later calls of this run are compared with."""
         hashes = self.traits | {label: hash_of(each) for label, each in self.captured.items()}
         owners = {label: self._owner(label) for label in hashes}
-        return Trace(hashes, owners, self.repetition.arguments, self.changed, self.telling, self.accepted)
+        return Trace(
+            hashes, owners, self.repetition.arguments, self.changed, self.distinguishing, self.tolerated
+        )
 
     def distinctions(self, earlier: Trace) -> set[str]:
         """Return the labels that tell this call from an earlier one. One object's changing state does not."""
@@ -100,10 +102,24 @@ class Surroundings:
     def join(self, first: Trace) -> None:
         """Compare this call with the run's first one that has the same name, arguments and item."""
         is_same_caller = self.repetition.arguments == first.arguments
-        telling = {k for k in self.distinctions(first) if is_same_caller or _root(k) not in self.captured}
-        first.telling.update(telling)
-        self.telling = first.telling
-        self.accepted = first.accepted
+        distinguishing = {
+            k for k in self.distinctions(first) if is_same_caller or _root(k) not in self.captured
+        }
+        first.distinguishing.update(distinguishing)
+        self.distinguishing = first.distinguishing
+        self.tolerated = first.tolerated
+
+    def ambiguous_input(self) -> str | None:
+        """Return the label of an input because of which this call might get another call's result, or None.
+
+        Such an input was allowed to differ from its record, but has turned out to tell calls apart.
+        """
+        ambiguous = self.distinguishing & self.tolerated
+        return min(ambiguous) if ambiguous else None
+
+    def tolerate_differences(self, check: dict[str, Any], rotated: Collection[str]) -> None:
+        """Note which inputs differ from the record that is being replayed, apart from `rotated` secrets."""
+        self.tolerated.update(set(self.differences(check)).difference(rotated))
 
     def check(self, classes: list[list[str]], unstable: Collection[str]) -> dict[str, Any]:
         """Return what to record. The step's changes to `unstable` inputs may be missing on a replay."""
@@ -118,7 +134,7 @@ class Surroundings:
         return {
             "around": hashes,
             "changed": sorted(changed),
-            "telling": sorted(self.telling),
+            "telling": sorted(self.distinguishing),
             "loop": self.item,
             "callers": self._callers,
             "states": {k: self._stored_state(k) for k, v in self.states.items() if v and k not in unstable},
@@ -144,7 +160,7 @@ class Surroundings:
     def mix_up(
         self,
         check: dict[str, Any],
-        telling: Collection[str],
+        distinguishing: Collection[str],
         seen: Collection[tuple[str, str]],
         rotated: Collection[str],
         *,
@@ -154,7 +170,7 @@ class Surroundings:
 
         Args:
             check: What was recorded.
-            telling: The labels in which recorded calls with this name and these arguments differ.
+            distinguishing: The labels in which recorded calls with this name and these arguments differ.
             seen: The labels and hashes of all calls that the same run recorded.
             rotated: The labels that match except for secrets from the environment.
             is_strict: Whether all captured data must match.
@@ -171,7 +187,7 @@ class Surroundings:
             if (
                 belongs_to_other_call
                 or is_edited
-                or label in {*telling, *self.telling}
+                or label in {*distinguishing, *self.distinguishing}
                 or not self._is_same_repetition(label, check, rotated)
             ):
                 return label

@@ -13,7 +13,6 @@ from typing import Any, Final, TypeVar
 
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
-from tessera.worker.outcomes import Failed
 from tessera.worker.reports import log
 
 T = TypeVar("T")
@@ -33,7 +32,7 @@ _NO_CONTEXT: Final = (
 def tracked(calls: Dispatcher, what: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
     """Return the coroutine of a step or wait, and keep it for `report_missed_calls`."""
     is_in_thread = asyncio._get_running_loop() is None and calls.execution.worker.loop in calls.schedulers
-    calls.execution.coroutines.append((coroutine, what, is_in_thread))
+    calls.execution.expect_await(coroutine, what, is_in_thread)
     return coroutine
 
 
@@ -54,7 +53,7 @@ def report_missed_calls(calls: Dispatcher) -> None:
             continue
         coroutine.close()
         if is_in_thread and has_ended:
-            execution.unawaited = Failed(_IN_THREAD.format(what), retry=False)
+            execution.note_missing_await(_IN_THREAD.format(what))
         elif is_in_thread or has_ended:
             problems.add((_IN_THREAD if is_in_thread else _ON_LOOP).format(what))
     for problem in () if execution.policy.is_dry_run else sorted(problems):
@@ -94,9 +93,7 @@ class GuardedCall(Coroutine[Any, Any, Any]):
         self._coroutine.close()
         if execution.is_over:
             return
-        execution.unawaited = Failed(self._problem, retry=False)
-        if self._is_tested:
-            execution.interruption = execution.interruption or execution.unawaited
+        execution.note_missing_await(self._problem, ends_run=self._is_tested)
 
     def __await__(self) -> Generator[Any, None, Any]:
         return self._use().__await__()

@@ -21,11 +21,9 @@ from tessera.durable.history.branches import THREAD, Branch, outline
 from tessera.durable.history.calls import Call
 from tessera.durable.history.doubts import DoubtRecorder
 from tessera.durable.history.entries import Entry, Identity, Patched, Returned, digest
-from tessera.durable.history.replay import Replay
 from tessera.durable.inputs import InputReader
 from tessera.durable.running import unwinding
 from tessera.durable.running.bytecode import Ending
-from tessera.durable.running.crashes import Crash
 from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.durable.waits.kinds import Wait
@@ -37,7 +35,6 @@ T = TypeVar("T")
 # Threads cannot be observed. They get this long to make a recorded call, before it counts as replaced.
 THREAD_PATIENCE_SECONDS: Final = 5.0
 THREAD_POLL_SECONDS: Final = 0.02
-COLLECTED_FAILURES_MAX: Final = 100  # each is checked at every later call
 SKIPPED_CALLS_MAX: Final = 1_000  # a loop may be waiting for the effect of a skipped step
 
 
@@ -53,7 +50,7 @@ class Dispatcher:
         self.unfinished: list[Call] = []  # what an async function was awaiting when its run ended
         self._function = execution.policy.function or function
         if execution.policy.takes_context:  # most other functions have no steps
-            execution.is_shared = self.reader.is_shared
+            execution.detect_shared_objects(self.reader.is_shared)
         self._thread = threading.get_ident()
         self._threads: dict[str, Branch] = {}
         self._explicit: dict[tuple[str, ...], Call] = {}
@@ -97,7 +94,7 @@ class Dispatcher:
             await self.waits.cancel_revived()
             is_patched = history.entries and self.assumed_patches
             if execution.journal.is_legacy or history.continuation or history.cancellation or is_patched:
-                execution.interruption = Rerun()  # the function should have started differently
+                execution.start_over()  # the function should have started differently
                 return
             for name in self.assumed_patches:
                 history.append(Patched(name, applies=True))
@@ -165,13 +162,9 @@ class Dispatcher:
             if execution.crash:
                 call.is_cleanup = execution.crash.is_handler(call)
             if execution.collected and call.kind in EFFECTS and outer is None:
-                failures = list(execution.collected.items())[:COLLECTED_FAILURES_MAX]
-                execution.collected = {
-                    entry: each for entry, each in failures if unwinding.is_next_item(each)
-                }
-                call.set_aside = sum(entry.bit for entry in execution.collected)
-            if call.kind == "sleep" and call.seen & execution.history.setbacks:
-                execution.sleeps.append(call)
+                execution.set_aside_failures(call, unwinding.is_next_item)
+            if call.kind == "sleep" and call.seen & execution.history.retryable_failures:
+                execution.note_sleep_after_failure(call)
             if execution.journal.is_legacy:
                 is_main = branch is execution.root
                 call.legacy_key = self.keys.of_call(call.kind, legacy_identity(), is_main=is_main)
@@ -274,7 +267,7 @@ class Dispatcher:
             return False
         may_skip = call.kind != "question" and len(skippable) < SKIPPED_CALLS_MAX
         if Ending.UNKNOWN in endings and may_skip and unwinding.is_result_unused():
-            skippable.add(call)
+            self.execution.allow_skipping(call)
         return call in skippable or Ending.RERAISES in endings
 
     async def _load(self, entries: list[Entry]) -> None:
@@ -291,15 +284,8 @@ class Dispatcher:
             await self.waits.family.withdraw_requeued()
             await self._set_budget()
         else:
-            execution.crash = Crash.of(
-                execution.history, execution.journal, execution.held.lease, execution.note_refusal
-            )
-        for key, (_, name) in list(execution.history.streamed.items()):  # of steps that were interrupted
-            record = execution.history.records.get(key)
-            if record is None or record.end is None:
-                execution.emit(key, name, None)
-        execution.replay = Replay(execution.history, "", execution.labels, execution.policy.on_change)
-        execution.is_open = True
+            execution.detect_crash()
+        execution.start_replay()
 
     async def _set_budget(self) -> None:
         """Give the task its declared budget. Whoever enqueued it may not have known the declaration."""
@@ -311,7 +297,7 @@ class Dispatcher:
             await held.request(
                 partial(held.link.store.start_step, held.lease.task_id, **execution.policy.budget)
             )
-            execution.may_have_budget = True
+            execution.note_budget()
 
     def _branch(self) -> Branch:
         if threading.get_ident() != self._thread:  # known by what it works on, because pools reuse threads

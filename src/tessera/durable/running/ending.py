@@ -52,11 +52,11 @@ def note_error(execution: Execution, error: BaseException) -> None:
     if execution.is_over or (execution.crash and _is_crash(execution, error)):
         return
     if all(isinstance(each, ContinueAsNew) for each in leaves(error)):
-        execution.result = next(leaves(error))
+        execution.note_returned(next(leaves(error)))
     elif not isinstance(error, asyncio.CancelledError):
-        execution.error = as_failure(error) if isinstance(error, SystemExit) else error
+        execution.note_raised(as_failure(error) if isinstance(error, SystemExit) else error)
     elif execution.history.cancellation is None:
-        execution.error = RuntimeError("the task function raised CancelledError")
+        execution.note_raised(RuntimeError("the task function raised CancelledError"))
 
 
 def _is_crash(execution: Execution, error: BaseException) -> bool:
@@ -71,17 +71,14 @@ async def finish(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     if execution.unawaited and not (
         execution.interruption or calls.waits.is_suspending or execution.history.cancellation
     ):
-        if execution.error is None:
-            execution.error = execution.unawaited
-        else:
-            execution.error.add_note(str(execution.unawaited))
+        execution.fail_for_missing_await()
     if calls.is_plain:
         return execution.result, execution.error
     changed = execution.interruption
     if isinstance(changed, CodeChanged) and execution.mismatch:
         with suppress(TesseraError):  # a child may have been removed
             difference = await _describe_change(execution, *execution.mismatch, changed.difference)
-            execution.interruption = CodeChanged(execution.held.lease.task_id, difference, changed.remedies)
+            execution.explain_change(changed, difference)
     if execution.policy.is_dry_run:
         return None, execution.interruption or _unexpected_error(execution) or EndOfHistory()
     if calls.assumed_patches or isinstance(execution.result, ContinueAsNew):
@@ -172,13 +169,14 @@ def _precedes_cancellation(execution: Execution) -> bool:
 def _reopen_collected(execution: Execution, error: BaseException) -> None:
     """Allow the retry of a failure that a loop has set aside and raised at its end."""
     for entry in _entries_behind(execution, error):
-        execution.history.setbacks |= entry.bit if entry in execution.collected else 0
+        if entry in execution.collected:
+            execution.history.allow_retry(entry)
 
 
 def _unexpected_error(execution: Execution) -> BaseException | None:
     """Return the function's exception, unless it is a recorded failure that a retry would withdraw."""
     entries = _entries_behind(execution, execution.error) if execution.error is not None else []
-    return None if any(each.bit & execution.history.setbacks for each in entries) else execution.error
+    return None if any(map(execution.history.is_retryable, entries)) else execution.error
 
 
 def _direct_causes(error: BaseException) -> list[BaseException]:
@@ -194,7 +192,7 @@ def _as_reported(execution: Execution, error: BaseException) -> BaseException:
     summary = f"{type(error).__name__}: {text_of(error)}"
     task_id = execution.held.lease.task_id
     standing = [
-        each for each in _entries_behind(execution, error) if not each.bit & execution.history.setbacks
+        each for each in _entries_behind(execution, error) if not execution.history.is_retryable(each)
     ]
     is_final = isinstance(error, TaskFailed | ApprovalTimeout | MessageTimeout)
     if is_final:
@@ -215,7 +213,9 @@ def _let_failures_stand(execution: Execution) -> None:
     """Make a replay run the postponed clean-up, and forget what skipping it has caused."""
     if execution.postponed:
         history = execution.history
-        since = history.members(history.setbacks >> execution.postponed_at << execution.postponed_at)
+        since = history.members(
+            history.retryable_failures >> execution.postponed_at << execution.postponed_at
+        )
         history.withdraw(sum(each.bit for each in since if _is_interruption(each.event)))
         history.rely_on(execution.postponed)
 
@@ -237,13 +237,17 @@ async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseExcep
         return await calls.waits.suspension(siblings, until_all=True), None
     planner = RetryPlanner(execution, execution.error or error)
     suspect = None if history.cancellation else planner.suspect()
-    if history.results and not (execution.has_run_step or history.setbacks or isinstance(error, Failed)):
+    if history.results and not (
+        execution.has_run_step or history.retryable_failures or isinstance(error, Failed)
+    ):
         error.add_note(_REPLAY_NOTE.format(held.lease.task_id))
         if suspect:
             error.add_note(_STEP_NOTE.format(held.lease.task_id, shlex.quote(suspect)))
     execution.worker._replayed_errors = _recorded_places(execution)
     execution.worker._handled_children = _handled_children(execution, error)
-    history.withdraw(history.setbacks & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution))
+    history.withdraw(
+        history.retryable_failures & ~_unrelated_timeouts(execution, error) | _outdated_waits(execution)
+    )
     if history.has_progressed and held.lease.failures:
         await calls.waits.send(reset_failures=True)
         held.amend(failures=0)
@@ -275,7 +279,7 @@ def _handled_children(execution: Execution, error: BaseException) -> tuple[str, 
     blamed = 0 if any(id(each) in execution.escaped for each in behind) else execution.root.observe()
     for _, seen in execution.escaped.values():
         blamed |= seen
-    blamed = blamed & execution.history.setbacks | sum(
+    blamed = blamed & execution.history.retryable_failures | sum(
         {each.bit for each in _entries_behind(execution, execution.error or error)}
     )
     return tuple(
@@ -298,7 +302,9 @@ def _unrelated_timeouts(execution: Execution, error: BaseException) -> int:
     is_timeout = any(isinstance(each, TimeoutError) for each in _direct_causes(error))
     if is_timeout or not _entries_behind(execution, error):
         return 0
-    ends = (each for each in history.members(history.setbacks) if isinstance(each.event, events.Expired))
+    ends = (
+        each for each in history.members(history.retryable_failures) if isinstance(each.event, events.Expired)
+    )
     return sum(each.bit for each in ends)
 
 
@@ -306,7 +312,9 @@ def _outdated_waits(execution: Execution) -> int:
     """Return the entries of the timeouts that are set, and of the sleeps that followed an open failure."""
     history = execution.history
     failed = sum(
-        each.bit for each in history.members(history.setbacks) if isinstance(each.event, events.Raised)
+        each.bit
+        for each in history.members(history.retryable_failures)
+        if isinstance(each.event, events.Raised)
     )
     timeouts = [each for each in history.inside("") if each.identity.kind == "timer" and each.end is None]
     sleeps = [each.record for each in execution.sleeps if each.record and each.seen & failed]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -17,7 +17,7 @@ from tessera.core.times.timestamps import instant_us
 from tessera.durable.costs.pauses import leaves
 from tessera.durable.costs.responses import ChargedResponses
 from tessera.durable.costs.usage import running_step
-from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Skipped
+from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Rerun, Skipped, Suspended
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.calls import Call
@@ -35,10 +35,11 @@ from tessera.durable.streams.stops import Stops
 from tessera.durable.transactions.tracker import Transactions
 from tessera.worker.context import Context
 from tessera.worker.held_lease import LeaseStatus
-from tessera.worker.outcomes import Stopped
+from tessera.worker.outcomes import Failed, Stopped
 
 T = TypeVar("T")
 EFFECTS: Final = ("step", "question", "children")  # the kinds of call that the outside world notices
+COLLECTED_FAILURES_MAX: Final = 100  # each is checked at every later call
 
 
 @dataclass
@@ -99,6 +100,8 @@ class Probe(Protocol):
 class Execution:
     """One run of a task function, from its first line until it returns, raises or waits.
 
+    Other modules read its attributes, and change them only through its methods.
+
     Attributes:
         result: What the function returned.
         error: What the function raised.
@@ -108,7 +111,6 @@ class Execution:
         coroutines: Those of the function's calls, with a description and whether a thread made the call.
         unawaited: The error for a call that was discarded without `await`, or None.
         needs_cleanup: True if the function tried to start a step or a wait while it was being unwound.
-        redone: The changes to their inputs that were repeated for steps in threads, by position.
         mismatch: The first recorded call that was replaced, and a description of the new call's inputs.
         running: The steps whose functions are running, with their asyncio tasks.
         begun: The steps that have no recorded outcome, from their call until they return.
@@ -116,14 +118,14 @@ class Execution:
         lines: The steps that wait for limits, by their resources.
         awaits_limit: True if the task is being suspended while a step waits for a limit.
         is_shared: Returns True if other tasks may use an object too.
-        postponed: The setbacks whose clean-up steps were skipped, so that they can be retried first.
+        postponed: The failures whose clean-up steps were skipped, so that they can be retried first.
         postponed_at: The length of the history when that first happened.
         skippable: The clean-up calls that return None if they are postponed, instead of raising.
         collected: The failures after which a loop has only moved on to its next items.
         errors: The exceptions that the function has received from its calls, by id.
         escaped: The exceptions that have ended branches, by id, with what the first such branch had seen.
         crash: Set if this run cleans up after a task that has died of crashes.
-        reactions: What led to each call since the first setback or exception, in order.
+        reactions: What led to each call since the first failure or exception, in order.
     """
 
     replay: Replay
@@ -151,7 +153,7 @@ class Execution:
         self.unawaited: Exception | None = None
         self.is_open = self.is_over = self.needs_cleanup = self.has_run_step = False
         self.may_have_budget = self.held.lease.has_budget is True
-        self.redone: dict[int, Callable[[], object]] = {}
+        self._redone: dict[int, Callable[[], object]] = {}  # by position in the history
         self.sharing = Sharing()
         self.collected: dict[Entry, BaseException] = {}
         self.running: dict[Call, asyncio.Task[Any] | None] = {}
@@ -166,7 +168,7 @@ class Execution:
         self.errors: dict[int, tuple[BaseException, Entry]] = {}
         self.escaped: dict[int, tuple[BaseException, int]] = {}
         self.reactions: dict[Record, Reaction] = {}
-        self.sleeps: list[Call] = []  # those that follow an open setback
+        self.sleeps: list[Call] = []  # those that follow an retryable failure
         self.elapsed_us = self.held.link.runtime.elapsed_us
         self._start_us = self.elapsed_us()
 
@@ -174,11 +176,6 @@ class Execution:
     def stops(self) -> Stops:
         """The watcher of stop requests, which stoppable steps share."""
         return Stops(self.held, self.journal)
-
-    @cached_property
-    def budget_turn(self) -> asyncio.Lock:
-        """Held by the one unfunded step that watches the other branches."""
-        return asyncio.Lock()
 
     def now_us(self) -> int:
         """Return the time on the store's clock, so that workers' clocks need not agree."""
@@ -188,74 +185,59 @@ class Execution:
         """Return the seconds since this run of the task function started."""
         return (self.elapsed_us() - self._start_us) / SECOND_US
 
-    @property
-    def is_finishing_steps(self) -> bool:
-        """True while a stop waits for the running steps, which an exception in the function might cancel."""
-        return isinstance(self.interruption, Stopped | OverBudget) and bool(self.worker.activity.steps)
+    # Starting the run
 
-    @property
-    def is_refusing(self) -> bool:
-        """True if this run was interrupted or has ended, so that no call may start."""
-        return (self.interruption is not None and not self.is_finishing_steps) or self.is_over
+    def attach_probe(self, probe: Probe) -> None:
+        """Let a test observe and interrupt this run."""
+        self.probe = probe
 
-    @property
-    def queued(self) -> set[Call]:
-        """The steps that will wait so long for a limit that the task should be suspended."""
-        if self.has_run_step:
-            return set()
-        return {call for line in [*self.lines.values()] if line.is_long for call in line.calls.copy()}
+    def detect_shared_objects(self, is_shared: Callable[[object], bool]) -> None:
+        """Start to recognise the objects that other tasks may use too. Until then, none counts as shared."""
+        self.is_shared = is_shared
 
-    @property
-    def only_waits_for_limits(self) -> bool:
-        """True if no step is running or about to start."""
-        refused = (line.calls for line in self.lines.values() if line.is_refused)
-        return self.begun <= self.unfunded.union(*refused)
+    def detect_crash(self) -> None:
+        """Find out from a cancelled task's history whether this run cleans up after crashes."""
+        self.crash = Crash.of(self.history, self.journal, self.held.lease, self.note_refusal)
 
-    def must_stop(self) -> bool:
-        """Return True if a step must not start. Unless the lease is lost, one inside a running step may."""
-        is_ending = self.worker.stopping or isinstance(self.interruption, OverBudget)
-        return self.worker.lost or (is_ending and running_step.get() is None)
+    def start_replay(self) -> None:
+        """Start matching calls with the loaded history, and reset the streams of interrupted steps."""
+        for key, (_, name) in list(self.history.streamed.items()):
+            record = self.history.records.get(key)
+            if record is None or record.end is None:
+                self.emit(key, name, None)
+        self.replay = Replay(self.history, "", self.labels, self.policy.on_change)
+        self.is_open = True
 
-    def emit(self, key: str, name: str, chunk: bytes | None) -> None:
-        """Add a step's chunk to the task's stream. For None, reset the step if it has emitted anything."""
-        history = self.history
-        with history.lock:
-            if chunk is not None and key not in history.streamed:
-                history.append(events.Emitted(key, self.stream_id(key)), name)
-            if key in history.streamed and not self.policy.is_dry_run:
-                self.journal.stream.add(self.stream_id(key), name, chunk)
+    # Branches, steps and waits
 
-    def stream_id(self, key: str) -> str:
-        """Return a step's id in the stream. A step that a rerun has copied keeps its original id."""
-        recorded, _ = self.history.streamed.get(key, ("", ""))
-        return recorded or digest(self.journal.scope, key)[:12]
+    def begin_branch(self, branch: Branch) -> None:
+        """Note that the function has started a concurrent branch."""
+        self.labels[branch.label] = branch
+
+    def end_branch(self, branch: Branch, error: BaseException | None) -> None:
+        """Note that a branch has finished, or has raised `error`."""
+        self.labels.pop(branch.label, None)
+        if error is not None:
+            self.escaped.setdefault(id(error), (error, branch.observe()))
 
     def check(self) -> None:
         """Raise if this run was interrupted or has ended. Call this before each step and wait."""
         if self.is_refusing:
-            self.needs_cleanup = True
-            self.note_refusal()
-            raise hide(self.interruption or asyncio.CancelledError())
+            self._refuse()
 
-    def note_refusal(self) -> None:
-        """Count a call that cannot start because the run is ending. Halt a caller that keeps trying."""
-        if self.stalls.is_looping() and (outcome := self.note_stall()):
-            self.stalls.halt_caller(outcome)
+    def _refuse(self) -> NoReturn:
+        self.needs_cleanup = True
+        self.note_refusal()
+        raise hide(self.interruption or asyncio.CancelledError())
 
-    def note_stall(self) -> BaseException | None:
-        """Fail a run that was stopped by force, unless it already has an error. Return its interruption."""
-        if self.stalls.error and not isinstance(self.interruption, Exception):
-            self.interruption = self.stalls.error
-        return self.interruption
+    def settle_transactions(self, call: Call) -> None:
+        """Accept the outcomes of the application's transactions, unless `call` only cleans up."""
+        if self.transactions.open and not (call.passing or self.interruption):
+            self.transactions.settle()
 
-    def interrupt(self, error: BaseException) -> NoReturn:
-        """Raise an exception that ends this run, even if the task function catches it."""
-        self.interruption = self.interruption or error
-        raise hide(error)
-
-    def changed(self, difference: str, *remedies: OnChange) -> NoReturn:
-        """End this run with `CodeChanged`."""
-        self.interrupt(CodeChanged(self.held.lease.task_id, difference, remedies))
+    def expect_await(self, coroutine: Coroutine[Any, Any, Any], what: str, is_in_thread: bool) -> None:
+        """Keep a call's coroutine, to check at the end of the run that it was awaited."""
+        self.coroutines.append((coroutine, what, is_in_thread))
 
     def replace(self, replaced: Record, call: Call) -> None:
         """Let a call run in place of a recorded one if the task allows that, or else raise `CodeChanged`."""
@@ -269,69 +251,14 @@ class Execution:
         self.replay.diverge(replaced)
         self.emit(replaced.identity.key, replaced.name, None)
 
-    def deliver(self, call: Call, entry: Entry) -> None:
-        """Note that the function receives a call's outcome."""
-        self.replay.delivered = entry.index
-        self.note_reaction(call)
-        if entry.is_legacy and call.kind in EFFECTS:  # that format did not record what an effect relied on
-            self.history.rely_on(call.seen)
+    def keep_changes_in_order(self, entry: Entry, redo: Callable[[], object]) -> None:
+        """Note that `redo` has repeated a step's changes to its inputs, and repeat those of later steps.
 
-    def settle_transactions(self, call: Call) -> None:
-        """Accept the outcomes of the application's transactions, unless `call` only cleans up."""
-        if self.transactions.open and not (call.passing or self.interruption):
-            self.transactions.settle()
-
-    def note_reaction(self, call: Call) -> None:
-        """Remember what led to a call, if a retry from the failure may need to know."""
-        if (self.history.all_setbacks or self.reactions or call.handling) and call.record:
-            self.reactions[call.record] = Reaction.of(call)
-
-    def raising(self, error: BaseException, entry: Entry) -> BaseException:
-        """Remember which entry an exception stands for, and return the exception."""
-        self.errors[id(error)] = (error, entry)
-        self.collected[entry] = error
-        self.sharing.is_unordered |= len(self.labels) > 1  # a retry may withdraw it
-        if self.probe and isinstance(entry.event, events.Raised) and entry.event.call.kind == "step":
-            self.probe.before_raise(error)
-        return error
-
-    def entries_of(self, errors: Iterable[BaseException]) -> list[Entry]:
-        """Return the entries that some exceptions stand for. The function's own exceptions have none."""
-        return [self.errors[id(error)][1] for error in errors if id(error) in self.errors]
-
-    def is_exhausted(self, error: BaseException) -> bool:
-        """Return True if `error` comes from a step that has used up its own retries."""
-        entries = self.entries_of(leaves(error))
-        return any(isinstance(entry.event, events.Raised) and entry.event.is_final for entry in entries)
-
-    def will_retry(self, error: BaseException) -> bool:
-        """Return True if the task would get another attempt after `error`. Progress restores its attempts."""
-        failures = 0 if self.history.has_progressed else self.held.lease.failures
-        # Even without attempts, a rate limit error pauses the task instead of failing it.
-        return self.policy.will_retry(error, math.inf if self.is_exhausted(error) else failures)
-
-    def postpone_cleanup(self, call: Call) -> None:
-        """Skip a call that cleans up after a failure, if a retry comes first.
-
-        After a refund, the step that failed must not run again. So the refund waits for the last attempt. If
-        the failure does not end this attempt after all, the function is replayed with the clean-up.
-
-        The call raises the failure, as its handler would. If it is unknown how the handler ends, the call
-        returns instead, and the handler shows it.
+        Threads replay their steps in any order, but the step that was recorded last must win.
         """
-        history = self.history
-        if call.passing is None or history.cancellation or not (call.kind in EFFECTS or self.postponed):
-            return
-        causes = events.Raised, events.Expired
-        setbacks = call.seen & history.setbacks
-        has_cause = any(isinstance(entry.event, causes) for entry in history.members(setbacks))
-        if has_cause and self.will_retry(call.passing):
-            self.postponed |= setbacks
-            self.postponed_at = self.postponed_at or len(history.entries)
-            if call in self.skippable:
-                raise Skipped
-            self.stalls.note_skipped_cleanup()
-            raise call.passing
+        for index in sorted(each for each in self._redone if each > entry.index):
+            self._redone[index]()
+        self._redone[entry.index] = redo
 
     def begin(self, call: Call, replay: Replay) -> None:
         """Prepare a call that has no recorded outcome to run."""
@@ -348,6 +275,11 @@ class Execution:
                 self.history.rely_on(call.seen)
                 if self.history.cancellation:
                     self.journal.add({"key": CLEANING, "name": CLEANING, "kind": "internal"})
+
+    def enter_step(self, call: Call, task: asyncio.Task[Any] | None) -> None:
+        """Note that an asyncio task passes from the task function's code to a step's."""
+        self.running[call] = task
+        self.sharing.switch(to_function=False)
 
     @property
     def is_ready_for_effect(self) -> bool:
@@ -368,6 +300,187 @@ class Execution:
                 raise StaleLease
             await asyncio.sleep(pause)
 
+    def must_stop(self) -> bool:
+        """Return True if a step must not start. Unless the lease is lost, one inside a running step may."""
+        is_ending = self.worker.stopping or isinstance(self.interruption, OverBudget)
+        return self.worker.lost or (is_ending and running_step.get() is None)
+
+    def begin_try(self) -> None:
+        """Note that a step's function is about to be called. Raise if this run is ending."""
+        if self.is_refusing:
+            self._refuse()
+        self.has_run_step = True
+
+    def emit(self, key: str, name: str, chunk: bytes | None) -> None:
+        """Add a step's chunk to the task's stream. For None, reset the step if it has emitted anything."""
+        history = self.history
+        with history.lock:
+            if chunk is not None and key not in history.streamed:
+                history.append(events.Emitted(key, self.stream_id(key)), name)
+            if key in history.streamed and not self.policy.is_dry_run:
+                self.journal.stream.add(self.stream_id(key), name, chunk)
+
+    def stream_id(self, key: str) -> str:
+        """Return a step's id in the stream. A step that a rerun has copied keeps its original id."""
+        recorded, _ = self.history.streamed.get(key, ("", ""))
+        return recorded or digest(self.journal.scope, key)[:12]
+
+    def leave_step(self, call: Call) -> None:
+        """Note that a step's code no longer runs in its asyncio task."""
+        del self.running[call]
+
+    def deliver(self, call: Call, entry: Entry) -> None:
+        """Note that the function receives a call's outcome."""
+        self.replay.delivered = entry.index
+        self.note_reaction(call)
+        if entry.is_legacy and call.kind in EFFECTS:  # that format did not record what an effect relied on
+            self.history.rely_on(call.seen)
+
+    def end_step(self, call: Call) -> None:
+        """Note that a step is returning or raising to its caller."""
+        self.begun.discard(call)
+
+    # Budgets and limits
+
+    def note_budget(self) -> None:
+        """Note that the task has been given a budget, which its steps must check."""
+        self.may_have_budget = True
+
+    def note_cost(self) -> None:
+        """Note that a step has reported a cost."""
+        self.has_recorded_cost = True
+
+    @cached_property
+    def budget_turn(self) -> asyncio.Lock:
+        """Held by the one unfunded step that watches the other branches."""
+        return asyncio.Lock()
+
+    @contextmanager
+    def waiting_for_budget(self, call: Call) -> Iterator[None]:
+        """Context manager during which a spent budget holds a step back."""
+        self.unfunded.add(call)
+        try:
+            yield
+        finally:
+            self.unfunded.remove(call)
+
+    def line_for(self, uses: Sequence[str]) -> Line:
+        """Return the line in which steps wait for these resources. A step without any waits alone."""
+        return self.lines.setdefault(tuple(uses), Line()) if uses else Line()
+
+    @property
+    def queued(self) -> set[Call]:
+        """The steps that will wait so long for a limit that the task should be suspended."""
+        if self.has_run_step:
+            return set()
+        return {call for line in [*self.lines.values()] if line.is_long for call in line.calls.copy()}
+
+    @property
+    def only_waits_for_limits(self) -> bool:
+        """True if no step is running or about to start."""
+        refused = (line.calls for line in self.lines.values() if line.is_refused)
+        return self.begun <= self.unfunded.union(*refused)
+
+    def note_idle(self) -> None:
+        """Note that every branch is waiting, so any step that has not ended is waiting for a limit."""
+        self.awaits_limit = bool(self.running)
+
+    def suspend_for_limit(self) -> None:
+        """End this run, so that the task waits for a limit without a worker."""
+        self.awaits_limit = True
+        self.stalls.watch_exit()
+        self.interruption = Suspended()
+
+    # Failures and clean-up
+
+    def raising(self, error: BaseException, entry: Entry) -> BaseException:
+        """Remember which entry an exception stands for, and return the exception."""
+        self.errors[id(error)] = (error, entry)
+        self.collected[entry] = error
+        self.sharing.is_unordered |= len(self.labels) > 1  # a retry may withdraw it
+        if self.probe and isinstance(entry.event, events.Raised) and entry.event.call.kind == "step":
+            self.probe.before_raise(error)
+        return error
+
+    def note_reaction(self, call: Call) -> None:
+        """Remember what led to a call, if a retry from the failure may need to know."""
+        if (self.history.all_failures or self.reactions or call.handling) and call.record:
+            self.reactions[call.record] = Reaction.of(call)
+
+    def set_aside_failures(self, call: Call, is_next_item: Callable[[BaseException], bool]) -> None:
+        """Keep the collected failures after which `call` only handles a loop's next item. Forget the rest."""
+        failures = list(self.collected.items())[:COLLECTED_FAILURES_MAX]
+        self.collected = {entry: error for entry, error in failures if is_next_item(error)}
+        call.set_aside = sum(entry.bit for entry in self.collected)
+
+    def note_sleep_after_failure(self, call: Call) -> None:
+        """Remember a sleep that must start again if the failure before it is retried."""
+        self.sleeps.append(call)
+
+    def entries_of(self, errors: Iterable[BaseException]) -> list[Entry]:
+        """Return the entries that some exceptions stand for. The function's own exceptions have none."""
+        return [self.errors[id(error)][1] for error in errors if id(error) in self.errors]
+
+    def is_exhausted(self, error: BaseException) -> bool:
+        """Return True if `error` comes from a step that has used up its own retries."""
+        entries = self.entries_of(leaves(error))
+        return any(isinstance(entry.event, events.Raised) and entry.event.is_final for entry in entries)
+
+    def will_retry(self, error: BaseException) -> bool:
+        """Return True if the task would get another attempt after `error`. Progress restores its attempts."""
+        failures = 0 if self.history.has_progressed else self.held.lease.failures
+        # Even without attempts, a rate limit error pauses the task instead of failing it.
+        return self.policy.will_retry(error, math.inf if self.is_exhausted(error) else failures)
+
+    def allow_skipping(self, call: Call) -> None:
+        """Let a clean-up call return None if it is postponed."""
+        self.skippable.add(call)
+
+    def postpone_cleanup(self, call: Call) -> None:
+        """Skip a call that cleans up after a failure, if a retry comes first.
+
+        After a refund, the step that failed must not run again. So the refund waits for the last attempt. If
+        the failure does not end this attempt after all, the function is replayed with the clean-up.
+
+        The call raises the failure, as its handler would. If it is unknown how the handler ends, the call
+        returns instead, and the handler shows it.
+        """
+        history = self.history
+        if call.passing is None or history.cancellation or not (call.kind in EFFECTS or self.postponed):
+            return
+        causes = events.Raised, events.Expired
+        failures = call.seen & history.retryable_failures
+        has_cause = any(isinstance(entry.event, causes) for entry in history.members(failures))
+        if has_cause and self.will_retry(call.passing):
+            self.postponed |= failures
+            self.postponed_at = self.postponed_at or len(history.entries)
+            if call in self.skippable:
+                raise Skipped
+            self.stalls.note_skipped_cleanup()
+            raise call.passing
+
+    # Ending the run
+
+    @property
+    def is_finishing_steps(self) -> bool:
+        """True while a stop waits for the running steps, which an exception in the function might cancel."""
+        return isinstance(self.interruption, Stopped | OverBudget) and bool(self.worker.activity.steps)
+
+    @property
+    def is_refusing(self) -> bool:
+        """True if this run was interrupted or has ended, so that no call may start."""
+        return (self.interruption is not None and not self.is_finishing_steps) or self.is_over
+
+    def end_early(self, error: BaseException) -> BaseException:
+        """Interrupt this run without raising. Return the interruption: an earlier one takes precedence."""
+        self.interruption = self.interruption or error
+        return self.interruption
+
+    def interrupt(self, error: BaseException) -> NoReturn:
+        """Raise an exception that ends this run, even if the task function catches it."""
+        self.end_early(error)
+        raise hide(error)
+
     @contextmanager
     def interrupting(self) -> Iterator[None]:
         """Context manager that ends this run if the `with` block raises, even if the function catches it."""
@@ -375,6 +488,56 @@ class Execution:
             yield
         except Exception as error:
             self.interrupt(error)
+
+    def start_over(self) -> None:
+        """End this run, so that the function runs again under the same lease."""
+        self.interruption = Rerun()
+
+    def changed(self, difference: str, *remedies: OnChange) -> NoReturn:
+        """End this run with `CodeChanged`."""
+        self.interrupt(CodeChanged(self.held.lease.task_id, difference, remedies))
+
+    def explain_change(self, changed: CodeChanged, difference: str) -> None:
+        """Replace the `CodeChanged` that has ended this run with one that has a fuller description."""
+        self.interruption = CodeChanged(self.held.lease.task_id, difference, changed.remedies)
+
+    def note_refusal(self) -> None:
+        """Count a call that cannot start because the run is ending. Halt a caller that keeps trying."""
+        if self.stalls.is_looping() and (outcome := self.note_stall()):
+            self.stalls.halt_caller(outcome)
+
+    def note_stall(self) -> BaseException | None:
+        """Fail a run that was stopped by force, unless it already has an error. Return its interruption."""
+        if self.stalls.error and not isinstance(self.interruption, Exception):
+            self.interruption = self.stalls.error
+        return self.interruption
+
+    def note_missing_await(self, problem: str, *, ends_run: bool = False) -> None:
+        """Note that the function has discarded a call without awaiting it."""
+        self.unawaited = Failed(problem, retry=False)
+        if ends_run:
+            self.end_early(self.unawaited)
+
+    def fail_for_missing_await(self) -> None:
+        """Make the missing `await` the function's error, or add it to the error that the function raised."""
+        if self.error is None:
+            self.error = self.unawaited
+        else:
+            self.error.add_note(str(self.unawaited))
+
+    def note_returned(self, result: Any) -> None:
+        """Note that the task function has returned."""
+        self.result = result
+
+    def note_raised(self, error: BaseException) -> None:
+        """Note that the task function has failed."""
+        self.error = error
+
+    def close(self) -> None:
+        """Refuse all further calls, because the function has ended or is being unwound."""
+        self.is_over = True
+
+    # Requests to the store
 
     async def on_loop(self, request: Coroutine[Any, Any, T]) -> T:
         """Await a request to the store, from the worker's event loop or from any other.
@@ -386,7 +549,7 @@ class Execution:
                 return await request
             return await asyncio.wrap_future(self.submit(request))
         except Exception as error:
-            self.interruption = self.interruption or error
+            self.end_early(error)
             raise
 
     def blocking(self, request: Coroutine[Any, Any, T]) -> T:

@@ -20,7 +20,7 @@ class RetryPlanner:
     """Divides the calls of a failed run into those that stay, run again, or are discarded."""
 
     def __init__(self, execution: Execution, error: BaseException) -> None:
-        """Examine a run that has raised `error`, before its open setbacks are withdrawn."""
+        """Examine a run that has raised `error`, before its retryable failures are withdrawn."""
         self._execution = execution
         self._history = execution.history
         self._reactions = dict(execution.reactions)
@@ -55,8 +55,8 @@ class RetryPlanner:
         if self._failures:
             return None
         kept = {each.end: each for each in history.inside("") if each.end and each not in self._discarded}
-        collected = [each for each in self._execution.collected if not each.bit & history.setbacks]
-        results = [] if history.setbacks else list(history.members(history.results))
+        collected = [each for each in self._execution.collected if not history.is_retryable(each)]
+        results = [] if history.retryable_failures else list(history.members(history.results))
         entry = next((each for each in (*collected, *results) if each in kept), None)
         if entry is None or entry.is_legacy or kept[entry].identity.kind != "step":
             return None
@@ -94,7 +94,7 @@ class RetryPlanner:
         return items + [self._item(each) for each in self._reactions if each in self._discarded]
 
     def _retried(self) -> int:
-        """Return the failures, and the other setbacks that are permanent only because of discarded calls."""
+        """Return the failures to retry, and others that are permanent only because of discarded calls."""
         history = self._history
         candidates = 0
         for record in self._discarded:
@@ -102,7 +102,7 @@ class RetryPlanner:
         for entry in history.entries[self._failed_at + 1 :]:
             if isinstance(entry.event, events.Abandoned):
                 candidates |= entry.bit
-        retried = self._failures | (candidates & history.all_setbacks & ~self._relied)
+        retried = self._failures | (candidates & history.all_failures & ~self._relied)
         for entry in history.members(retried):
             retried |= _inner_failures(history, entry)
         return retried
@@ -129,6 +129,6 @@ def _inner_failures(history: History, entry: events.Entry) -> int:
     assert isinstance(entry.event, events.CallEvent)
     inner = history.inside(entry.event.call.key)
     last = inner[-1].end if inner else None
-    if last is None or not last.bit & history.all_setbacks:
+    if last is None or not last.bit & history.all_failures:
         return 0
     return last.bit | _inner_failures(history, last)

@@ -79,7 +79,7 @@ async def _run_on_loop(function: Callable[[TaskContext], Awaitable[Any]], calls:
         current.set(context)
         current_run.set(execution)
         try:
-            execution.result = await function(context)
+            execution.note_returned(await function(context))
         except (KeyboardInterrupt, GeneratorExit):
             raise
         except BaseException as error:  # raised again once the run has ended
@@ -108,7 +108,7 @@ async def _unwind(
     calls: Dispatcher, scheduler: Scheduler, main: asyncio.Task[None]
 ) -> list[asyncio.Task[Any]]:
     """Cancel what is left of the function, and return the store requests that are still in progress."""
-    calls.execution.is_over = True
+    calls.execution.close()
     calls.unfinished = scheduler.blocked
     is_waiting = main.cancel()
     for task in filter(None, calls.execution.running.values()):
@@ -132,13 +132,13 @@ def _run_in_thread(function: Callable[[SyncTaskContext], Any], calls: Dispatcher
     tokens = current.set(context), current_run.set(execution)
     execution.stalls.watch_start()
     try:
-        execution.result = function(context)
+        execution.note_returned(function(context))
     except BaseException as error:  # raised again once the run has ended
         note_error(execution, error)
     finally:
         current.reset(tokens[0])
         current_run.reset(tokens[1])
-        execution.is_over = True
+        execution.close()
         execution.stalls.close()
         _close_transactions(execution)
         for scheduler in calls.schedulers.values():

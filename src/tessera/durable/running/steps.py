@@ -1,4 +1,21 @@
-"""Run a step and record its outcome, or replay what an earlier attempt recorded."""
+"""Run a step and record its outcome, or replay what an earlier attempt recorded.
+
+`context.step(name, function, ...)` creates a `StepCall` and runs it. The class follows that call in order:
+
+1. Identify the call by its place in the task function and by its inputs (`__init__`).
+2. Look for its outcome in the task's history (`run`, `_replay_or_run`).
+3. If it has one, repeat the step's changes to its inputs, and return or raise what was recorded (`_replay`).
+4. Otherwise wait until the step may start, and call its function, with any retries (`_run_tries`).
+5. Append the result or the exception to the history (`_record`).
+6. Once the store has that entry, return or raise to the task function (`_raise`, `_leave`).
+
+What only some steps use comes last: limits, timeouts, stop requests, streaming and idempotency keys.
+
+A *try* is one call of the step's function, and an *attempt* is one claim of the whole task. A method whose
+name ends in `_blocking` does for synchronous task functions what the method above it does for async ones.
+
+Why: docs/decisions/replay.md
+"""
 
 from __future__ import annotations
 
@@ -11,7 +28,7 @@ from concurrent.futures import Future, wait
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from types import FunctionType
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import msgspec
 
@@ -22,7 +39,7 @@ from tessera.durable.costs import admission, prices
 from tessera.durable.costs.charges import Meter, charge
 from tessera.durable.costs.usage import Reply, RunningStep, passed_on, running_step
 from tessera.durable.declaring.step_options import StepOptions
-from tessera.durable.errors import OverBudget, Skipped, StepStopped, Suspended
+from tessera.durable.errors import OverBudget, Skipped, StepStopped
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import THREAD
 from tessera.durable.history.calls import Call
@@ -33,10 +50,12 @@ from tessera.durable.inputs.changes import Changes
 from tessera.durable.inputs.run_state import phrase
 from tessera.durable.running import threads
 from tessera.durable.running.dispatch import Dispatcher
+from tessera.durable.running.execution import Execution
 from tessera.durable.running.hidden import WORKER_EVENTS, Hidden, hide
 from tessera.durable.running.interception import interceptor
 from tessera.durable.running.step_writes import StepWrites, stop_if_lost
 from tessera.durable.scheduling import loop_hooks
+from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.transactions.tracker import immediately
@@ -48,7 +67,8 @@ from tessera.worker.outcomes import Failed, Stopped
 # If the history lacks what cancelled a step, a replay waits this much longer for it to happen again.
 CANCEL_MARGIN_SECONDS: Final = 1.0
 POLL_SECONDS: Final = 0.1  # while a step waits to start
-_UNREAD: Final = Inputs({}, {})
+_PREPARE: Final = 0.0  # in place of a delay
+_NO_INPUTS_YET: Final = Inputs({}, {})
 _STREAM_ADVICE: Final = ". To show its chunks as they arrive, pass them to context.emit"
 
 
@@ -61,6 +81,8 @@ class StepCall(Call):
 
     _writes: StepWrites | None = None
 
+    # 1. Identify the call
+
     def __init__(
         self,
         calls: Dispatcher,
@@ -70,7 +92,7 @@ class StepCall(Call):
         inputs: Inputs | None = None,
         state: Mapping[str, object] = {},
     ) -> None:
-        """Place a step. By default, its `inputs` are the function, its arguments and what it captures.
+        """Identify a step. By default, its `inputs` are the function, its arguments and what it captures.
 
         `state` has further objects that the step may change, by label. They are not compared.
         """
@@ -81,7 +103,7 @@ class StepCall(Call):
         if not isinstance(name, str) or not name:
             message = "a step needs a name: context.step('name', function, *args)"
             self._execution.interrupt(Failed(message, retry=False))
-        super().__init__("step", name, inputs or _UNREAD)
+        super().__init__("step", name, inputs or _NO_INPUTS_YET)
         calls.place(self, partial(self._legacy_identity, name))
         self.inputs = inputs or calls.reader.of_step(name, function, calls.expected_hash(self))
         calls.set_key(self, options.key)
@@ -89,18 +111,31 @@ class StepCall(Call):
         self._seconds = 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
         outer = running_step.get()
-        own = [Reply([])] if options.stoppable else []
-        self._replies: list[Reply] = outer.replies + own if outer else own
+        # Each stoppable step collects its own chunks and those of the steps inside it. The innermost is last.
+        own_reply = [Reply([])] if options.stoppable else []
+        self._replies: list[Reply] = outer.replies + own_reply if outer else own_reply
         self._uses = () if options.uses and interceptor.get() else options.uses  # a test's clock is stopped
         self._activity = activity.Activity(
             f"step {name!r}", None, options.timeout, calls.execution.worker.activity
         )
-        around = self.inputs.around if self._execution.policy.on_change != "reuse" else None
-        if around and (doubtful := around.telling & around.accepted):
-            self._execution.changed(f"step {name!r} {MIX_UP.format(phrase(min(doubtful)))}", "reuse")
+        surroundings = self.inputs.surroundings
+        if (
+            surroundings
+            and self._execution.policy.on_change != "reuse"
+            and (label := surroundings.ambiguous_input())
+        ):
+            self._execution.changed(f"step {name!r} {MIX_UP.format(phrase(label))}", "reuse")
         self._changes = Changes(name, self.inputs, state, calls.reader.run, self._execution.sharing)
         if outer is None:
             self._changes.join(self.branch, function.func)
+
+    def _legacy_identity(self, name: str) -> list[str]:
+        """Return what identifies this call in a history of the legacy format."""
+        function = self._function
+        outer = running_step.get()
+        inputs = values.fingerprint([list(function.args), function.keywords])[0]
+        target = getattr(function.func, "__name__", type(function.func).__name__)
+        return [name, target, inputs, "" if outer is None else outer.key]
 
     @property
     def code(self) -> object:
@@ -110,15 +145,18 @@ class StepCall(Call):
 
     def describe_inputs(self) -> str | None:
         """Return the inputs for people to read."""
-        around = self.inputs.around
+        surroundings = self.inputs.surroundings
         return display.describe(
-            self._function, {k: self.inputs.watched[k].value for k in around.captured} if around else {}
+            self._function,
+            {k: self.inputs.watched[k].value for k in surroundings.captured} if surroundings else {},
         )
+
+    # 2. Look for its outcome, and replay or run it
 
     async def run(self) -> Any:
         """Return the recorded result, or run the step. A synchronous function gets its own thread."""
         try:
-            return passed_on(await self._run())
+            return passed_on(await self._replay_or_run())
         except Skipped:
             return None
         except WORKER_EVENTS as error:
@@ -131,23 +169,13 @@ class StepCall(Call):
     def run_blocking(self) -> Any:
         """Return the recorded result, or run the step in the calling thread."""
         try:
-            return passed_on(self._run_blocking())
+            return passed_on(self._replay_or_run_blocking())
         except Skipped:
             return None
         finally:
             self._leave()
 
-    def _leave(self) -> None:
-        """Charge a try that has no recorded outcome. A suspended task keeps its place in a limit's line."""
-        self._execution.begun.discard(self)
-        self._changes.leave()
-        if self._writes:
-            self._writes.leave()
-        passed_on(sys.exception())
-        if self._meter.is_open or (self._meter.permit and not self._execution.is_refusing):
-            charge(self._execution, self._meter.close())
-
-    async def _run(self) -> Any:
+    async def _replay_or_run(self) -> Any:
         while (entry := await self._calls.outcome(self)) is not None:
             if isinstance(entry.event, events.Returned) and entry.event.transaction:
                 await stop_if_lost(self._execution, self, entry, is_async=True)
@@ -155,6 +183,8 @@ class StepCall(Call):
             if not isinstance(entry.event, events.Abandoned):
                 return self._replay(entry)
             await self._replay_cancellation(entry.event)
+
+        # Nothing is recorded, so run the step.
         task = asyncio.current_task()
         scheduler = self._calls.scheduler()
         assert task is not None
@@ -163,16 +193,18 @@ class StepCall(Call):
         value = None
         error = None
         writes = self._writes = StepWrites.of(self._execution, self, is_async=True)
-        with self._occupying(task):
+        with _InsideStep(self._execution, self, scheduler, task):
             try:
                 if writes:
                     writes.start()
-                value = await (self._until_stopped() if self._options.stoppable else self._attempts())
+                value = await (self._until_stopped() if self._options.stoppable else self._run_tries())
                 if writes:
                     await writes.finish()
             except (Exception, Hidden, _Stop, asyncio.CancelledError) as raised:
                 error = raised
-            entry, result = self._record(value, error, task.cancelling() > self.cancellations)
+            entry, result = self._record(value, error, was_cancelled=task.cancelling() > self.cancellations)
+
+        # The task function may see the outcome only after the store has it.
         try:
             if scheduler is not None:
                 await scheduler.deliver(self, entry)
@@ -183,20 +215,26 @@ class StepCall(Call):
             if scheduler is None or not scheduler.is_reacting:  # or else a replay is cancelled, too
                 self._record(None, late, was_cancelled=True)
             raise
+
+        # The inputs may have changed further during that wait.
         recorded = getattr(entry.event, "changes", None)
         if recorded and (changes := self._changes.find()) != recorded:
             self._execution.history.append(events.Amended(entry.key, changes))
         if scheduler is not None:
             self._execution.sharing.switch(to_function=True)
-        return self._outcome(entry, result, error)
+        if error is not None:
+            self._raise(entry, error)
+        return result
 
-    def _run_blocking(self) -> Any:
+    def _replay_or_run_blocking(self) -> Any:
         entry = self._calls.outcome_blocking(self)
         if entry is not None:
             if isinstance(entry.event, events.Returned) and entry.event.transaction:
                 immediately(stop_if_lost(self._execution, self, entry, is_async=False))
             self._redo_changes(entry)
             return self._replay(entry)
+
+        # Nothing is recorded, so run the step.
         execution = self._execution
         value = None
         error = None
@@ -205,46 +243,38 @@ class StepCall(Call):
         try:
             if writes:
                 writes.start()
-            value = self._until_stopped_blocking() if self._options.stoppable else self._attempts_blocking()
+            value = self._until_stopped_blocking() if self._options.stoppable else self._run_tries_blocking()
             if writes:
                 immediately(writes.finish())
         except (Exception, Hidden, _Stop) as raised:
             error = raised
         with execution.history.lock:
             entry, result = self._record(value, error, was_cancelled=False)
+
+        # The task function may see the outcome only after the store has it.
         execution.journal.flush_directly(execution.worker.store)
         if entry.key in execution.journal.unsent:
             execution.blocking(execution.journal.flush(entry.key))
         self._calls.delivered(self, entry)
-        return self._outcome(entry, result, error)
-
-    def _outcome(self, entry: Entry, result: Any, error: BaseException | None) -> Any:
-        if isinstance(error, _Stop):
-            return self._replay(entry)
         if error is not None:
-            raise self._execution.raising(error, entry)
+            self._raise(entry, error)
         return result
 
-    def _legacy_identity(self, name: str) -> list[str]:
-        function = self._function
-        outer = running_step.get()
-        inputs = values.fingerprint([list(function.args), function.keywords])[0]
-        target = getattr(function.func, "__name__", type(function.func).__name__)
-        return [name, target, inputs, "" if outer is None else outer.key]
-
-    # Replaying
+    # 3. Replay a recorded outcome
 
     def _redo_changes(self, entry: Entry) -> None:
+        """Repeat what the recorded step did to its inputs, such as appending to a list."""
         execution = self._execution
         event = entry.event
         assert isinstance(event, events.End)
-        check = None if event.call.exact == self.inputs.exact else event.call.check
-        if check and not self.explicit and (around := self.inputs.around):
-            around.accepted.update(set(around.differences(check)) - self.rotated(event.call))
+        has_same_inputs = event.call.exact == self.inputs.exact
+        recorded_inputs = None if has_same_inputs else event.call.check
+        if recorded_inputs and not self.explicit and (surroundings := self.inputs.surroundings):
+            surroundings.tolerate_differences(recorded_inputs, self.rotated(event.call))
         if not event.changes:
             return
         is_alone = self.branch is execution.root and len(execution.labels) == 1
-        redo = partial(self._changes.apply, event.changes, check, is_alone=is_alone)
+        redo = partial(self._changes.apply, event.changes, recorded_inputs, is_alone=is_alone)
         with execution.history.lock:
             if problem := redo():
                 message = (
@@ -252,12 +282,11 @@ class StepCall(Call):
                     "`tessera retry`. Otherwise, return the data from the step, and add --from-scratch"
                 )
                 execution.interrupt(Failed(message, retry=False))
-            if self.branch.label.startswith(THREAD):  # they replay in any order, but the last one wins
-                for index in sorted(each for each in execution.redone if each > entry.index):
-                    execution.redone[index]()
-                execution.redone[entry.index] = redo
+            if self.branch.label.startswith(THREAD):
+                execution.keep_changes_in_order(entry, redo)
 
     def _replay(self, entry: Entry) -> Any:
+        """Return the recorded result, or raise the recorded exception."""
         execution = self._execution
         event = entry.event
         if isinstance(event, events.Stopped):
@@ -270,6 +299,7 @@ class StepCall(Call):
         raise execution.raising(rebuild_error(entry.output), entry)
 
     def _restore(self, entry: Entry, types: Any) -> Any:
+        """Rebuild a result from its JSON and its recorded types."""
         hint = values.return_hint(self._function.func)
         output = self._take_output(entry)
         if entry.is_legacy:
@@ -289,88 +319,49 @@ class StepCall(Call):
             raise self.cancellation or asyncio.CancelledError
         if scheduler := self._calls.scheduler():
             scheduler.expire_timeout_of(self)
-        with self._occupying(asyncio.current_task()):
+        with _InsideStep(self._execution, self, scheduler, asyncio.current_task()):
             await asyncio.sleep(event.seconds + CANCEL_MARGIN_SECONDS)
         assert self.end is not None
-        if not (self.end.bit & self._execution.history.setbacks or self.identity.outer):
+        is_inner_step = bool(self.identity.outer)
+        if not (self._execution.history.is_retryable(self.end) or is_inner_step):
             self._execution.changed(f"step {self.name!r} was cancelled in an earlier attempt, but is not now")
-        self._execution.history.withdraw(self.end.bit)
+        self._execution.history.withdraw_entry(self.end)
 
-    # Running
+    # 4. Call the step's function
 
-    @property
-    def _is_stopped(self) -> bool:
-        """True if a stop is ending this step, or one around it."""
-        return any(reply.is_stopped for reply in self._replies)
-
-    async def _until_stopped(self) -> Any:
-        """Run the step's tries, and cancel them if a stop comes first."""
-        execution = self._execution
-        task = asyncio.current_task()
-        assert task is not None
-        if await execution.on_loop(execution.stops.is_requested()):
-            raise _Stop
-        stop = asyncio.wrap_future(execution.submit(execution.stops.wait()))
-        reply = self._replies[-1]
-
-        def cancel(_: object) -> None:
-            if not (stop.cancelled() or stop.exception()) and is_running:
-                reply.is_stopped = task.cancel()
-
-        is_running = True
-        stop.add_done_callback(cancel)
-        try:
-            return await self._attempts()
-        except (Exception, asyncio.CancelledError):  # a client may turn the cancellation into its own error
-            if reply.is_stopped and task.cancelling() == self.cancellations + 1:
-                raise _Stop from None
-            raise
-        finally:
-            is_running = False
-            stop.cancel()
-            if reply.is_stopped:
-                task.uncancel()
-
-    def _until_stopped_blocking(self) -> Any:
-        execution = self._execution
-        if execution.blocking(execution.stops.is_requested()):
-            raise _Stop
-        stop = execution.submit(execution.stops.wait())
-        try:
-            return self._attempts_blocking(stop)
-        finally:
-            stop.cancel()
-
-    async def _attempts(self) -> Any:
+    async def _run_tries(self) -> Any:
+        """Call the step's function until it returns or has no retries left."""
         execution = self._execution
         seconds = self._options.timeout
         pause = 0.0
         while True:
-            for delay in self._delays(pause):
-                await (asyncio.sleep(delay) if delay else execution.on_loop(self._prepare(self._rest())))
+            for delay in self._delays_before_try(pause):
+                if delay == _PREPARE:
+                    await execution.on_loop(self._prepare(self._suspend_callback()))
+                else:
+                    await asyncio.sleep(delay)
             try:
-                with self._attempt(asyncio.current_task()) as function:
-                    called = (
-                        _called(function, self._meter) if seconds is None else self._within(seconds, function)
-                    )
-                    return self._meter.count(await called)
+                with self._one_try(asyncio.current_task()) as function:
+                    if seconds is None:
+                        return self._meter.count(await _call(function, self._meter))
+                    return self._meter.count(await self._call_with_timeout(seconds, function))
             except Exception as error:
                 pause = self._retry_pause(error)
             await execution.on_loop(execution.journal.flush())
 
-    def _attempts_blocking(self, stop: Future[None] | None = None) -> Any:
+    def _run_tries_blocking(self, stop: Future[None] | None = None) -> Any:
         execution = self._execution
         seconds = self._options.timeout
         pause = 0.0
         while True:
-            for delay in self._delays(pause):
-                if delay:
-                    threading.Event().wait(delay)
+            for delay in self._delays_before_try(pause):
+                if delay == _PREPARE:
+                    execution.blocking(self._prepare(self._suspend_callback(), stop))
                 else:
-                    execution.blocking(self._prepare(self._rest(), stop))
+                    threading.Event().wait(delay)
                 self._check_stop(stop)
             try:
-                with self._attempt(threading.current_thread()) as function, loop_hooks.paused():
+                with self._one_try(threading.current_thread()) as function, loop_hooks.paused():
                     if seconds is None and stop is None:
                         return self._meter.count(threads.completed(function))
                     future = self._meter.thread = threads.in_thread(partial(threads.completed, function))
@@ -382,15 +373,8 @@ class StepCall(Call):
                 pause = self._retry_pause(error)
             execution.blocking(execution.journal.flush())
 
-    def _check_stop(self, stop: Future[None] | None) -> None:
-        if stop and stop.done():
-            with self._execution.interrupting():
-                stop.result()
-            self._replies[-1].is_stopped = True
-            raise _Stop
-
-    def _delays(self, pause: float) -> Iterator[float]:
-        """Yield the seconds to sleep before the step may start, and 0 when its effect must be prepared.
+    def _delays_before_try(self, pause: float) -> Iterator[float]:
+        """Yield the seconds to sleep before the step may start, or `_PREPARE` to have `_prepare` called.
 
         If the worker is stopping or the budget is spent, end the run once the running steps have finished.
         Steps inside those still start.
@@ -401,115 +385,33 @@ class StepCall(Call):
             yield min(pause, POLL_SECONDS)
             pause -= POLL_SECONDS
         if self._needs_admission or not execution.is_ready_for_effect:
-            yield 0
+            yield _PREPARE
         if execution.must_stop():
-            execution.interruption = execution.interruption or (StaleLease() if worker.lost else Stopped())
+            execution.end_early(StaleLease() if worker.lost else Stopped())
             while execution.is_finishing_steps and not worker.lost:
                 yield POLL_SECONDS
+            assert execution.interruption is not None
             execution.interrupt(execution.interruption)
 
-    @property
-    def _needs_admission(self) -> bool:
-        return (self._execution.may_have_budget and not self._options.ignore_budget) or bool(self._uses)
-
-    async def _prepare(self, rest: Callable[[], object], stop: Future[None] | None = None) -> None:
+    async def _prepare(self, suspend: Callable[[], object], stop: Future[None] | None = None) -> None:
+        """Save what has led to the step, and wait until its budget and its limits let it start."""
         execution = self._execution
         uses = self._uses
         meter = self._meter
         await execution.prepare_effect()
         if self._needs_admission:
             meter.permit = execution.journal.new_key() if uses else None
-            request = admission.Request(self, uses, meter.permit, self._options.ignore_budget, rest, stop)
+            request = admission.Request(self, uses, meter.permit, self._options.ignore_budget, suspend, stop)
             if await admission.admit(execution, request) and uses:
                 meter.follow()
 
-    def _rest(self) -> Callable[[], object]:
-        """Return a function that suspends the task if it has nothing to do but wait for limits."""
-        calls = self._calls
-        execution = self._execution
-        loop = asyncio._get_running_loop()
-        if loop and self in execution.running and (scheduler := calls.scheduler()):
-            return partial(loop.call_soon_threadsafe, scheduler.wake)
-
-        def suspend() -> None:
-            others = (each for each in [*calls.schedulers] if each is not loop)
-            if not (execution.interruption or any(each.is_running() for each in others)):
-                execution.awaits_limit = True
-                calls.waits.suspended = list(calls.waits.all)
-                execution.stalls.watch_exit()
-                execution.interruption = Suspended()
-
-        return suspend
-
-    async def _within(self, seconds: float, function: partial[Any]) -> Any:
-        loop = asyncio.get_running_loop()
-        step = self._activity
-        worker = self._execution.worker
-        why = ""
-        alarm: asyncio.TimerHandle
-
-        def expire() -> None:
-            nonlocal alarm, why
-            if why:  # the step has ignored its cancellation
-                worker.loop.call_soon_threadsafe(worker.activity.time_out, why)
-            elif step.delayed_seconds:
-                alarm = loop.call_later(step.delayed_seconds, expire)
-                step.delayed_seconds = 0.0
-            else:
-                alarm = loop.call_later(activity.CLEANUP_SECONDS, expire)
-                why = self._report_timeout()
-                timeout.reschedule(loop.time())
-
-        alarm = loop.call_later(seconds, expire)
-        try:
-            async with asyncio.timeout(None) as timeout:
-                return await _called(function, self._meter)
-        except (TimeoutError, asyncio.CancelledError) as error:
-            # Before Python 3.11.3, a timeout during a clean-up raises `CancelledError`.
-            if (
-                timeout.expired()
-                and (task := asyncio.current_task())
-                and task.cancelling() <= self.cancellations
-            ):
-                raise TimeoutError(why) from error
-            raise
-        finally:
-            alarm.cancel()
-
-    def _report_timeout(self) -> str:
-        """Log where the step has timed out, and return the error message."""
-        lease = self._execution.held.lease
-        why = f"step {self.name!r} did not finish within {self._options.timeout:g} s"
-        reports.log.warning("%s (%s): timed out: %s", lease.task_id, lease.kind, self._activity.position())
-        self._activity.abandon_threads()
-        return why
-
     @contextmanager
-    def _occupying(self, task: asyncio.Task[Any] | None) -> Iterator[None]:
-        """Context manager during which the task is not suspended, and `task` is not the function's code."""
-        scheduler = self._calls.scheduler()
-        if scheduler is None:
-            yield
-            return
-        self._execution.running[self] = task
-        self._execution.sharing.switch(to_function=False)
-        token = loop_hooks.current_run.set(None)
-        try:
-            yield
-        finally:
-            loop_hooks.current_run.reset(token)
-            del self._execution.running[self]
-            if not scheduler.is_sequential or self._execution.interruption:
-                scheduler.wake()
-
-    @contextmanager
-    def _attempt(self, runner: threading.Thread | asyncio.Task[Any] | None) -> Iterator[partial[Any]]:
+    def _one_try(self, runner: threading.Thread | asyncio.Task[Any] | None) -> Iterator[partial[Any]]:
         """Context manager that yields the function to call, and measures the call."""
         execution = self._execution
         key = self.identity.key
         test = interceptor.get()
-        execution.check()
-        execution.has_run_step = True
+        execution.begin_try()
         self._activity.runner = runner
         meter = self._meter
         meter.is_open = True
@@ -523,14 +425,13 @@ class StepCall(Call):
         prices.load_soon()
         if running_step.get() is None:  # an outer step may rely on its session
             django_db.release()
-        records = (
-            execution.policy.records_inputs
-            if self._options.record_inputs is None
-            else self._options.record_inputs
-        )
-        if records and (text := self.describe_inputs()):
+        records_inputs = self._options.record_inputs
+        if records_inputs is None:
+            records_inputs = execution.policy.records_inputs
+        if records_inputs and (text := self.describe_inputs()):
             self._columns["input"] = text
-        tokens = running_step.set(step), activity.current.set(self._activity)
+        step_token = running_step.set(step)
+        activity_token = activity.current.set(self._activity)
         start_us = execution.elapsed_us()
         try:
             with _span(self.name):
@@ -539,67 +440,28 @@ class StepCall(Call):
             meter.count(None, error)
             raise
         finally:
-            running_step.reset(tokens[0])
-            activity.current.reset(tokens[1])
+            running_step.reset(step_token)
+            activity.current.reset(activity_token)
             execution.worker.activity.steps.remove(self._activity)
             self._seconds = (execution.elapsed_us() - start_us) / SECOND_US
             if running_step.get() is None:
                 django_db.release()
 
-    def _emit(self, meter: Meter, chunk: bytes) -> None:
-        """Stream a chunk, or stop a thread whose result is no longer wanted."""
-        meter.has_emitted = True
-        if meter.is_abandoned or meter.was_interrupted:
-            raise asyncio.CancelledError
-        if self._execution.worker.lost and asyncio._get_running_loop() is not self._execution.worker.loop:
-            self._execution.interrupt(StaleLease())
-        with self._execution.history.lock:  # so that a stop records exactly the chunks in the stream
-            if any(reply.is_recorded for reply in self._replies):
-                raise asyncio.CancelledError
-            if meter.is_open and not meter.is_abandoned:
-                self._execution.emit(self.identity.key, self.name, chunk)
-                for reply in self._replies:
-                    reply.chunks.append((self.identity.key, chunk))
-
-    def _reset(self) -> None:
-        """Withdraw the chunks of a failed try."""
-        with self._execution.history.lock:
-            self._execution.emit(self.identity.key, self.name, None)
-            for reply in self._replies:
-                reply.chunks = [each for each in reply.chunks if each[0] != self.identity.key]
-
-    def _idempotency_key(self) -> str:
-        """Return the step's idempotency key, which derives from its arguments.
-
-        If the step has other inputs too, record them now. After a crash, a call that has captured other data
-        would otherwise take the key.
-        """
-        execution = self._execution
-        record = self.record
-        call = self.identity
-        if record and not record.start and self.inputs.around:
-            call.check = self._changes.check()
-            entry = execution.history.append(events.Started(call), self.name)
-            execution.journal.flush_directly(execution.worker.store, only=entry.key)
-        return digest(execution.journal.scope, call.key)
-
     def _retry_pause(self, error: Exception) -> float:
         """Record a failure and return the seconds until the step's next try. Raise it if there is none."""
         execution = self._execution
         options = self._options
-        history = self._execution.history
         assert self.record is not None
         has_retries = self.record.retries < (options.retries or 0) and not self._is_stopped
-        if not (self._is_own(error) and has_retries and options.is_retryable(error)):
+        if not (self._is_own_failure(error) and has_retries and options.is_retryable(error)):
             raise error
         self._append(events.Retried(self.identity), None, error)
-        inner = sum(each.end.bit for each in history.inside(self.identity.key) if each.end)
-        history.withdraw(inner & history.setbacks)
-        return (
-            0 if interceptor.get() else options.pause(self.record.retries, error, execution.held.link.runtime)
-        )
+        execution.history.withdraw_failures_inside(self.identity.key)
+        if interceptor.get():  # a test does not wait
+            return 0
+        return options.pause(self.record.retries, error, execution.held.link.runtime)
 
-    def _is_own(self, error: BaseException) -> bool:
+    def _is_own_failure(self, error: BaseException) -> bool:
         """Return True unless the interruption of the run may have caused the step's exception."""
         cause = self._execution.interruption
         return cause is None or (
@@ -607,14 +469,14 @@ class StepCall(Call):
             and not isinstance(error, Stopped | Hidden | asyncio.CancelledError)
         )
 
-    # Recording
+    # 5. Record the outcome
 
     def _record(self, value: Any, error: BaseException | None, was_cancelled: bool) -> tuple[Entry, Any]:
         """Append the step's outcome. Return the entry, and the result as every replay will see it."""
         execution = self._execution
         call = self.identity
         is_cancelled = isinstance(error, asyncio.CancelledError)
-        if error is not None and (execution.is_over or not self._is_own(error)):
+        if error is not None and (execution.is_over or not self._is_own_failure(error)):
             raise error
         changes = self._changes.find()
         call.check = self._changes.check()
@@ -643,6 +505,166 @@ class StepCall(Call):
         self._take_output(entry)
         return entry, result
 
+    def _append(self, event: events.Outcome, output: Any, error: BaseException | None = None) -> Entry:
+        """Append a try's entry with its duration and costs, and end or reset its stream."""
+        *other_costs, own_cost = self._meter.close() or [{}]  # a row has only one model
+        event.responses = self._meter.usage.responses.copy() or None
+        columns = {"kind": "step", "duration_seconds": self._seconds, **own_cost, **self._columns}
+        self._columns = {}
+        self._meter = Meter(self._execution, self.name, self._calls.reader.run.doubts)
+        if error is not None:
+            text = f"{type(error).__name__}: {text_of(error)}"
+            columns["error"] = error_text.storable(text, self._execution.held.lease.brief)
+        if error is not None and not self._is_stopped:
+            self._withdraw_chunks()
+        elif self.identity.key in self._execution.history.streamed:
+            step = self._execution.stream_id(self.identity.key)
+            columns["stream_end"] = {
+                "step": step,
+                "stopped": self._is_stopped or isinstance(event, events.Stopped),
+            }
+        for row in other_costs:
+            self._execution.journal.add({"key": self._execution.journal.new_key(), "name": "cost", **row})
+        return self._execution.history.append(event, self.name, output, **columns)
+
+    # 6. Return to the task function
+
+    def _raise(self, entry: Entry, error: BaseException) -> NoReturn:
+        """Raise the exception of a step that has just failed or been stopped."""
+        if isinstance(error, _Stop):
+            raise StepStopped(self.name, self._take_output(entry))
+        raise self._execution.raising(error, entry)
+
+    def _leave(self) -> None:
+        """Charge a try that has no recorded outcome. A suspended task keeps its place in a limit's line."""
+        self._execution.end_step(self)
+        self._changes.leave()
+        if self._writes:
+            self._writes.leave()
+        passed_on(sys.exception())
+        if self._meter.is_open or (self._meter.permit and not self._execution.is_refusing):
+            charge(self._execution, self._meter.close())
+
+    # Budgets and limits
+
+    @property
+    def _needs_admission(self) -> bool:
+        return (self._execution.may_have_budget and not self._options.ignore_budget) or bool(self._uses)
+
+    def _suspend_callback(self) -> Callable[[], object]:
+        """Return a function that suspends the task if it has nothing to do but wait for limits."""
+        calls = self._calls
+        execution = self._execution
+        loop = asyncio._get_running_loop()
+        if loop and self in execution.running and (scheduler := calls.scheduler()):
+            return partial(loop.call_soon_threadsafe, scheduler.wake)
+
+        def suspend() -> None:
+            others = (each for each in [*calls.schedulers] if each is not loop)
+            if not (execution.interruption or any(each.is_running() for each in others)):
+                calls.waits.suspended = list(calls.waits.all)
+                execution.suspend_for_limit()
+
+        return suspend
+
+    # Timeouts
+
+    async def _call_with_timeout(self, seconds: float, function: partial[Any]) -> Any:
+        """Call the step's function. After `seconds`, cancel it and raise `TimeoutError`."""
+        loop = asyncio.get_running_loop()
+        step = self._activity
+        worker = self._execution.worker
+        message = ""
+        alarm: asyncio.TimerHandle
+
+        def expire() -> None:
+            nonlocal alarm, message
+            if message:  # the step has ignored its cancellation
+                worker.loop.call_soon_threadsafe(worker.activity.time_out, message)
+            elif step.delayed_seconds:
+                alarm = loop.call_later(step.delayed_seconds, expire)
+                step.delayed_seconds = 0.0
+            else:
+                alarm = loop.call_later(activity.CLEANUP_SECONDS, expire)
+                message = self._report_timeout()
+                timeout.reschedule(loop.time())
+
+        alarm = loop.call_later(seconds, expire)
+        try:
+            async with asyncio.timeout(None) as timeout:
+                return await _call(function, self._meter)
+        except (TimeoutError, asyncio.CancelledError) as error:
+            # Before Python 3.11.3, a timeout during a clean-up raises `CancelledError`.
+            if (
+                timeout.expired()
+                and (task := asyncio.current_task())
+                and task.cancelling() <= self.cancellations
+            ):
+                raise TimeoutError(message) from error
+            raise
+        finally:
+            alarm.cancel()
+
+    def _report_timeout(self) -> str:
+        """Log where the step has timed out, and return the error message."""
+        lease = self._execution.held.lease
+        message = f"step {self.name!r} did not finish within {self._options.timeout:g} s"
+        reports.log.warning("%s (%s): timed out: %s", lease.task_id, lease.kind, self._activity.position())
+        self._activity.abandon_threads()
+        return message
+
+    # Stop requests
+
+    async def _until_stopped(self) -> Any:
+        """Run the step's tries, and cancel them if a stop comes first."""
+        execution = self._execution
+        task = asyncio.current_task()
+        assert task is not None
+        if await execution.on_loop(execution.stops.is_requested()):
+            raise _Stop
+        stop = asyncio.wrap_future(execution.submit(execution.stops.wait()))
+        reply = self._replies[-1]
+
+        def cancel(_: object) -> None:
+            if not (stop.cancelled() or stop.exception()) and is_running:
+                reply.is_stopped = task.cancel()
+
+        is_running = True
+        stop.add_done_callback(cancel)
+        try:
+            return await self._run_tries()
+        except (Exception, asyncio.CancelledError):  # a client may turn the cancellation into its own error
+            if reply.is_stopped and task.cancelling() == self.cancellations + 1:
+                raise _Stop from None
+            raise
+        finally:
+            is_running = False
+            stop.cancel()
+            if reply.is_stopped:
+                task.uncancel()
+
+    def _until_stopped_blocking(self) -> Any:
+        execution = self._execution
+        if execution.blocking(execution.stops.is_requested()):
+            raise _Stop
+        stop = execution.submit(execution.stops.wait())
+        try:
+            return self._run_tries_blocking(stop)
+        finally:
+            stop.cancel()
+
+    def _check_stop(self, stop: Future[None] | None) -> None:
+        if stop and stop.done():
+            with self._execution.interrupting():
+                stop.result()
+            self._replies[-1].is_stopped = True
+            raise _Stop
+
+    @property
+    def _is_stopped(self) -> bool:
+        """True if a stop is ending this step, or one around it."""
+        return any(reply.is_stopped for reply in self._replies)
+
     def _close_reply(self) -> list[Any]:
         """Return a stopped step's chunks. End the inner steps in its thread, which a replay would reset."""
         reply = self._replies[-1]
@@ -656,34 +678,80 @@ class StepCall(Call):
                     history.append(events.Abandoned(inner.identity), inner.name, stream_end=end)
             return [msgspec.json.decode(chunk) for _, chunk in reply.chunks]
 
-    def _append(self, event: events.Outcome, output: Any, error: BaseException | None = None) -> Entry:
-        *others, own = self._meter.close() or [{}]  # a row has only one model
-        event.responses = self._meter.usage.responses.copy() or None
-        columns = {"kind": "step", "duration_seconds": self._seconds, **own, **self._columns}
-        self._columns = {}
-        self._meter = Meter(self._execution, self.name, self._calls.reader.run.doubts)
-        if error is not None:
-            text = f"{type(error).__name__}: {text_of(error)}"
-            columns["error"] = error_text.storable(text, self._execution.held.lease.brief)
-        if error is not None and not self._is_stopped:
-            self._reset()
-        elif self.identity.key in self._execution.history.streamed:
-            step = self._execution.stream_id(self.identity.key)
-            columns["stream_end"] = {
-                "step": step,
-                "stopped": self._is_stopped or isinstance(event, events.Stopped),
-            }
-        for row in others:
-            self._execution.journal.add({"key": self._execution.journal.new_key(), "name": "cost", **row})
-        return self._execution.history.append(event, self.name, output, **columns)
+    # Streaming
+
+    def _emit(self, meter: Meter, chunk: bytes) -> None:
+        """Stream a chunk, or stop a thread whose result is no longer wanted."""
+        meter.has_emitted = True
+        if meter.is_abandoned or meter.was_interrupted:
+            raise asyncio.CancelledError
+        if self._execution.worker.lost and asyncio._get_running_loop() is not self._execution.worker.loop:
+            self._execution.interrupt(StaleLease())
+        with self._execution.history.lock:  # so that a stop records exactly the chunks in the stream
+            if any(reply.is_recorded for reply in self._replies):
+                raise asyncio.CancelledError
+            if meter.is_open and not meter.is_abandoned:
+                self._execution.emit(self.identity.key, self.name, chunk)
+                for reply in self._replies:
+                    reply.chunks.append((self.identity.key, chunk))
+
+    def _withdraw_chunks(self) -> None:
+        """Withdraw the chunks of a failed try."""
+        with self._execution.history.lock:
+            self._execution.emit(self.identity.key, self.name, None)
+            for reply in self._replies:
+                reply.chunks = [each for each in reply.chunks if each[0] != self.identity.key]
+
+    # Idempotency keys
+
+    def _idempotency_key(self) -> str:
+        """Return the step's idempotency key, which derives from its arguments.
+
+        If the step has other inputs too, record them now. After a crash, a call that has captured other data
+        would otherwise take the key.
+        """
+        execution = self._execution
+        record = self.record
+        call = self.identity
+        if record and not record.start and self.inputs.surroundings:
+            call.check = self._changes.check()
+            entry = execution.history.append(events.Started(call), self.name)
+            execution.journal.flush_directly(execution.worker.store, only=entry.key)
+        return digest(execution.journal.scope, call.key)
+
+
+class _InsideStep:
+    """Context manager during which an asyncio task runs a step's code, so that the run is not suspended."""
+
+    def __init__(
+        self, execution: Execution, call: Call, scheduler: Scheduler | None, task: asyncio.Task[Any] | None
+    ) -> None:
+        self._execution = execution
+        self._call = call
+        self._scheduler = scheduler
+        self._task = task
+
+    def __enter__(self) -> None:
+        if self._scheduler is not None:
+            self._execution.enter_step(self._call, self._task)
+            self._token = loop_hooks.current_run.set(None)
+
+    def __exit__(self, *_: object) -> None:
+        if self._scheduler is not None:
+            loop_hooks.current_run.reset(self._token)
+            self._execution.leave_step(self._call)
+            if not self._scheduler.is_sequential or self._execution.interruption:
+                self._scheduler.wake()
 
 
 def _span(name: str) -> AbstractContextManager[object]:
+    """Return the step's OpenTelemetry span, if the application traces."""
     spans = sys.modules.get("tessera.worker.otel_spans")  # the worker imports it if the application traces
     return getattr(spans, "step_span", nullcontext)(name)
 
 
-async def _called(function: partial[Any], meter: Meter) -> Any:
+async def _call(function: partial[Any], meter: Meter) -> Any:
+    """Await a step's function. A synchronous one runs in its own thread."""
     if type(function.func) is FunctionType and function.func.__code__.co_flags & inspect.CO_COROUTINE:
         return await function()
     if is_async(inspect.unwrap(function.func)):

@@ -88,8 +88,8 @@ class Scheduler:
             raise refusal
         if self._is_unwanted(call):
             execution.note_refusal()
-        # A setback in this turn may be about to end the function, and then nothing more should start.
-        may_start = call.end is None and not self._turns.cause & execution.history.setbacks
+        # A failure in this turn may be about to end the function, and then nothing more should start.
+        may_start = call.end is None and not self._turns.cause & execution.history.retryable_failures
         if playback is not None and playback.is_next(call) and (may_start or self.is_sequential):
             entry = call.end and self._deliver_now(call, call.end)
         else:
@@ -268,7 +268,8 @@ class Scheduler:
                 if self._take_turn():
                     self._end()
         except Exception as error:  # a callback has no caller to raise it to
-            is_repeated, execution.interruption = execution.interruption, execution.interruption or error
+            is_repeated = execution.interruption
+            execution.end_early(error)
             (self._end if is_repeated else self.wake)()
 
     def _take_turn(self) -> bool:
@@ -301,7 +302,7 @@ class Scheduler:
         is_busy = self._live.advance(may_poll=may_poll)
         queued = execution.queued if execution.lines and not self._is_winding_down else set()
         if not is_busy and execution.running.keys() <= queued and not self._is_active(has_returned):
-            execution.awaits_limit = bool(execution.running)
+            execution.note_idle()
             return True
         is_between_steps = not (is_busy or execution.running or has_returned)
         if execution.worker.stopping and is_between_steps and not self._has_active_branch(False):
@@ -383,9 +384,7 @@ class Scheduler:
             if not self.ended.done():
                 self.ended.set_result(None)
         elif is_waiting:  # only an exception can leave a synchronous function
-            execution.interruption = execution.interruption or (
-                Rerun() if execution.postponed else Suspended()
-            )
+            interruption = execution.end_early(Rerun() if execution.postponed else Suspended())
             execution.stalls.watch_exit()
             for call in filter(turns.is_awaited, turns.blocked):
-                turns.blocked[call][0].set_exception(hide(execution.interruption))
+                turns.blocked[call][0].set_exception(hide(interruption))

@@ -44,7 +44,8 @@ class Branches:
 
     def add(self, task: Task, branch: Branch) -> Branch:
         """Track a task as the given branch."""
-        self.by_task[task] = self._execution.labels[branch.label] = branch
+        self.by_task[task] = branch
+        self._execution.begin_branch(branch)
         task.add_done_callback(self._finished, context=unobserved())
         return branch
 
@@ -107,9 +108,6 @@ class Branches:
 
     def _finished(self, task: Task) -> None:
         branch = self.by_task.pop(task)
-        self._execution.labels.pop(branch.label, None)
-        error = task._exception
-        if error is not None:  # `exception()` would mark it as read
-            self._execution.escaped.setdefault(id(error), (error, branch.observe()))
+        self._execution.end_branch(branch, task._exception)  # `exception()` would mark it as read
         branch.finish(task)
         self.on_finish()
