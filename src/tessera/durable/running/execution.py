@@ -168,7 +168,7 @@ class Execution:
         self.errors: dict[int, tuple[BaseException, Entry]] = {}
         self.escaped: dict[int, tuple[BaseException, int]] = {}
         self.reactions: dict[Record, Reaction] = {}
-        self.sleeps: list[Call] = []  # those that follow an retryable failure
+        self.sleeps: list[Call] = []  # those that follow a retryable failure
         self.elapsed_us = self.held.link.runtime.elapsed_us
         self._start_us = self.elapsed_us()
 
