@@ -49,6 +49,17 @@ def test_unclear_tasks_are_refused(store: Tessera) -> None:
     assert store.count_tasks() == 0
 
 
+def test_a_generator_may_reuse_one_dict_for_its_inputs(store: Tessera) -> None:
+    def tasks():
+        task = {"queue": "q", "kind": "k"}
+        for number in range(2):
+            task["input"] = {"n": number}
+            yield task
+
+    store.define_queue("q")
+    assert [store.task(each).brief for each in store.enqueue_batch(tasks())] == [{"n": 0}, {"n": 1}]
+
+
 def test_input_is_another_name_for_brief(store: Tessera) -> None:
     task = {"queue": "q", "kind": "k", "input": {"n": 1}}
     [task_id] = store.enqueue_batch([task])

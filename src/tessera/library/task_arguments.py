@@ -64,10 +64,12 @@ def with_briefs(tasks: Any) -> Any:
     """List tasks with each `input` renamed to `brief`. Leave anything invalid for validation to reject."""
     if isinstance(tasks, str) or not isinstance(tasks, Iterable):
         return tasks
-    listed = list(tasks)
-    for index, task in enumerate(listed):
-        if type(task) is not dict or not _REWRITTEN.isdisjoint(task):
-            listed[index] = with_brief(_without_null_addresses(task))
+    listed = []
+    for task in tasks:
+        if type(task) is dict and _REWRITTEN.isdisjoint(task):
+            listed.append(task)
+        else:
+            listed.append(with_brief(_without_null_addresses(task)))
     return listed
 
 
