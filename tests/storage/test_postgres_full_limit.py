@@ -169,6 +169,22 @@ def test_a_suspended_task_is_woken_although_another_transaction_has_locked_it(ds
     assert store.claim("q", "w").task_id == "t1"
 
 
+def test_waking_a_locked_task_cannot_deadlock_with_a_transaction_that_wants_the_limit(dsn, store):
+    running, waiting = lined_up(store, 2)
+    suspend(store, waiting)
+    with ThreadPoolExecutor() as threads, psycopg.connect(dsn) as other:
+        other.execute("select from tasks where task_id = 't1' for no key update")
+        returning = threads.submit(finish, store, running)
+        wait_for_lock_waiter(dsn)
+        (is_free,) = other.execute(
+            "select pg_try_advisory_xact_lock(1413829459, 36)"
+        ).fetchone()  # all limits
+    returning.result()
+
+    assert is_free
+    assert [step.cost_usd for step in store.steps("t0").steps] == [1]
+
+
 def test_a_process_behind_a_pooler_hears_of_the_task_that_it_wakes(dsn, store):
     running, waiting = lined_up(store, 2)
     suspend(store, waiting)

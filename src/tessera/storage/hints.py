@@ -86,6 +86,9 @@ class Hints(Struct, frozen=True):
     operation_locks: Mapping[str, LocksOf] = {}
     # PostgreSQL: by statement, the locks that must precede it, including those on shared rows that it writes.
     statement_locks: Mapping[str, LocksOf] = {}
+    # PostgreSQL: by write that conflicts if one of its tasks is locked, the query that lists their serials at
+    # the time `now`. After a conflict, the engine locks them first.
+    tasks_of_writes: Mapping[str, str] = {}
     # PostgreSQL: by statement that skips locked rows, the last kind of lock that it takes.
     takes_free_locks: Mapping[str, Kind] = {}
     # PostgreSQL: by operation name, a function that returns the number of entries in a request.

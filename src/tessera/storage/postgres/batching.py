@@ -46,6 +46,7 @@ class Batching:
         self.held_back: list[Bound] = []  # writes that must follow the `wanted` locks
         self.wanted: set[Lock] = set()
         self.deferred: set[Lock] = set()  # become `wanted` with the first write
+        self.follows_conflict = False  # an earlier transaction of these jobs lost a race
         self.notices: list[PendingResult] = []  # the results of `notifying_writes`
         self.missing = MissingLocks(stop_early=True)  # for the current run
         self.seen: dict[Read, list[Any]] = {}  # reads since the last write
@@ -131,6 +132,10 @@ class Batching:
             self.wanted |= self.deferred - self.locks.requested
         if name in self.database.hints.statement_locks:
             self.wanted |= self.database.hints.locks_of_rows(name, rows) - self.locks.requested
+        if self.follows_conflict and (query := self.database.hints.tasks_of_writes.get(name)):
+            tasks = self.enqueue_named(query, now=self.now)
+            self.flush()
+            self.wanted |= {Lock(Kind.TASKS, (row.value,)) for row in tasks.rows} - self.locks.requested
 
     def _queue_write(self, statement: Prepared, values: tuple[object, ...]) -> None:
         if self.wanted:

@@ -172,6 +172,7 @@ class Writer(Batching):
         processed = [job.overdue_processed for job in jobs]
         for _ in range(RELOCKS_MAX):
             self.deferred = deferred - locks.others
+            self.follows_conflict = any(job.has_conflicted for job in jobs)
             try:
                 self._begin(jobs, locks)
                 must_wait = any(job.awaits_inbox for job in jobs)
@@ -417,6 +418,7 @@ class Writer(Batching):
     def _clear(self) -> None:
         for learned in (self.locks, self.seen, self.repeatable, self.likely, self.tasks):
             learned.clear()
+        self.follows_conflict = False
         for unsent in (self.pending, self.deferred, self.wanted, self.held_back, self.notices):
             unsent.clear()
         self.invalidates_caches = self.wrote = False

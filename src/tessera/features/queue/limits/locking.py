@@ -93,6 +93,7 @@ POSTGRES = Hints(
     locks=(_add_locks,),
     request_locks={"update_waits": _waiter_locks},
     notifying_writes=frozenset({"wake_called"}),
+    tasks_of_writes={"wake_called": "called_sleepers"},
     operation_locks={
         "hold_shared_rules": _shared_rules,
         "label_budgets_to_change": _budget_rules,

@@ -746,6 +746,13 @@ select t.queue as value from permits p cross join tasks t on t.serial in (
   order by n.priority desc, n.turn, n.joined_at, n.serial limit :limit)
 where p.permit in texts(:permits) and p.ended_at is null and t.state <> 1;
 
+-- name: called_sleepers
+-- row: Scalar
+-- List the tasks that `wake_called` would wake, so that PostgreSQL can lock them.
+select w.serial as value from places w where w.due_at = :now and (
+  select 1 from tasks t where t.serial = w.serial and t.due + 0 > :now
+    and t.attempts = (select x.suspended_attempt from task_waits x where x.serial = t.serial and x.awaited like '%"":"%')) = 1;
+
 -- name: wake_called
 -- End the timers of the tasks that a limit has suspended, if they were just called. One that needs other rows to
 -- change only becomes due, and the next claim does the rest.

@@ -464,15 +464,17 @@ select 0::bigint as value where false and :permits::text is null and coalesce(se
 -- name: wake_called
 -- End the timers of the tasks that a limit has suspended, if they were just called. One that needs other rows to
 -- change only becomes due, and the next claim does the rest.
--- This locks tasks out of order, but a suspended task is rarely locked, and skipping it would lose the call.
+-- If one is locked, this fails as a conflict: waiting could deadlock, and skipping it would lose the call.
 update tasks set revision = revision + 1, not_before = null,
   due = case when state <> 0 or uses is not null then coalesce(server_now, :now) end
 where serial = any (array(
-  select t.serial from tasks t
-  where t.serial = any (array(select w.serial from places w where w.due_at = coalesce(server_now, :now)))
-    and coalesce(t.due, 0) > coalesce(server_now, :now)
-    and t.attempts = (select x.suspended_attempt from task_waits x where x.serial = t.serial and x.awaited like '%"":"%')
-  order by t.serial for no key update))
+  with asleep as materialized (
+    select t.serial, t.revision from tasks t
+    where t.serial = any (array(select w.serial from places w where w.due_at = coalesce(server_now, :now)))
+      and coalesce(t.due, 0) > coalesce(server_now, :now)
+      and t.attempts = (select x.suspended_attempt from task_waits x where x.serial = t.serial and x.awaited like '%"":"%'))
+  select a.serial from asleep a where 1 / coalesce((
+    select 1 from tasks t where t.serial = a.serial and t.revision = a.revision for no key update skip locked), 0) = 1))
 returning pg_notify(current_setting('tessera.channel'),
   json_build_object('node', '', 'tasks', 1, 'ready', array(select q.name from queues q where q.queue = tasks.queue))::text);
 
