@@ -1,7 +1,9 @@
-"""A command prefix that drops root's ability to write to read-only files."""
+"""A command prefix that drops root's ability to ignore file permissions."""
 
 from __future__ import annotations
 
 import os
 
-WITHOUT_ROOTS_RIGHT = ["setpriv", "--bounding-set", "-dac_override"] if os.geteuid() == 0 else []
+WITHOUT_ROOTS_RIGHT = (
+    ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+)

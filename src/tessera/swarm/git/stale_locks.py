@@ -13,6 +13,7 @@ from typing import Final
 
 import psutil
 
+from tessera.core.system.open_files import open_paths
 from tessera.core.system.process_errors import PROCESS_ERRORS
 
 CLOCK_TOLERANCE_SECONDS: Final = 1.0  # a process's start time is less precise than a file's timestamp
@@ -53,6 +54,6 @@ def may_be_held(lock: Path, written_at: float, directories: Sequence[Path]) -> b
             is_git = process.name() == "git" or process.name().startswith("git-")
             if is_git and any(map(Path(process.cwd()).is_relative_to, directories)):
                 return True
-            if any(file.path == str(lock) for file in process.open_files()):
+            if str(lock) in open_paths(process):
                 return True
     return False

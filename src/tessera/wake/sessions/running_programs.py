@@ -11,6 +11,7 @@ from contextlib import suppress
 
 import psutil
 
+from tessera.core.system.open_files import open_paths
 from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.sessions import confinement
@@ -85,8 +86,8 @@ def holders(folder: str, among: Iterable[psutil.Process]) -> dict[str, psutil.Pr
     found = {}
     for process in among:
         with suppress(*PROCESS_ERRORS):
-            for file in process.open_files():
-                parent, _, name = file.path.rpartition("/")
+            for path in open_paths(process):
+                parent, _, name = path.rpartition("/")
                 if parent == folder:
                     found[name] = process
     return found

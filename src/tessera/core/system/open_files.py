@@ -1,0 +1,31 @@
+"""List the files that a process has open.
+
+On Linux, psutil calls `stat` on each path, and lists nothing if one is in a directory that this user cannot
+enter. That is true of a log that a process inherits from `sudo -u` or systemd. Reading the links in `/proc`
+needs no access to the files.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+import psutil
+
+
+def open_paths(process: psutil.Process) -> list[str]:
+    """Return the paths of a process's open files. Raise one of `PROCESS_ERRORS` if it cannot be read."""
+    try:
+        return [file.path for file in process.open_files()]
+    except psutil.AccessDenied:
+        if not psutil.LINUX:
+            raise
+        return _link_targets(f"/proc/{process.pid}/fd")
+
+
+def _link_targets(directory: str) -> list[str]:
+    targets = []
+    for descriptor in os.listdir(directory):
+        with suppress(FileNotFoundError):  # it has just been closed
+            targets.append(os.readlink(f"{directory}/{descriptor}"))
+    return [target for target in targets if target.startswith("/")]
