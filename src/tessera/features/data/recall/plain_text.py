@@ -112,6 +112,8 @@ def line(text: str) -> str:
     """Collapse text to one line, removing escape sequences and invisible characters."""
     if not text.isprintable() or "\ufffd" in text:  # this check is ten times faster than the pattern
         text = _INVISIBLE.sub(" ", strip_escapes(text))
+    elif "  " not in text:  # the space is the only printable whitespace
+        return text.strip()
     return " ".join(text.split())
 
 
