@@ -466,6 +466,24 @@ class Dollars(Amount):
     name = unit = "dollars"
 
 
+class Priority(click.ParamType[int]):
+    """A number, or a word that files of tasks accept too, such as `high`."""
+
+    name = "priority"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return the priority as a number."""
+        try:
+            return int(value)
+        except ValueError:
+            from tessera.swarm.plans.vocabulary import priority_of
+
+            number = priority_of(value)
+        if number is None:
+            self.fail(f"{value!r} is not a valid integer, or a word such as high or low", param, ctx)
+        return number
+
+
 class TaskId(click.types.StringParamType):
     """The id of an existing task, or a unique prefix of it."""
 

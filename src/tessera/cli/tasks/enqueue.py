@@ -24,24 +24,6 @@ if TYPE_CHECKING:
 _ONLY_FOR_ONE_TASK: Final = ("brief", "task_id", "depends_on", "unique_key")
 
 
-class Priority(click.ParamType[int]):
-    """A number, or a word that files of tasks accept too, such as `high`."""
-
-    name = "priority"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Return the priority as a number."""
-        try:
-            return int(value)
-        except ValueError:
-            from tessera.swarm.plans.vocabulary import priority_of
-
-            number = priority_of(value)
-        if number is None:
-            self.fail(f"{value!r} is not a valid integer, or a word such as high or low", param, ctx)
-        return number
-
-
 def _reads_task(body: options.Body) -> options.Body:
     """Read the task from the arguments before the store is opened, so that a mistake creates nothing."""
 
@@ -98,7 +80,7 @@ def _refuse(names: Collection[str], problem: str) -> None:
 )
 @click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
 @click.option(
-    "--priority", type=Priority(), help="high, low, or -1000 to 1000. Higher runs first. Default: 0."
+    "--priority", type=options.Priority(), help="high, low, or -1000 to 1000. Higher runs first. Default: 0."
 )
 @click.option(
     "--depends-on",
