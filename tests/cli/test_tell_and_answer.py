@@ -72,3 +72,9 @@ def test_a_shared_budget_is_raised_through_any_task_that_waits_for_it(any_cli, s
     answered = any_cli.json("answer", names[1], "allow")
 
     assert (answered["task_id"], answered["answer"]) == (names[0], "allow")
+
+
+def test_a_word_for_an_approval_gets_the_valid_answers(cli, store, token):
+    store.park("report", token, "Publish?", input_schema={"type": "boolean"})
+
+    assert "expected one of true, false" in cli("answer", "report", "yes", code=2).stderr

@@ -69,7 +69,8 @@ def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
             schema = question.answer_schema if isinstance(question.answer_schema, dict) else {}
             if answer.text in schema.get("enum", [answer.text]) and "string" in schema.get("type", "string"):
                 return answer.text
-            choices += schema.get("enum", [])
+            booleans = [True, False] if schema.get("type") == "boolean" else []
+            choices += schema.get("enum", booleans)
     if choices:
         from tessera.core.canonical_json import json_text  # imported lazily, for the start-up of commands
         from tessera.core.text.safe_text import visible

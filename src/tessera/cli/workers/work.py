@@ -326,7 +326,7 @@ def work(
         advice = None
         if _is_watched():
             advice = f"To keep what it prints: {command_lines.repeated('--text')}"
-            if not (quiet or drain or shutdown.is_supervised):
+            if not (quiet or once or drain or shutdown.is_supervised):
                 results = command_lines.command("results", queue)
                 click.echo(f"Taking tasks until you press Ctrl-C. For the answers: {results}", err=True)
         handler = CommandHandler(
