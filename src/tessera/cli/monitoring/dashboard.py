@@ -36,7 +36,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import STATES, state_word
 from tessera.core.system.host_name import host_name
-from tessera.core.text.money import total_text
+from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.names import (
@@ -196,7 +196,7 @@ def read_dashboard(
         headline=f"{_figures(totals, swarms, tasks)}, "
         f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
         f"{len(questions)}{'+' if has_more else ''} to answer, "
-        f"{total_text(f'{costs.total_usd:.2f} USD', costs.unpriced)} in 24 h, {time}"
+        f"{total_text(f'{amount_text(costs.total_usd)} USD', costs.unpriced)} in 24 h, {time}"
         + "".join(f"\n{name}: {task_status.tally(swarms[name])}" for name in tallied),
         sections=(
             Section(
@@ -568,7 +568,7 @@ def _age(since: str, now_us: int) -> str:
 
 
 def _dollars(amount: float, unpriced: int) -> str:
-    return total_text(f"{amount:.2f}", unpriced, short=True) if amount else ""
+    return total_text(amount_text(amount), unpriced, short=True) if amount else ""
 
 
 def _report_lines(found: Report, pull_requests: Container[str]) -> Iterator[Text]:

@@ -10,7 +10,7 @@ from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
-from tessera.core.text.money import total_text
+from tessera.core.text.money import amount_text, total_text
 from tessera.core.times.durations import UNITS
 
 if TYPE_CHECKING:
@@ -114,7 +114,10 @@ def _statistics(answer: models.Statistics) -> Renderable:
             name,
             *(_attempts(totals) if has_attempts else ()),
             *(
-                (total_text(f"${totals.cost_usd:,.2f}", totals.unpriced, short=True), f"{totals.tokens:,}")
+                (
+                    total_text(f"${amount_text(totals.cost_usd)}", totals.unpriced, short=True),
+                    f"{totals.tokens:,}",
+                )
                 if total.jobs
                 else ()
             ),
@@ -148,7 +151,7 @@ def _by_time(answer: models.Statistics) -> Renderable:
             total.dead[index],
             total.backlog[index],
             *(_duration(values[index]) for values in (total.run_p50, total.run_p95, total.wait_p50)),
-            total_text(f"${total.cost_usd[index]:,.2f}", unpriced[index], short=True),
+            total_text(f"${amount_text(total.cost_usd[index])}", unpriced[index], short=True),
         )
         for index, start in enumerate(answer.starts)
         if any(values[index] for values in (total.done, total.failed, total.dead, total.cost_usd, unpriced))

@@ -11,7 +11,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import shown_state
 from tessera.core.failures.causes import error_summary
-from tessera.core.text.money import total_text
+from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import one_line, visible
 
 NEW_IDS_MAX: Final = 10
@@ -144,7 +144,7 @@ def costs(answer: models.Costs) -> Renderable:
 def cost_tables(answer: models.Costs, unit: str, column: str) -> Renderable:
     """Render costs. `unit` names what one job records, and `column` is the heading of their number."""
     priced = answer.looked - answer.unpriced
-    total = f"{answer.total_usd:.2f} USD for {priced:,} {unit}{'' if priced == 1 else 's'}"
+    total = f"{amount_text(answer.total_usd)} USD for {priced:,} {unit}{'' if priced == 1 else 's'}"
     parts: list[Renderable] = [Text(f"{total_text(total, answer.unpriced)}, with {answer.tokens:,} tokens.")]
     if not answer.whole:
         parts.append(Text("Older calls are not included. Select a shorter period or one queue."))
@@ -157,7 +157,7 @@ def cost_tables(answer: models.Costs, unit: str, column: str) -> Renderable:
     ):
         if entries:
             rows = (
-                (cost.name or "(none)", f"{cost.cost_usd:.2f}", cost.jobs, cost.unpriced or None)
+                (cost.name or "(none)", amount_text(cost.cost_usd), cost.jobs, cost.unpriced or None)
                 for cost in entries
             )
             parts += (Text(), text_layout.table(f"{name}, USD, {column}, without a price?", rows, none=""))

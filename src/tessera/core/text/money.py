@@ -1,6 +1,16 @@
-"""Show a total cost so that a reader can tell whether it is complete."""
+"""Show costs so that a small one does not look free, and a partial one does not look complete."""
 
 from __future__ import annotations
+
+from typing import Final
+
+_CENT: Final = 0.01
+
+
+def amount_text(dollars: float) -> str:
+    """Format an amount with two decimals, or four below a cent."""
+    decimals = 4 if 0 < dollars < _CENT else 2
+    return f"{dollars:,.{decimals}f}"
 
 
 def total_text(amount: str, unpriced: int, *, short: bool = False) -> str:

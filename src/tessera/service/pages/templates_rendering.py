@@ -20,7 +20,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.task_addresses import addresses_of, shown_labels
-from tessera.core.text.money import total_text
+from tessera.core.text.money import amount_text, total_text
 from tessera.core.times.durations import UNITS, format_duration
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.reviews import display, highlighting
@@ -32,7 +32,6 @@ from tessera.service.pages.wording import kind_hint, readable_title, state_name,
 
 HERE: Final = Path(__file__).parent
 _JUST_NOW_SECONDS: Final = 5
-_CENT: Final = 0.01
 
 
 def page(template: str, **context: Any) -> bytes:
@@ -156,7 +155,7 @@ def plural(count: int, noun: str) -> str:
 
 def money(dollars: float, unpriced: int = 0, *, short: bool = False) -> str:
     """Format US dollars with two decimals, or four below a cent, and mark a total that is partial."""
-    return total_text(f"${dollars:,.{4 if 0 < dollars < _CENT else 2}f}", unpriced, short=short)
+    return total_text(f"${amount_text(dollars)}", unpriced, short=short)
 
 
 def figure(value: float | None, unit: str, unpriced: int = 0) -> str:

@@ -1,0 +1,13 @@
+"""A cost below a cent does not look free."""
+
+import pytest
+
+
+@pytest.mark.parametrize("command", ["costs", "status", "stats", "stats --by time"])
+def test_a_cost_below_a_cent_has_four_decimals(cli, store, command):
+    store.define_queue("cheap")
+    task_id = store.enqueue(queue="cheap", kind="k", brief={})
+    step = {"key": "a", "name": "ask", "model": "small", "cost_usd": 0.0032}
+    store.record_steps(task_id, store.claim("cheap", "w").fencing_token, [step])
+
+    assert "0.0032" in cli(*command.split()).stdout
