@@ -12,6 +12,10 @@ def test_ids_times_and_omissions_may_differ():
     assert matches(SHOWN, PRINTED)
 
 
+def test_a_process_id_may_have_seven_digits():
+    assert matches("done laptop:20178", "done laptop:4120178")
+
+
 @pytest.mark.parametrize(
     ("old", "new"),
     [("done", "failed"), ("attempt 1", "attempt 2"), ("3 words", "4 words"), ("txt", "txt\nmore")],
