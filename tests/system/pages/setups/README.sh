@@ -4,5 +4,5 @@ echo "RATE = 0.2" > tax.py
 git add tax.py
 git commit --quiet --message "Add the tax rate"
 printed() { sed -n "s/^    \($1[^#]*\).*/\1/p" "$CHECKOUT/README.md"; }
-$(printed "tessera mcp install") --yes
+$(printed "tessera queues define")
 $(printed "tessera work") > ~/worker.log 2>&1 &
