@@ -1,4 +1,4 @@
-"""A priority's words mean the same in every command."""
+"""A priority's words mean the same when a task is added, edited or scheduled."""
 
 import pytest
 

@@ -2,6 +2,8 @@
 
 import pytest
 
+from tessera.swarm.runners.costs.task_costs import spent_on
+
 
 @pytest.mark.parametrize("command", ["costs", "status", "stats", "stats --by time"])
 def test_a_cost_below_a_cent_has_four_decimals(cli, store, command):
@@ -11,3 +13,4 @@ def test_a_cost_below_a_cent_has_four_decimals(cli, store, command):
     store.record_steps(task_id, store.claim("cheap", "w").fencing_token, [step])
 
     assert "0.0032" in cli(*command.split()).stdout
+    assert spent_on(store, "cheap").dollars == "$0.0032"

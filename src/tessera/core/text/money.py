@@ -1,4 +1,4 @@
-"""Show costs so that a small one does not look free, and a partial one does not look complete."""
+"""Format costs, and mark a total that is incomplete."""
 
 from __future__ import annotations
 

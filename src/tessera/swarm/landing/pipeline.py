@@ -12,7 +12,7 @@ import msgspec
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
-from tessera.core.text.money import total_text
+from tessera.core.text.money import amount_text, total_text
 from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.names import RETURNED, derived_id
@@ -278,6 +278,7 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     for task_id in {*task_ids, *map(tasks.landing_id, task_ids), candidate.context.lease.task_id}:
         with suppress(TesseraError):
             costs += [job.cost_usd for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs]
-    cost = total_text(f", ${sum(filter(None, costs)):,.2f}", costs.count(None)) if any(costs) else ""
+    amount = amount_text(sum(filter(None, costs)))
+    cost = total_text(f", ${amount}", costs.count(None)) if any(costs) else ""
     title = with_id(candidate.title, candidate.task)
     return f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from tessera.core.errors import TesseraError
-from tessera.core.text.money import total_text
+from tessera.core.text.money import amount_text, total_text
 from tessera.swarm.forges.model import PullRequest
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
@@ -217,7 +217,7 @@ def _section(visit: Visit) -> str:
                 costs.append(used_by(store, task_id))
     facts = [f"{key}: {value}" for key, value in trailers]
     if usd := sum(each.usd for each in costs):
-        facts.append(total_text(f"Cost: ${usd:,.2f}", sum(each.unpriced for each in costs)))
+        facts.append(total_text(f"Cost: ${amount_text(usd)}", sum(each.unpriced for each in costs)))
     if approvers := approvals.of(candidate):
         facts.append(f"Approved in Tessera by {' and '.join(approvers)}")
     origin = origin_in(candidate.task.brief)

@@ -7,7 +7,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TextIO
 
-from tessera.core.text.money import total_text
+from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import shortened, visible
 from tessera.swarm.dependencies.task_status import Status, tally_of
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
@@ -68,11 +68,11 @@ def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[
 
 def cost_of(row: Row) -> str:
     """Return a task's cost, or "" if none is known."""
-    return total_text(f"${row.cost_usd:,.2f}", row.unpriced, short=True) if row.cost_usd else ""
+    return total_text(f"${amount_text(row.cost_usd)}", row.unpriced, short=True) if row.cost_usd else ""
 
 
 def _totals(totals: Totals) -> str:
-    dollars = total_text(f"${totals.cost_usd:,.2f}", totals.unpriced)
+    dollars = total_text(f"${amount_text(totals.cost_usd)}", totals.unpriced)
     spent = f"; {dollars}, {totals.tokens:,} tokens" if totals.has_costs else ""
     return (tally_of(totals.tasks) or "no tasks") + spent
 

@@ -17,7 +17,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
-from tessera.core.text.money import total_text
+from tessera.core.text.money import amount_text, total_text
 from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.library import Tessera
 from tessera.swarm.lifecycle import tasks as landing_tasks
@@ -35,7 +35,7 @@ class Used(Struct, frozen=True):
     @property
     def dollars(self) -> str:
         """The cost as text, marked if it is partial."""
-        return total_text(f"${self.usd:,.2f}", self.unpriced)
+        return total_text(f"${amount_text(self.usd)}", self.unpriced)
 
     def plus(self, run: AgentRun) -> Used:
         """Return these totals plus the cost and tokens of the agent run `run`."""
