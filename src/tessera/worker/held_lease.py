@@ -268,10 +268,17 @@ class HeldLease:
             else:
                 return LeaseStatus.LOST, RETRY_SECONDS
             return await self.heartbeat(link)
-        pause = max(
-            0.0, min(self.interval_seconds - self._seconds_since_heartbeat, self._seconds_until_timeout)
-        )
-        return LeaseStatus.LIVE, min(pause, self.seconds_left / 2) if renew else pause
+        return LeaseStatus.LIVE, self._seconds_until_heartbeat(has_renewed=renew)
+
+    def _seconds_until_heartbeat(self, *, has_renewed: bool) -> float:
+        until_due = self.interval_seconds - self._seconds_since_heartbeat
+        pause = max(0.0, min(until_due, self._seconds_until_timeout))
+        if has_renewed:
+            return min(pause, self.seconds_left / 2)
+        if lease_state.is_program_running_out(self._state):
+            # Late activity must still renew the lease, and a hung program must stop before its retry starts.
+            return min(pause, max(self.seconds_left / 2, RETRY_SECONDS))
+        return pause
 
     async def _extend(self, link: Link, token: int, fields: Mapping[str, Any]) -> None:
         request = {"task_id": self.lease.task_id, "fencing_token": token, **fields}

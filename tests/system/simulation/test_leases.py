@@ -62,6 +62,37 @@ def test_a_handler_is_interrupted_before_its_lease_expires(
     assert (node.reports[0].word, store.results(task_id)) == ("lost", [])
 
 
+@pytest.mark.parametrize("lease_seconds", [5, 45, 610])
+def test_a_silent_program_is_stopped_when_its_lease_ends(cluster, store, node, start_handler, lease_seconds):
+    durations = []
+
+    def program(lease, context):
+        context.shows_life(lambda: False)
+        started = cluster.now
+        with pytest.raises(StaleLease):
+            context.wait(1_000)
+        durations.append(cluster.now - started)
+
+    store.define_queue("q", heartbeat_seconds=60, lease_seconds=lease_seconds, max_attempts=1)
+    start_handler(program)
+    cluster.until(lambda: node.reports, 700)
+
+    assert durations == [pytest.approx(lease_seconds, abs=1.5)]
+
+
+def test_a_program_that_is_first_active_late_in_a_short_lease_keeps_it(cluster, store, node, start_handler):
+    def program(lease, context):
+        started = cluster.now
+        context.shows_life(lambda: cluster.now > started + 35)
+        context.wait(60)
+
+    store.define_queue("q", heartbeat_seconds=60, lease_seconds=45)
+    task_id = start_handler(program)
+    cluster.until(lambda: node.reports)
+
+    assert (store.task(task_id).state, store.task(task_id).failures) == ("done", 0)
+
+
 def hang():
     threading.Event().wait()  # hangs
 
