@@ -164,7 +164,7 @@ def _child(
     _check_workspace(parent_queue, queue, kind, brief, f"children[{index}]")
     if child.labels and queue.workspace_id is not None:  # its agents could charge other tenants' budgets
         raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
-    depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after))
+    depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after)) if child.after else ()
     labels = _labels(parent, child) if child.labels or parent.labels else None
     return NewTask(
         task_id=task_ids[index],

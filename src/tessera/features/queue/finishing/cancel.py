@@ -119,7 +119,7 @@ def cancel_under(
     if leased := [task.serial for task in under if task.state == LEASED]:
         tx.write("end_leases", serials=json_text(leased))
         task_groups.freed(tx, [task for task in under if task.state == LEASED])
-    reservations.withdraw(tx, [task for task in under if task.state == READY])
+    reservations.withdraw(tx, [task for task in under if task.state == READY and task.uses])
     for (queue, state), number in Counter((task.queue, task.state) for task in under).items():
         tx.count(queue, state, CANCELLED, number)
     data = json_text({"under": root})

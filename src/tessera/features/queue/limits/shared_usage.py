@@ -225,7 +225,10 @@ class SharedResources:
 
 def apply_to(tx: Transaction, queues: Iterable[QueueRow | None]) -> bool:
     """Return True if a cross-queue limit might apply to tasks in any of the `queues`."""
-    return any(queue is not None and queue.limited for queue in queues) and bool(SharedRules(tx))
+    for queue in queues:
+        if queue is not None and queue.limited:
+            return bool(SharedRules(tx))
+    return False
 
 
 def lock(tx: Transaction, *, exclusive: bool = False) -> None:

@@ -89,9 +89,11 @@ def unlimited(tx: Transaction, new: Iterable[reservations.Requesting]) -> list[t
     """
     needed: dict[int, int] = {}
     for task in new:
+        if task.uses is None:
+            continue
         if resources.has_lock(task.uses):
             needed[task.queue] = reservations.LOCKING
-        elif task.uses is not None and not recipients.is_only_entry(task.uses):
+        elif not recipients.is_only_entry(task.uses):
             needed.setdefault(task.queue, 1)
     if not needed:
         return []
