@@ -14,3 +14,7 @@ def test_a_cost_below_a_cent_has_four_decimals(cli, store, command):
 
     assert "0.0032" in cli(*command.split()).stdout
     assert spent_on(store, "cheap").dollars == "$0.0032"
+
+
+def test_a_budget_below_a_cent_has_four_decimals(cli):
+    assert "0.0040" in cli("limits", "budget", "tenant", "--usd", "0.004").stdout

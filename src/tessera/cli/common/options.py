@@ -470,6 +470,7 @@ class Priority(click.ParamType[int]):
     """A number, or a word that files of tasks accept too, such as `high`."""
 
     name = "priority"
+    HELP: Final = "high, low, or -1000 to 1000. Higher runs first."
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Return the priority as a number."""

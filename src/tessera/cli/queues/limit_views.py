@@ -9,6 +9,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import TesseraError
 from tessera.core.limits import HELD_BACK_COUNTED_MAX
+from tessera.core.text.money import amount_text
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
@@ -130,7 +131,7 @@ def _rules(rules: list[models.BudgetRule], none: str) -> Renderable:
 
 
 def _usd(amount: float | None) -> str | None:
-    return None if amount is None else f"{amount:,.2f}"
+    return None if amount is None else amount_text(amount)
 
 
 @view

@@ -46,7 +46,7 @@ def schedules() -> None:
 @click.option("--kind", help="The tasks' kind.")
 @click.option("--brief", type=options.DOCUMENT, help="The tasks' brief (input): JSON, @FILE or -.")
 @click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
-@click.option("--priority", type=options.Priority(), help=TASK_HELP["priority"])
+@click.option("--priority", type=options.Priority(), help=f"{options.Priority.HELP} Default: 0.")
 @click.option("--title", help=TASK_HELP["title"])
 @click.option("--uses", "--resource", "uses", multiple=True, metavar="NAME", help=TASK_HELP["uses"])
 @click.option("--alone", "--lock", "alone", multiple=True, metavar="NAME", help=TASK_HELP["alone"])

@@ -219,7 +219,7 @@ def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
 @_selection
 @click.option("--brief", type=options.DOCUMENT, metavar="JSON", help="The new input: JSON, @FILE or -.")
 @click.option("--title", help="The new title.")
-@click.option("--priority", type=options.Priority(), help="high, low, or -1000 to 1000. Higher runs first.")
+@click.option("--priority", type=options.Priority(), help=options.Priority.HELP)
 @click.option("--to-queue", metavar="NAME", help="Move the tasks to this queue.")
 @click.option(
     "--delay",

@@ -79,9 +79,7 @@ def _refuse(names: Collection[str], problem: str) -> None:
     "--kind", default=text_tasks.DEFAULT_KIND, show_default=True, help="A name that workers can filter by."
 )
 @click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
-@click.option(
-    "--priority", type=options.Priority(), help="high, low, or -1000 to 1000. Higher runs first. Default: 0."
-)
+@click.option("--priority", type=options.Priority(), help=f"{options.Priority.HELP} Default: 0.")
 @click.option(
     "--depends-on",
     multiple=True,
