@@ -276,8 +276,10 @@ class HeldLease:
         if has_renewed:
             return min(pause, self.seconds_left / 2)
         if lease_state.is_program_running_out(self._state):
-            # Late activity must still renew the lease, and a hung program must stop before its retry starts.
-            return min(pause, max(self.seconds_left / 2, RETRY_SECONDS))
+            # Stop a hung program before its retry starts. A heartbeat before the lease's end could renew it,
+            # and so void the fencing token of a program that is about to finish.
+            until_end = max(0.0, self.hard_seconds_left + self.link.clock.uncertainty_seconds)
+            return min(pause, until_end + lease_state.HEARTBEAT_SECONDS_MIN)
         return pause
 
     async def _extend(self, link: Link, token: int, fields: Mapping[str, Any]) -> None:

@@ -77,20 +77,20 @@ def test_a_silent_program_is_stopped_when_its_lease_ends(cluster, store, node, s
     start_handler(program)
     cluster.until(lambda: node.reports, 700)
 
-    assert durations == [pytest.approx(lease_seconds, abs=1.5)]
+    assert durations == [pytest.approx(lease_seconds, abs=0.5)]
 
 
-def test_a_program_that_is_first_active_late_in_a_short_lease_keeps_it(cluster, store, node, start_handler):
+def test_a_program_that_prints_just_before_it_finishes_keeps_its_token(cluster, store, node, start_handler):
     def program(lease, context):
         started = cluster.now
-        context.shows_life(lambda: cluster.now > started + 35)
-        context.wait(60)
+        context.shows_life(lambda: cluster.now > started + 25)
+        context.wait(44.5)
 
     store.define_queue("q", heartbeat_seconds=60, lease_seconds=45)
     task_id = start_handler(program)
     cluster.until(lambda: node.reports)
 
-    assert (store.task(task_id).state, store.task(task_id).failures) == ("done", 0)
+    assert (store.task(task_id).state, store.task(task_id).fencing_token) == ("done", 1)
 
 
 def hang():
