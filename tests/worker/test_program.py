@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+
 import pytest
 
 from tessera.core.limits import ERROR_BYTES_MAX
@@ -118,3 +120,12 @@ def test_truncating_keeps_the_end_of_oversized_text(script: str, is_cut: bool) -
     assert verdict.output.endswith("done")
     assert verdict.output.startswith("[earlier output omitted]\n" if is_cut else "1\n")
     assert (len(verdict.output) < KEPT_BYTES + 100) == is_cut
+
+
+def test_heartbeats_are_harmless_after_the_files_are_removed() -> None:
+    """A worker keeps sending heartbeats, and may renew the lease, while it submits the result."""
+    with Program(["echo", "1"], b"", b"{}", os.environ) as program:
+        program.start().reap()
+
+    assert not program.has_printed()
+    program.update_lease_file(b"{}")

@@ -164,11 +164,13 @@ class Program:
         self._env = env
         self._files = ExitStack()
         self._printed = 0  # bytes of output at the last check
+        self._is_closed = False  # heartbeats continue while the result is submitted
 
     def __enter__(self) -> Program:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._is_closed = True
         self._files.close()
 
     def start(self) -> ChildProcess:
@@ -193,12 +195,16 @@ class Program:
 
     def has_printed(self) -> bool:
         """Return True if the command has printed anything since the previous call."""
+        if self._is_closed:
+            return False
         size = sum(os.fstat(file.fileno()).st_size for file in (self._stdout, self._stderr))
         before, self._printed = self._printed, size
         return size > before
 
     def update_lease_file(self, lease: bytes) -> None:
         """Atomically rewrite the file named by `TESSERA_LEASE_FILE` after the lease was renewed."""
+        if self._is_closed:
+            return
         with atomic_write(self._directory / "lease.json", sync=False) as file:
             file.write(lease)
 
