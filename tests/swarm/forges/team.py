@@ -240,7 +240,12 @@ class Team(ABC):
         if heads := self.fetch():
             self.git("checkout", "--quiet", "--detach", heads.get(branch, heads["main"]))
         self._commit(files, message, by)
-        self.send(self.git, f"HEAD:refs/heads/{branch}", by)
+        try:
+            self.send(self.git, f"HEAD:refs/heads/{branch}", by)
+        except AssertionError:
+            if self.fetch().get(branch) == heads.get(branch):
+                raise
+            return self.push(branch, files, message, by=by)  # Tessera has pushed or merged meanwhile
         return self.git("rev-parse", "HEAD")
 
     def _commit(self, files: Files, message: str, by: str = "maintainer") -> None:
