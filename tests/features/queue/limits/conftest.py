@@ -18,7 +18,7 @@ from tests.system.cloudflare.databases import Databases
 _numbers = count(1)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")  # it must end before the session stops PostgreSQL
 def shared_scene(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Callable[[str], Scene]]:
