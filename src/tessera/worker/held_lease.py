@@ -268,19 +268,10 @@ class HeldLease:
             else:
                 return LeaseStatus.LOST, RETRY_SECONDS
             return await self.heartbeat(link)
-        return LeaseStatus.LIVE, self._seconds_until_heartbeat(has_renewed=renew)
-
-    def _seconds_until_heartbeat(self, *, has_renewed: bool) -> float:
-        until_due = self.interval_seconds - self._seconds_since_heartbeat
-        pause = max(0.0, min(until_due, self._seconds_until_timeout))
-        if has_renewed:
-            return min(pause, self.seconds_left / 2)
-        if lease_state.is_program_running_out(self._state):
-            # Stop a hung program before its retry starts. A heartbeat before the lease's end could renew it,
-            # and so void the fencing token of a program that is about to finish.
-            until_end = max(0.0, self.hard_seconds_left + self.link.clock.uncertainty_seconds)
-            return min(pause, until_end + lease_state.HEARTBEAT_SECONDS_MIN)
-        return pause
+        pause = max(
+            0.0, min(self.interval_seconds - self._seconds_since_heartbeat, self._seconds_until_timeout)
+        )
+        return LeaseStatus.LIVE, min(pause, self.seconds_left / 2) if renew else pause
 
     async def _extend(self, link: Link, token: int, fields: Mapping[str, Any]) -> None:
         request = {"task_id": self.lease.task_id, "fencing_token": token, **fields}

@@ -255,12 +255,6 @@ def seconds_until_timeout(state: State, now_us: int) -> float:
     return seconds_left(state, now_us) if state.expires_at == state.lease.hard_expires_at else inf
 
 
-def is_program_running_out(state: State) -> bool:
-    """Return True if a program is running under a lease that heartbeats no longer extend."""
-    is_running = state.policy.stops_itself and state.phase is Phase.WORKING
-    return is_running and state.expires_at == state.lease.hard_expires_at
-
-
 def renewal(state: State, now_us: int, hard_seconds_left: float) -> Renewal:
     """Decide whether to renew. A silent handler may be hung, so it is left to time out."""
     if not state.is_renewable:

@@ -62,24 +62,6 @@ def test_a_handler_is_interrupted_before_its_lease_expires(
     assert (node.reports[0].word, store.results(task_id)) == ("lost", [])
 
 
-@pytest.mark.parametrize("lease_seconds", [5, 45, 610])
-def test_a_silent_program_is_stopped_when_its_lease_ends(cluster, store, node, start_handler, lease_seconds):
-    durations = []
-
-    def program(lease, context):
-        context.shows_life(lambda: False)
-        started = cluster.now
-        with pytest.raises(StaleLease):
-            context.wait(1_000)
-        durations.append(cluster.now - started)
-
-    store.define_queue("q", heartbeat_seconds=60, lease_seconds=lease_seconds, max_attempts=1)
-    start_handler(program)
-    cluster.until(lambda: node.reports, 700)
-
-    assert durations == [pytest.approx(lease_seconds, abs=0.5)]
-
-
 def test_a_program_that_prints_just_before_it_finishes_keeps_its_token(cluster, store, node, start_handler):
     def program(lease, context):
         started = cluster.now
