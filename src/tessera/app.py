@@ -364,6 +364,13 @@ def existing(url: Where | None = None) -> None:
         store_files.existing(file_of(url))
 
 
+def is_store_file(path: str) -> bool:
+    """Return True if `path` is an existing SQLite store. The file is not changed."""
+    from tessera.storage.sqlite import backup_copy
+
+    return os.path.isfile(path) and backup_copy.is_store_file(path)
+
+
 class LocalTransport:
     """The transport that runs operations directly on a store opened in this process.
 

@@ -12,6 +12,7 @@ import click
 # command, unless it is given as `module:function`.
 Headings: TypeAlias = dict[str, dict[str, tuple[str, str]]]
 TYPED_WORDS: Final = "tessera.words"  # the key in `Context.meta` of the command line that hints refer to
+STORE_SYNONYM: Final = "tessera.store_synonym"  # and of the synonym of `--store` before the command, if any
 
 
 class Table(click.Group):

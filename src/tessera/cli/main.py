@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli.command_table import TYPED_WORDS, Headings, Table
+from tessera.cli.command_table import STORE_SYNONYM, TYPED_WORDS, Headings, Table
 from tessera.cli.common import environment
 from tessera.core.errors import TesseraError
 from tessera.core.names import VERSION
@@ -201,10 +201,11 @@ class Commands(Table):
         except click.NoSuchOption as error:
             from tessera.cli.usage import hints, parsing
 
-            first = parsing.CommandLine(ctx, args[:1]).words
-            if first[0].partition("=")[0] == args[0].partition("=")[0]:
+            first = parsing.CommandLine(ctx, args[:1])
+            if first.words[0].partition("=")[0] == args[0].partition("=")[0]:
                 raise hints.explained(error, ctx, args) from error
-            return self.parse_args(ctx, [*first, *args[1:]])
+            ctx.meta[STORE_SYNONYM] = first.store_synonym
+            return self.parse_args(ctx, [*first.words, *args[1:]])
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -215,10 +216,11 @@ class Commands(Table):
             for name, intended in environment.misspelt(os.environ):
                 click.echo(f"warning: {name} is not a setting: did you mean {intended}?", err=True)
         ctx.meta[TYPED_WORDS] = args
-        if not self._runs_as_typed(ctx, args):
-            from tessera.cli.usage.command_names import rewritten
+        if ctx.meta.get(STORE_SYNONYM) or not self._runs_as_typed(ctx, args):
+            from tessera.cli.usage import command_names, store_synonyms
 
-            args = rewritten(ctx, args)
+            store_synonyms.confirm(command_names.translated(ctx, args))
+            args = command_names.rewritten(ctx, args)
         return super().resolve_command(ctx, args)
 
     def _runs_as_typed(self, ctx: click.Context, args: list[str]) -> bool:

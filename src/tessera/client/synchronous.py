@@ -130,6 +130,23 @@ class Client(Tessera):
         return door.wire.endpoint.url
 
 
+def is_tessera(url: str, runtime: Runtime) -> bool:
+    """Return True if the server at `url` responds as a Tessera service to a request without an API key.
+
+    Raise `Unavailable` or `RateLimited` if it cannot be asked now, and `InvalidRequest` for a malformed URL.
+    """
+    endpoint = Endpoint(url)
+    connections = Connections(_http_for(endpoint, runtime))
+    transport = HttpTransport(Wire(endpoint, None, runtime), RetryPolicy(), runtime, connections)
+    try:
+        with Tessera(transport) as store:
+            store.health()
+    except TesseraError as error:  # a service may refuse this request, but it does so in its own format
+        if isinstance(error, Unavailable | RateLimited) and not endpoint.has_contact:
+            raise
+    return endpoint.has_contact
+
+
 def _http_for(endpoint: Endpoint, runtime: Runtime) -> Callable[[], Http]:
     """Return a function that creates a pool of connections to the service.
 

@@ -108,7 +108,7 @@ SYNONYMS: Final = {
     "migrate-store": "migrate?",
     "upgrade-store": "upgrade?, migrate?",
     # Options. An option also stands for the argument of the same name: `--queue` for QUEUE.
-    "--store": "--url, --db, --database, --server",
+    "--store": "--url, --db, --database, --server",  # only for a value that `store_synonyms.py` confirms
     "--queue": "-q",
     "--task": "--id, --task-id",
     "--token": "--fencing-token, --lease?",

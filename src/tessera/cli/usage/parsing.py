@@ -68,6 +68,7 @@ class CommandLine:
         self.unknown: list[str] = []  # the options that the command does not have
         self.queue_settings: list[str] = []  # options of `queues define`, with their values
         self.tail: list[str] = []  # `--` and all that follows it
+        self.store_synonym: str | None = None  # the option that was typed in place of `--store`
         self.wants_help = False
         self._guessing = guessing
         self._named: list[tuple[int, str, str]] = []  # position, flag and value of arguments given as options
@@ -124,6 +125,8 @@ class CommandLine:
         values = deque([attached]) if equals else following
         positions = {f"--{self.label(slot).lower()}": index for index, slot in enumerate(self.slots)}
         flag = self._meaning(typed, [*self.flags, *positions])
+        if flag == "--store" and typed != flag:
+            self.store_synonym = typed
         if flag in self.flags:
             if self.flags[flag].is_flag:
                 self.options.append(f"{flag}{equals}{attached}")

@@ -167,6 +167,13 @@ def _lock(connection: apsw.Connection, path: str) -> bool:
     return True
 
 
+def is_store_file(path: str) -> bool:
+    """Return True if `path` is the file of a Tessera store."""
+    with suppress(apsw.Error), connect_read_only(path) as connection:
+        return _is_store(connection)
+    return False
+
+
 def _is_store(connection: apsw.Connection) -> bool:
     """Return True if the file is a Tessera store. An empty file is not."""
     found = connection.execute("pragma application_id").get
