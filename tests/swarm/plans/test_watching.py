@@ -305,6 +305,24 @@ def test_a_number_never_overrules_those_of_the_plan(watched, cli, item):
     assert "help" not in cli.run("cancel", "2", code=0 if "id=" in item else 1)
 
 
+def test_a_number_is_no_plan_item_in_a_store_whose_ids_are_numbers(watched, project, cli):
+    watched.start()
+    orders = [
+        {"queue": "fixes", "kind": "order", "brief": {}, "task_id": f"70{n:04}-a"} for n in range(1_000)
+    ]
+    project.store.enqueue_batch(orders)
+    assert "home" in cli.run("show", "1")
+
+    project.store.enqueue(queue="fixes", kind="order", brief={}, task_id="71")
+    events = project.store.events()
+    for command in ("cancel 1", "tasks show 1 --json", "tell 1 Hi", "enqueue fixes Hi --depends-on 1"):
+        assert "write '#1'" in cli.run(*command.split(), code=1)
+    cli.run("tasks", "cancel", "1", "--reason", "refunded")
+
+    assert project.store.events() == events
+    assert "home" in cli.run("show", "#1")
+
+
 def test_rerun_accepts_a_number(watched, project, cli):
     watched.start("- [ ] Add the home page")
     swarm = Swarm(project)

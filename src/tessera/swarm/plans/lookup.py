@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+import string
 from typing import Final
 
 from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_pages
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.names import original_id
 from tessera.library import Tessera
@@ -19,7 +22,7 @@ _ITEM_KEY: Final = re.compile(r"^Item: #?(\d+)$", re.MULTILINE)  # in a task's i
 def task_ids(store: Tessera, name: str) -> list[str]:
     """Return the newest task of each item that `name` may mean. An `id=` takes precedence.
 
-    A number may be written as `#8` or `8`. The latter raises `NotFound` if the plan counts differently.
+    A number may be written as `#8` or `8`. The latter raises `NotFound` if it could mean something else.
     """
     tasks = [
         task
@@ -38,11 +41,11 @@ def task_ids(store: Tessera, name: str) -> list[str]:
     }
     if not numbered:
         return []
+    advice = f"For the task that the plan's preview calls #{number}, write '#{number}' with the quotes"
     if name == number and any(_counts_differently(task, number) for task, _ in items):
-        raise NotFound(
-            f"{number} is ambiguous, because a plan has numbers of its own. "
-            f"For the task that the preview calls #{number}, write '#{number}' with the quotes"
-        )
+        raise NotFound(f"{number} is ambiguous, because a plan has numbers of its own. {advice}")
+    if name == number and _has_numeric_ids(store):
+        raise NotFound(f"the task does not exist: no task has the id {number}. {advice}")
     return [
         *numbered.values(),
         *(each.task_id for each in tasks if each.task_id.endswith(f"-issue-{number}")),
@@ -55,6 +58,16 @@ def number_names(task: TaskView) -> tuple[str, ...]:
     if number == "0":
         return ()
     return (f"#{number}",) if _counts_differently(task, number) else (f"#{number}", number)
+
+
+def _has_numeric_ids(store: Tessera) -> bool:
+    """Return True if the id of any task is a number, such as that of an order."""
+    return any(
+        task.task_id.isdecimal()
+        for digit in string.digits
+        for page in all_pages(store.find_tasks, id_prefix=digit, limit=PAGE_MAX)
+        for task in page.tasks
+    )
 
 
 def _counts_differently(task: TaskView, number: str) -> bool:
