@@ -66,8 +66,8 @@ class CommandHandler:
                 None, every failure counts against the task.
             warn: Receives messages for the user.
             redact: Removes secrets from errors.
-            text_advice: If set, the worker stops with this advice as soon as the command prints text for a
-                JSON task, unless it has completed one before. Another run would repeat its side effects.
+            text_advice: Shown when the command first prints text for a JSON task, unless it has completed
+                one before.
         """
         self._command = command
         self._env = env
@@ -147,11 +147,8 @@ class CommandHandler:
         if verdict.setup is not None and not await asyncio.to_thread(_is_live, context.store, context.lease):
             return False  # the command ended the lease itself, so its stdout is not an output
         if verdict.setup == NOT_JSON and self._text_advice:
-            reason = (
-                f"the command succeeded for {lease.task_id}, but did not print JSON. "
-                f"The task is queued again.\n{self._text_advice}"
-            )
-            raise Unfit(reason) from InvalidRequest(reason)
+            self._warn(f"the command succeeded, but did not print JSON.\n{self._text_advice}")
+            self._text_advice = None
         no_model = verdict.setup is not None and verdict.run is not None and verdict.run.reached_no_model
         breaker.failed(verdict.error if no_model else verdict.setup)  # `setup` is truncated
         if verdict.setup is None or not breaker.spares_tasks:
