@@ -122,6 +122,7 @@ async def async_session(db):
 
 SYNC = [(engine, begin) for engine in ("postgres", "sqlite") for begin in (driver, atomic, core, session)]
 ASYNC = [("postgres", begin) for begin in (async_psycopg, asyncpg_driver, async_core, async_session)]
+SQLITE = [each for each in SYNC if each[0] == "sqlite"]
 PSYCOPG2 = ("postgres", psycopg2_driver)
 BARE = [("postgres", begin) for begin in (driver, async_psycopg, asyncpg_driver)]
 
@@ -257,7 +258,7 @@ def test_a_retry_warns_that_it_cannot_restore_the_write(pipeline, db, capsys):
     assert saved(db)
 
 
-@on(*(each for each in SYNC + ASYNC if each not in BARE))
+@on(*(each for each in SYNC + ASYNC if each not in BARE + SQLITE))
 def test_a_replay_stops_after_the_rollback(pipeline, db):
     pipeline.start(flow_of(db, sleeps=True))
     task = pipeline.finish()
@@ -280,6 +281,25 @@ def test_a_commit_before_the_interruption_leaves_only_the_doubt(pipeline, db):
     assert saved(db)
     (doubt,) = pipeline.doubts
     assert re.fullmatch("step 'save' left a database write uncommitted.* commit inside the step", doubt)
+
+
+@on(*SQLITE)
+@pytest.mark.parametrize("journal", ["wal", "delete"])
+def test_a_commit_that_changes_nothing_is_not_taken_for_a_rollback(pipeline, db, journal):
+    with driver(db) as connection:
+        connection.execute(f"pragma journal_mode = {journal}")
+    pipeline.failures["after"] = 1
+    pipeline.start(flow_of(db, "update orders set id = 0", then=partial(pipeline.effect, "after")))
+
+    assert pipeline.finish().state == "done"
+
+
+@on(*SQLITE)
+def test_a_rollback_on_sqlite_leaves_only_the_doubt(pipeline, db):
+    pipeline.start(flow_of(db, sleeps=True))
+
+    assert pipeline.finish().state == "done"
+    assert "commit inside the step" in pipeline.doubts[0]
 
 
 @on(*SYNC, *ASYNC)
@@ -397,7 +417,7 @@ class Orders:
         execute(self.held, INSERT)
 
 
-@on(("postgres", session), ("sqlite", session))
+@on(("postgres", session))
 @pytest.mark.parametrize(
     "call",
     [
@@ -414,6 +434,18 @@ def test_a_retry_stops_however_the_step_got_its_session(pipeline, db, call):
             context.step("send", pipeline.effect, "send")
 
     pipeline.failures["send"] = 1
+    pipeline.start(flow)
+
+    assert "rolled back" in pipeline.finish().last_error
+
+
+@on(("sqlite", session))
+def test_objects_that_were_never_flushed_are_certainly_lost(pipeline, db):
+    def flow(context):
+        with db.begin() as held:
+            context.step("save", lambda: held.add(Order(id=1)))
+            context.sleep(1)
+
     pipeline.start(flow)
 
     assert "rolled back" in pipeline.finish().last_error
