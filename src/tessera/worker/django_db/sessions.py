@@ -11,7 +11,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial, partialmethod
-from typing import Any
+from typing import Any, Final
 from weakref import WeakSet
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -19,6 +19,9 @@ from django.db.backends.utils import CursorWrapper
 
 from tessera.worker import activity
 from tessera.worker.django_db.stateless_sql import is_stateless
+
+# These read the driver's connection without leaving state in it. Sentry looks up the database's name.
+_STATELESS_READERS: Final = ("django.db.", "sentry_sdk.", "tessera.")
 
 
 class Session:
@@ -87,7 +90,7 @@ def _keep(connection: Any) -> None:
 def _lend(connection: Any, driver: object) -> object:
     """Return a driver's connection from a property, and keep its session if the application reads that."""
     reader = sys._getframe(2).f_globals.get("__name__", "")
-    if driver is not None and not reader.startswith(("django.db.", "tessera.")):
+    if driver is not None and not reader.startswith(_STATELESS_READERS):
         _keep(connection)
     return driver
 
