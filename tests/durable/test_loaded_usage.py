@@ -46,6 +46,7 @@ LOADED = {
     "dataclass": lambda: [Bill(**row())],
     "own tags": lambda: [row(id="1", type="invoice"), row(id="2", object="usage_record")],
     "request log": lambda: [row(id="chatcmpl-1", response_id="r", status="completed", created=1)],
+    "message log": lambda: [row(id="msg_1", role="assistant", content="Hi")],
     "chat log": lambda: [row(id=1, type="message", role="assistant", content="Hi")],
     "quiz": lambda: [row(id="1", choices=["a", {"text": "b"}], candidates=["a"], output=["a"])],
     "stated cost": lambda: [row(usage={"prompt_tokens": 0, "cost": 5})],
@@ -59,7 +60,29 @@ def test_loaded_data_gets_a_doubt_and_stops_nothing(pipeline, name):
     charged, doubts = outcome(pipeline, LOADED[name], budget_usd=0.001, budget_tokens=1)
 
     assert charged == 0
-    assert [(each.step, "record_cost" in each.text) for each in doubts] == [("load", True)]
+    assert [(each.step, "record_cost" in each.text) for each in doubts] == [("load", True)] * 2
+
+
+@pytest.mark.parametrize("budget", [{"budget_usd": 5 * USD}, {"budget_tokens": 5_500}])
+@pytest.mark.parametrize("steps", [2, 3, 6])
+def test_uncharged_usage_that_would_spend_the_budget_is_reported_in_time(pipeline, caplog, budget, steps):
+    def flow(context):
+        for number in range(steps):
+            context.step(f"ask {number}", ask)
+            context.sleep(60)
+
+    def ask():
+        warned.append("spend its budget" in caplog.text)
+        return [row(id="a", text="Hi"), row(id="b", text="Hi")]
+
+    warned = []
+    pipeline.start(flow, **budget)
+    for _ in range(steps):
+        task = pipeline.run(120)
+
+    assert task.state == "done"
+    assert warned == [number >= 3 for number in range(steps)]
+    assert sum("spend its budget" in each for each in pipeline.doubts) == (steps >= 3)
 
 
 def wrapped():
@@ -88,6 +111,37 @@ def test_usage_that_is_accounted_for_gets_no_doubt(pipeline, name):
     function, charged = CERTAIN[name]
 
     assert outcome(pipeline, function) == (charged, [])
+
+
+GEMINI = {"modelVersion": "gemini-2.5-pro", "usageMetadata": {"promptTokenCount": 1_000}}
+CLAUDE = {"model": "claude-sonnet-4-5", "usage": {"input_tokens": 1_000, "output_tokens": 100}}
+BLOCKED = {"blockReason": "SAFETY"}
+INCOMPLETE = {
+    "blocked prompt": GEMINI | {"promptFeedback": BLOCKED},
+    "blocked prompt's dump": {
+        "model_version": "gemini-2.5-pro",
+        "usage_metadata": {"prompt_token_count": 1_000},
+        "prompt_feedback": BLOCKED,
+        "candidates": None,
+    },
+    "last chunk": row(id="chatcmpl-1", choices=[]),
+    "message without a type": CLAUDE | {"id": "msg_1", "content": [{"type": "text", "text": "Hi"}]},
+}
+
+
+@pytest.mark.parametrize("name", INCOMPLETE)
+def test_a_providers_own_format_is_charged_inside_a_result(pipeline, name):
+    charged, doubts = outcome(pipeline, lambda: {"replies": [deepcopy(INCOMPLETE[name])]})
+
+    assert charged > 0
+    assert doubts == []
+
+
+def test_a_stream_that_repeats_its_usage_is_charged_once(pipeline):
+    def stream():
+        return [row(id="chatcmpl-1", choices=choices) for choices in ([{"delta": {"content": "Hi"}}], [])]
+
+    assert outcome(pipeline, stream) == (1, [])
 
 
 def test_only_the_response_among_rows_is_charged(pipeline):

@@ -101,7 +101,7 @@ class Meter:
     def _count(self, value: object, error: BaseException | None) -> None:
         with self._lock:
             self.usage.add_outcome(value if error is None else error)
-            if self.usage.has_uncharged:
+            if self.usage.uncharged:
                 self._doubts.add(self._name, UNCHARGED)
             self._is_counted = True
             self.was_interrupted = error is not None and _is_interruption(error)

@@ -7,8 +7,9 @@ Why: docs/decisions/applications.md#charges
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, TypeAlias
 
 from tessera.durable.costs.usage_formats import find
 
@@ -25,20 +26,26 @@ _TAGS: Final = (
     "image_generation.completed", "message_delta", "realtime.response", "response.compaction",
     "text_completion", "thread.run", "thread.run.step", "transcript.text.done",
 )  # fmt: skip
-# For each format, the type or the value at each path.
-_ENVELOPES: Final[tuple[Mapping[str, type | str], ...]] = (
-    # OpenAI: responses, embeddings, images and transcriptions
+# For each format, the type, value or pattern at each path. An id is not enough, because logs keep it too.
+_Expected: TypeAlias = type | str | re.Pattern[str]
+_ENVELOPES: Final[tuple[Mapping[str, _Expected], ...]] = (
+    # OpenAI: the last chunk of a stream, responses, embeddings, images and transcriptions
+    {"id": re.compile("chatcmpl-"), "choices": list},
     {"object": "response"},
     {"object": "list", "data": list},
     {"created": int, "data": list},
     {"text": str, "usage.type": "tokens"},
     # Anthropic: messages, and the result of Claude Code
     {"type": "message", "content": list},
+    {"type": "message", "id": re.compile("msg_")},
+    {"id": re.compile("msg_"), "content": list},
     {"type": "result", "session_id": str, "num_turns": int},
     # Gemini: the API's JSON, and the SDK's dump
     {"usageMetadata": object, "candidates": list},
+    {"usageMetadata": object, "promptFeedback": object},  # a blocked prompt has no candidates
     {"usageMetadata": object, "modelVersion": str, "responseId": str},
     {"usage_metadata": object, "candidates": list},
+    {"usage_metadata": object, "prompt_feedback": object},
     {"usage_metadata": object, "model_version": str, "response_id": str},
     # Gemini's interactions, and xAI's gRPC API
     {"object": "interaction"},
@@ -67,19 +74,21 @@ def has_envelope(value: object) -> bool:
         isinstance(value, BaseException)
         or _is_from_sdk(value)
         or _is_from_sdk(find(value, "usage", "usage_metadata"))
-        or _has_tag(value)
+        or find(value, "object", "type", kind=str) in _TAGS
         or _has_choices(value)
         or any(all(_has_field(value, *field) for field in envelope.items()) for envelope in _ENVELOPES)
     )
 
 
+def is_chunk(value: object) -> bool:
+    """Return True for a chunk of a streamed completion. Without `object`, its choices show that."""
+    choices = find(value, "choices", kind=list)
+    has_only_deltas = choices is not None and all(find(each, "delta") is not None for each in choices)
+    return has_only_deltas or find(value, "object", kind=str) == "chat.completion.chunk"
+
+
 def _is_from_sdk(value: object) -> bool:
     return any(f"{kind.__module__}.".startswith(_SDKS) for kind in type(value).__mro__)
-
-
-def _has_tag(value: object) -> bool:
-    tag = find(value, "object", "type", kind=str)
-    return tag in _TAGS or (tag == "message" and str(find(value, "id")).startswith("msg_"))
 
 
 def _has_choices(value: object) -> bool:
@@ -88,7 +97,9 @@ def _has_choices(value: object) -> bool:
     return any(find(each, "message", "delta", "finish_reason") is not None for each in choices)
 
 
-def _has_field(value: object, path: str, expected: type | str) -> bool:
+def _has_field(value: object, path: str, expected: _Expected) -> bool:
+    if isinstance(expected, re.Pattern):
+        return expected.match(find(value, path, kind=str) or "") is not None
     if isinstance(expected, str):
         return bool(find(value, path, kind=str) == expected)
     return find(value, path, kind=expected) is not None

@@ -16,7 +16,7 @@ from itertools import chain
 from typing import Any, Final
 
 from tessera.core.documents.plain_json import fields_of
-from tessera.durable.costs.envelopes import has_envelope
+from tessera.durable.costs.envelopes import has_envelope, is_chunk
 from tessera.durable.costs.model_calls import RESPONSE_FIELDS, ModelCall, calls_in
 from tessera.durable.costs.usage_formats import find
 from tessera.durable.history.entries import Entry, Outcome, digest
@@ -96,10 +96,8 @@ def responses_in(
         if response.key and forms.setdefault(response.key, type(value)) is not type(value):
             continue  # a response beside its own dump
         # The chunks of a stream share an id, and the last one has the total.
-        is_chunk = (
-            find(value, *_GEMINI_ID, kind=str) or find(value, "object", kind=str) == "chat.completion.chunk"
-        )
-        is_unique = response.id and (is_chunk or response.is_retrievable)
+        is_streamed = find(value, *_GEMINI_ID, kind=str) or is_chunk(value)
+        is_unique = response.id and (is_streamed or response.is_retrievable)
         distinct[response.id if is_unique else id(value)] = response
     return list(distinct.values())
 

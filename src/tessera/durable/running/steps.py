@@ -398,6 +398,8 @@ class StepCall(Call):
         execution = self._execution
         uses = self._uses
         meter = self._meter
+        if execution.may_have_budget:
+            await execution.uncharged.check(execution.held, self._calls.reader.run.doubts)
         await execution.prepare_effect()
         if self._needs_admission:
             meter.permit = execution.journal.new_key() if uses else None
@@ -509,6 +511,7 @@ class StepCall(Call):
         """Append a try's entry with its duration and costs, and end or reset its stream."""
         *other_costs, own_cost = self._meter.close() or [{}]  # a row has only one model
         event.responses = self._meter.usage.responses.copy() or None
+        event.uncharged = self._meter.usage.uncharged
         columns = {"kind": "step", "duration_seconds": self._seconds, **own_cost, **self._columns}
         self._columns = {}
         self._meter = Meter(self._execution, self.name, self._calls.reader.run.doubts)
