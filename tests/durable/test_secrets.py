@@ -130,6 +130,16 @@ def test_a_parent_reads_the_message_of_failed(pipeline, monkeypatch, caplog, ret
     assert SECRET not in repr([task, pipeline.store.transcript(task.task_id), caplog.text])
 
 
+@pytest.mark.parametrize(("message", "warnings"), [(f"refused: password={SECRET}", 1), ("no password", 0)])
+def test_the_log_warns_if_it_hides_a_secret_that_is_stored(pipeline, caplog, message, warnings):
+    def flow(context):
+        raise Failed(message, retry=False)
+
+    assert pipeline.start(flow).last_error == message
+    assert caplog.text.count("it is stored, and results and exports include it") == warnings
+    assert SECRET not in caplog.text
+
+
 def test_messages_that_differ_only_in_a_secret_have_one_cause(store):
     passwords = iter(["Tr0ub4dor!x", "correct-horse"])
     worker = Worker("logins", store, name="worker")

@@ -391,6 +391,8 @@ class Attempt:
         self, why: str, *, retry: bool = True, output: Any = None, is_explicit: bool = False
     ) -> Report:
         error = error_text.storable(why, self.held.lease.brief, is_explicit=is_explicit)
+        if is_explicit and redact(error) != error:
+            reports.log.warning("%s: %s", self.held.lease.task_id, error_text.SENSITIVE_MESSAGE)
         receipt = await self._ending.submit(False, output, error, retry=retry)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import Final
 
 import msgspec
 
 from tessera.core.credentials import redaction
 from tessera.core.failures.causes import ANALYZED_BYTES_MAX, cause_of, truncate_error
 from tessera.worker.outcomes import Failed
+
+SENSITIVE_MESSAGE: Final = (
+    "its `Failed` message seems to contain a secret. This log hides it, but it is stored, and results and "
+    "exports include it. Keep secrets out of the message, and erase the task with `tessera tasks erase`"
+)
 
 
 def redactor_for(brief: object) -> redaction.Redactor:
