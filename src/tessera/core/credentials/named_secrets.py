@@ -23,9 +23,15 @@ _LABEL: Final = re.compile(
     rf"""(?<![\w-])(?P<option>(?=--|[Xx]-))?{_NAME}(?P<quote>\\?["'])?"""
     r"(?P<sign> ?[:=](?![:=]) *+|(?(option)(?:,\s*+| )|(?!)))"
 )
+# `_LABEL` finds the other names with spaces by their last word. Alone, "key" is mostly a mapping's.
+_TWO_WORDS: Final = (
+    r"(?:access|account|admin|api|app|application|auth|authentication|authorization|client|consumer|deploy"
+    r"|encryption|hmac|licen[cs]e|master|private|recovery|root|secret|security|service|session|shared|signing"
+    r"|ssh|storage|subscription|webhook) key(?: id)?|pass (?:code|phrase)"
+)
 _TWO_WORD_LABEL: Final = re.compile(
-    r"(?i)\b(?P<name>(?:api|access|secret|private|subscription|signing|encryption|license|master) key)"
-    r"""(?: provided)?(?P<quote>\\?["'])?(?P<sign> ?[:=] *+)"""
+    rf"(?i)(?:(?<![a-z])|(?<=\\[nrt]))(?P<name>{_TWO_WORDS})"  # also after an escape, as in displayed JSON
+    r"""(?: provided)?(?P<quote>\\?["'])?(?:\*\*)?(?P<sign> ?[:=](?:\*\*)?[ \t]*+)"""
 )
 _MEMBER: Final = re.compile(rf'"{_NAME}(?P<quote>")(?P<sign>:)')
 _STRING: Final = re.compile(
@@ -53,7 +59,8 @@ _SETTING: Final = re.compile(
 def spans(text: str) -> Iterator[Span]:
     """Yield the start and end offsets of each value that a text labels as a credential."""
     yield from _after(_LABEL, text)
-    if " key" in text.lower():  # much faster than the pattern
+    lower = text.lower()
+    if " key" in lower or "pass " in lower:  # much faster than the pattern
         yield from _after(_TWO_WORD_LABEL, text)
 
 
@@ -67,7 +74,7 @@ def in_json(document: str) -> Iterator[str]:
 def _after(labels: re.Pattern[str], text: str, *, is_nested: bool = False) -> Iterator[Span]:
     position = 0
     while label := labels.search(text, position):
-        name = label["name"].lstrip("-").replace(" ", "_")
+        name = label["name"].lstrip("-")
         position = label.end()
         if classify(name) is False:
             continue

@@ -15,7 +15,8 @@ NAME_CHARS_MAX: Final = 80
 STEMS: Final = "key|token|secret|pass|pw|auth|cred|cookie|jwt|bearer|webhook|_pat"
 
 _CREDENTIAL: Final = (
-    r"SECRET(?!AR)|PASSW|PASSPHRASE|CREDENTIAL|(API|ACCESS|PRIVATE|SUBSCRIPTION|SIGNING|ENCRYPTION)_?KEY"
+    r"SECRET(?!AR)|PASSW|PASSPHRASE|(^|_)PASS_?(CODE|PHRASE)$|CREDENTIAL"
+    r"|(API|ACCESS|PRIVATE|SUBSCRIPTION|SIGNING|ENCRYPTION)_?KEY"
     r"|(TOKEN|_PAT|(^|_)(PWD?|O?AUTH|AUTHORIZATION|CREDS|COOKIES?|JWT|BEARER))(_?\d+|_VALUE|_HEADER)?$"
     r"|(ACCESS|API|AUTH|REFRESH)_TOKENS$|(DB|SMTP|MAIL|USER|ADMIN)_PASS$|WEBHOOK(_URL)?$"
 )
@@ -45,6 +46,7 @@ def holds_secret(name: str, value: object) -> bool:
 @lru_cache(maxsize=4096)
 def classify(name: str) -> bool | None:
     """Return True for the name of a credential, False for another name, and None if it could be either."""
+    name = name.replace(" ", "_")
     if is_ordinary(name):
         return False
     if re.search(_CREDENTIAL, _words(name)):
