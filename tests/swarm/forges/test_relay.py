@@ -58,6 +58,37 @@ def test_edits_and_deletions_are_sent(thread, store):
     assert messages(thread)[3:] == messages(thread)[3:] == [deleted, "maintainer: Use tabs"]
 
 
+def test_a_hidden_comment_counts_as_deleted(thread, store):
+    team = thread.team
+    team.hide_comment(team.comment(thread.number, "Use tabs"))
+    messages(thread)
+    assert "tabs" not in store.claim(QUEUE, "agent").brief["do"]
+    sent = team.comment(thread.number, "Use 30")
+    messages(thread)
+
+    team.hide_comment(sent)
+    team.hide_comment(team.comment(thread.number, "Use 60"))
+    team.hide_comment(team.comment(thread.number, "EVIL spam", by="outsider"))
+    team.comment(thread.number, "> EVIL spam\n\nNever.")
+
+    deleted = f"Comment {sent} on the issue was deleted. It no longer applies."
+    assert messages(thread) == ["Use 30", "Never.", deleted]
+    assert "EVIL" not in str(store.notes(thread.id(thread.number)))
+
+
+def test_a_hidden_question_is_not_posted_again(thread, store):
+    task_id = thread.park("Which format?")
+    thread.poll()
+    posted = thread.team.comments(thread.number)
+    for comment in posted:
+        thread.team.hide_comment(comment["id"])
+    thread.restart()
+    thread.poll()
+    assert len(thread.team.comments(thread.number)) == len(posted)
+    thread.reply("CSV")
+    assert thread.answer(task_id)[0] == "CSV"
+
+
 def test_a_long_comment_arrives_whole_although_two_processes_store_it(thread, store):
     task_id = store.claim(QUEUE, "agent").task_id
     thread.team.comment(thread.number, "ü" * 20_000)

@@ -148,6 +148,7 @@ class Comment(Authored, kw_only=True):
     """A comment on an issue, on a pull request, or on a line of a pull request's diff."""
 
     created_at: str
+    minimized: object = None  # GitHub's reason, if a person has hidden it
     path: str | None = None
     pull_request_review_id: int | None = None
     diff_hunk: str = ""

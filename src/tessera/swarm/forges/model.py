@@ -16,6 +16,7 @@ from msgspec import Struct
 from tessera.swarm.config import Strategy
 
 UNKNOWN_AUTHOR: Final = "ghost"  # stands for a deleted account on both forges, and is never trusted
+OWN_COMMENT: Final = "<!-- tessera"  # starts each comment that Tessera writes
 
 
 class ForgeError(Exception):

@@ -16,6 +16,7 @@ from tessera.swarm.forges import documents, logs
 from tessera.swarm.forges.client import Client, Query, Rejected
 from tessera.swarm.forges.model import (
     HIDDEN_ISSUE,
+    OWN_COMMENT,
     UNKNOWN_AUTHOR,
     Check,
     Comment,
@@ -139,9 +140,14 @@ class RestForge(ABC):
         return max(times, key=instant_us, default=None)
 
     def comments(self, number: int) -> list[Comment]:
-        """Return the conversation of an issue or a pull request."""
+        """Return the conversation of an issue or a pull request. A hidden instruction counts as deleted."""
         found = self._client.items(f"{self._path}/issues/{number}/comments", documents.Comment)
-        return [comment.converted() for comment in found]
+        return [comment.converted() for comment in found if not self._is_withdrawn(comment)]
+
+    def _is_withdrawn(self, comment: documents.Comment) -> bool:
+        # Tessera's own comments are its records, and untrusted ones reveal what a reply quotes.
+        is_own = (comment.body or "").startswith(OWN_COMMENT)
+        return comment.minimized is not None and not is_own and self.is_trusted(comment.author)
 
     def add_comment(self, number: int, body: str) -> Comment:
         """Comment on an issue or a pull request."""

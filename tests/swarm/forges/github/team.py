@@ -105,6 +105,11 @@ class GitHubTeam(Team):
         """Reply to a line comment, and return the reply's id."""
         return self.call("POST", f"pulls/{number}/comments/{comment_id}/replies", by, body=body)["id"]
 
+    def hide_comment(self, comment_id: int) -> None:
+        """Hide a comment on an issue as outdated."""
+        with self.server.lock:
+            self.server.repository.comments[comment_id][1]["minimized"] = {"reason": "outdated"}
+
     def review_as_copilot(self, number: int, body: str, lines: Sequence[LineComment]) -> None:
         """Submit a review as `COPILOT`, whose line comments have the author `Copilot`."""
         review = dict(pull_number=number, event="COMMENT", body=body, comments=self._line_comments(lines))
