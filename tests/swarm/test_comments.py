@@ -322,8 +322,31 @@ def test_the_text_of_an_approval_is_read_before_the_merge(swarm):
     number = open_pull(swarm, "a")
     swarm.team.review(number, "approved", "EVIL", by="outsider")
     swarm.team.review(number, "approved", "Fine, but rename the file before merging")
+    swarm.run_until(lambda: swarm.posts(number))
+    swarm.team.review(number, "approved")
     swarm.reach("a", "landed", rounds=2)
     assert ("new" in swarm.team.files(), "EVIL" in swarm.prompts("a")[1]) == (True, False)
+
+
+@pytest.mark.parametrize("reaction", ["approve", "accept"])
+def test_a_change_that_an_approval_has_caused_waits_for_a_person(swarm, reaction):
+    swarm.task("a", "echo note >> a", "echo note >> a", "echo Yes.")
+    number = open_pull(swarm, "a")
+    swarm.team.review(number, "approved", "Thanks, this is what I wanted.")
+    swarm.run_until(lambda: swarm.posts(number))
+    assert "changed since its approval" in swarm.posts(number)[0]
+    swarm.team.review(number, "approved", by="outsider")
+    swarm.team.comment(number, "@ada any thoughts?")
+    swarm.run_until(lambda: swarm.posts(number)[1:])
+    swarm.step()
+    assert swarm.status("a") == "review"
+    assert "a" not in swarm.team.files()
+
+    if reaction == "approve":
+        swarm.team.review(number, "approved")
+    else:
+        swarm.team.comment(number, "/tessera accept")
+    swarm.reach("a", "landed", rounds=3)
 
 
 def test_remarks_cost_no_check_review_push_or_round(project, swarm, tmp_path):
@@ -396,6 +419,8 @@ def test_a_reopened_pull_request_does_not_repeat_a_finished_round(project, swarm
     project.store.cancel("land:again1:a", "Not now.")
     swarm.reach("a", "failed")
     swarm.team.reopen(number)
+    swarm.reach("a", "review", rounds=2)
+    swarm.team.comment(number, "/tessera accept")
     swarm.reach("a", "landed", rounds=2)
     assert swarm.team.files()["a"] == "2\n"
 

@@ -32,6 +32,7 @@ class Feedback:
 
     requests: dict[str, str] = field(default_factory=dict)  # quoted for an agent
     remarks: set[str] = field(default_factory=set)  # the requests after which a reply needs no new approval
+    approving: set[str] = field(default_factory=set)  # those that came with an approval
     dismissed: dict[str, Comment] = field(default_factory=dict)  # with their review, before they were read
     commands: dict[str, str] = field(default_factory=dict)  # "retry" or "accept"
     withheld: list[Comment] = field(default_factory=list)  # requests that reply to an untrusted comment
@@ -80,6 +81,8 @@ def unhandled(
             parts += "\n\nIt replies to a comment by an untrusted account, which is left out."
             found.withheld.append(comment)
         found.requests[key] = parts
+        if name in approving:
+            found.approving.add(key)
         room = room - len(parts)
         if room <= 0:
             break

@@ -36,6 +36,7 @@ from tessera.swarm.runners.committing import authorship
 from tessera.swarm.runners.committing.commit_message import compose, summary_of, trailers_of
 from tessera.swarm.runners.costs.task_costs import used_by
 
+_HOW_TO_MERGE: Final = f"To have this merged, approve it or reply `{PREFIX} {ACCEPT}`."
 _SUBJECT_PREFIX: Final = re.compile(r"(?:(?:[a-z]+(?:\([^)\n]*\))?!?:|\[[^]\n]+\]|[A-Z]+-\d+:?) )+")
 
 
@@ -161,13 +162,17 @@ def report_round(visit: Visit, seen: Activity) -> None:
     state = visit.state
     number = seen.pull_request.number
     record = visit.earlier
+    is_unapproved = state.record.is_unapproved or (state.record.follows_approval and not state.is_unchanged)
+    state.update(follows_approval=False, is_unapproved=is_unapproved)
     if record is None or visit.is_resumed or not (record.purpose or record.has_requests):
         return
     reply = texts.inert(summary_of(str(visit.candidate.output.get("answer") or "")))
     if not state.is_unchanged:
         reply = f"Pushed {state.record.head} to {record.purpose or feedback.PURPOSE}.\n\n{reply}"
-    elif record.has_requests and visit.services.rules.merge:
-        reply += f"\n\n_Nothing has changed. To have this merged, approve it or reply `{PREFIX} {ACCEPT}`._"
+    if visit.services.rules.merge and state.is_unchanged and record.has_requests:
+        reply += f"\n\n_Nothing has changed. {_HOW_TO_MERGE}_"
+    elif visit.services.rules.merge and is_unapproved:
+        reply += f"\n\n_This has changed since its approval. {_HOW_TO_MERGE}_"
     task_id = visit.candidate.task.task_id
     texts.comment_once(
         visit.forge, number, "reply", task_id, reply.strip() or "The agent has changed nothing."

@@ -65,6 +65,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     has_rounds: bool = True
     wants_retry: bool = False  # a person has asked for another round
     has_only_replied: bool = False  # the agent has changed nothing for a comment, and no person has reacted
+    is_unapproved: bool = False  # the agent has changed the code for an approval, and no person has reacted
     wants_changes: bool = False  # by a trusted account's latest review
     approvals: int = 0  # of this commit
     is_queued: bool = False  # in the forge's merge queue
@@ -208,6 +209,8 @@ def _conclude(now: Progress, pull: PullRequest) -> Action:
         return Action(Do.WAIT, text or next((each.text for each in jobs.doubts()), ""), awaited)
     if now.has_only_replied:  # the comment may have been "do not merge yet"
         return Action(Do.WAIT, "the agent has replied without changing anything", Awaited.REVIEW)
+    if now.is_unapproved:
+        return Action(Do.WAIT, "the agent has changed it since its approval", Awaited.REVIEW)
     if now.strategy not in (None, *rules.methods) and not rules.has_merge_queue:
         advice = f"Allow it there, or set `strategy` under [landing] to one of: {', '.join(rules.methods)}."
         return Action(Do.BLOCK, f"{pull.into} does not allow the merge method {now.strategy}. {advice}")

@@ -90,6 +90,7 @@ class Round:
             has_rounds=self._rounds < services.rules.rounds,
             wants_retry=bool(self._retries),
             has_only_replied=self._has_only_replied,
+            is_unapproved=state.record.is_unapproved,
             wants_changes=bool(feedback.objectors(visit.forge, activity.reviews)),
             approvals=len(self.approvals),
             is_queued=entry is not None and entry.is_queued,
@@ -130,6 +131,7 @@ class Round:
             return Postponed()  # a cancelled landing must not start an agent
         self._state.update(
             has_requests=bool(self._objections) or self._has_only_replied,
+            follows_approval=bool(self._feedback.approving) and not (problems or self._objections),
             purpose=_PURPOSES[kinds[0]] if kinds and not self._comment_count else feedback.PURPOSE,
         )
         record = visit.record_for_agent(*(kind + self._suffix for kind in kinds), *requests, *self._retries)
@@ -195,6 +197,8 @@ class Round:
             waived = self._unread if accepts else self._objections
             if waived and asked is not None and self._rounds >= self._visit.services.rules.rounds:
                 self._leave_unread(waived, "the new comments, because a person has accepted this work")
+        if accepts or self.approvals:
+            state.update(is_unapproved=False)
         state.handle(*accepts)
         inherited = self._jobs.inherited()
         if accepts and asked is None and inherited and inherited.text in state.detail:  # it was reported
