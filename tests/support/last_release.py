@@ -6,7 +6,7 @@ from io import BytesIO
 from pathlib import Path
 from zipfile import ZipFile
 
-LAST_RELEASE = "03a7432cad56d1e896220c9fb12c29a5263a4a4c"  # 0.6.0
+LAST_RELEASE = "6074eea00014961b5fbe670a6bf8b826fe051162"  # 0.7.0
 ROOT = Path(__file__).parents[2]
 UNPACKED = ROOT / "build" / "released"
 
