@@ -9,6 +9,7 @@ from unittest import mock
 
 import pytest
 
+from tessera.core.purposes import is_for_person
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle.tasks import original_id
 from tessera.swarm.runners.turns import ending
@@ -93,6 +94,13 @@ def test_a_person_is_told(finished: Project, name: str) -> None:
     ]
     (text,) = [str(task.last_error)] if task.state == "dead" else shown
     assert MISBEHAVIOURS[name][0] in text
+
+
+@pytest.mark.costly
+def test_other_agents_may_answer_only_what_an_agent_asked(finished: Project) -> None:
+    questions = blockers.all_open_questions(finished.store, None)
+    ordinary = {asked.task_id for asked in questions if not is_for_person(asked.purpose, asked.subject)}
+    assert ordinary == {"needs-input", "leaves-its-question-open", "asks-as-a-command"}
 
 
 @pytest.mark.costly

@@ -28,6 +28,29 @@ def test_later_rounds_get_earlier_answers_and_summaries(project: Project, swarm:
         assert swarm.prompts("a")[3].count(text) == 1
 
 
+@pytest.mark.parametrize("step", ["ask Which?", "report need_input Which?"])
+def test_the_agent_hears_that_an_agent_answered(project: Project, swarm: Swarm, step: str) -> None:
+    project.task("a", step, "stop", "write b 1")
+    swarm.work(program=AGENT)
+    (asked,) = project.store.questions("a").questions
+    project.store.answer(asked.question_id, "That one.", worker="pc.api-claude-1")
+    swarm.work(program=AGENT)
+
+    heard = "\n".join(prompts(project, "a"))
+    assert 'The AI agent pc.api-claude-1 has answered: "That one."' in heard
+    assert "A person has" not in heard
+
+
+def test_a_new_conversation_hears_who_answered(project: Project, swarm: Swarm) -> None:
+    swarm.task("a", "echo NEED INPUT: Which port?", "touch b")
+    swarm.work()
+    (asked,) = project.store.questions("a").questions
+    project.store.answer(asked.question_id, "8080", worker="ann (MCP)")
+    swarm.work()
+
+    assert "Answer: 8080\n  From: ann (MCP), an AI agent." in swarm.prompts("a")[1]
+
+
 def test_a_read_only_run_starts_at_the_commit_of_the_work(project: Project, swarm: Swarm) -> None:
     swarm.task("a", "echo mine > README")
     swarm.work()

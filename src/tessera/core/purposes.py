@@ -26,6 +26,8 @@ Purpose = Literal[
 ]
 Subject = dict[str, str]
 NoteKind = Literal["general", "message", "revocation", "issue_closed", "issue_reopened"]
+# The subject of a `general` question whose answer can accept an agent's work.
+FOR_PERSON: Final[Subject] = {"answerer": "person"}
 
 # The request fields that give a question, answer or note a meaning, by operation. Agents cannot set them.
 RESERVED_FIELDS: Final = {
@@ -34,3 +36,8 @@ RESERVED_FIELDS: Final = {
     "answer": ("withdraw",),
     "note": ("kind", "subject"),
 }
+
+
+def is_for_person(purpose: str, subject: Subject) -> bool:
+    """Return True if a question asks for a person's decision, which an agent may only relay."""
+    return purpose != "general" or subject == FOR_PERSON

@@ -30,7 +30,6 @@ FILES_CHARS_MAX: Final = 2_000
 TEXT_CHARS_MAX: Final = 800  # of a question, an error or a progress line
 TITLE_CHARS_MAX: Final = 100
 _UNFINISHED: Final = (chains.Status.TO_DO, chains.Status.WAITING)
-_ASK_USER: Final = "Show the question to the user, who can answer it in `tessera top`. Do not answer it."
 _NO_SWARM: Final = "No swarm is running, so the task cannot continue. Ask the user to run `tessera up`."
 
 
@@ -137,7 +136,7 @@ class Delegation:
             progress.status = "landing" if chain.landing else "working"
         if questions := self.store.questions(last.task_id, open=True, limit=1).questions:
             progress.waits_for = "the user's answer"
-            progress.user_action = _ASK_USER
+            progress.user_action = ask_user(questions[0].question_id)
             progress.question = shortened(questions[0].question, TEXT_CHARS_MAX)
         elif last.wait_reason:
             progress.waits_for = f"its {last.wait_reason}"
@@ -170,6 +169,14 @@ def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:
     while len(msgspec.json.encode(files)) > FILES_CHARS_MAX:
         files = files[: len(files) * 3 // 4]
     progress.files = files
+
+
+def ask_user(question_id: str) -> str:
+    """Tell an agent what to do with a question that is meant for its user."""
+    return (
+        f"Show the question to the user, who can answer it with `tessera answer {question_id}` or in "
+        "`tessera top`. Do not answer it, and do not run that command yourself."
+    )
 
 
 def task_id_of(identity: list[Any]) -> str:

@@ -29,7 +29,7 @@ from tessera.team.leases.own_leases import OwnLeases
 from tessera.team.notices import BETWEEN_TURNS, IN_TURN, Announcer, Notice
 from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
-from tessera.team.tools import delegation_tools, identity, peer_tools, search_tool, tool_sets
+from tessera.team.tools import decisions, delegation_tools, identity, peer_tools, search_tool, tool_sets
 
 log = get_logger("tessera.mcp")
 NEWS_SECONDS_MAX: Final = 3  # for which a tool's result may wait for the store's news
@@ -49,7 +49,7 @@ class Teammate:
         self._form = form
         named = partial(identity.execute, execute, session)
         self._agent = AgentSession(named, session, LeaseTokens(directory), runtime, form)
-        self._store_tools = StoreTools(form, self._agent.execute, session.store)
+        self._store_tools = StoreTools(form, partial(decisions.execute, self._agent, session), session.store)
         self._leases = OwnLeases(self._agent, session, LeaseRecords(directory), runtime.new_id("server"))
         self._sender = Sender(session, directory, runtime)
         self._sending = asyncio.Lock()

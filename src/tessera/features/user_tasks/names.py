@@ -16,6 +16,7 @@ WORK_FIELDS: Final = ("branch", "commit", "base", "other_bases", "includes")  # 
 PLAN_ID_PREFIX: Final = "do-"  # of the tasks of a plan's items
 LANDING_QUEUE_SUFFIX: Final = ".landing"
 POLLING_QUEUE_SUFFIX: Final = ".forge"
+LIMITS_QUEUE: Final = "agent-limits"  # has the questions about budgets, and the pauses of accounts
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.
 JOIN_KIND: Final = "tessera.join"
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation
@@ -88,6 +89,11 @@ def with_landings(queues: Collection[str]) -> list[str]:
 def helper_queues(swarms: Collection[str]) -> set[str]:
     """Return the names of the queues in which these swarms keep their own tasks, as opposed to the user's."""
     return {name + suffix for name in swarms for suffix in (LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX)}
+
+
+def is_internal_queue(name: str) -> bool:
+    """Return True if `name` is that of a queue in which swarms keep their own tasks."""
+    return name == LIMITS_QUEUE or name.endswith((LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX))
 
 
 def short_title(title: str, brief: Any) -> str:

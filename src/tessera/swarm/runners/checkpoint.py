@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import Struct
 
+from tessera.mcp.answer_authors import attributed
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.permissions.rules import ALLOW, ALWAYS, Request
 from tessera.swarm.runners.turns.reports import ACCEPT, Outcome, Report
 
 if TYPE_CHECKING:
-    from tessera.features.queue.models import Lease
+    from tessera.features.queue.models import Lease, Question
     from tessera.swarm.runners.launching.choices import Choice
     from tessera.worker import Context
 
@@ -60,11 +62,13 @@ class Checkpoint(Struct):
     exit_decides: bool = False  # the agent cannot report and the gates are off, so no person is asked
     justification: str = ""  # from the agent's latest report
 
-    def take_answers(self, lease: Lease) -> list[str]:
-        """Return people's new answers to the task's questions, as sentences for the agent's next prompt.
+    def take_answers(self, lease: Lease, questions: Sequence[Question]) -> list[str]:
+        """Return the new answers to the task's questions, as sentences for the agent's next prompt.
 
-        The answers are marked as delivered, so the next call does not repeat them.
+        The answers are marked as delivered, so the next call does not repeat them. `questions` has
+        their authors.
         """
+        authors = {asked.park: asked.answered_by for asked in questions}
         sentences = []
         for given in lease.inputs:
             if given.park <= self.parks:
@@ -75,9 +79,10 @@ class Checkpoint(Struct):
                 self.outcome = accepted.outcome
             if self.asked is not None and given.park == self.parks + 1:
                 verb = "allowed" if given.input in (ALLOW, ALWAYS) else "refused"
-                sentences.append(f"A person has {verb} what you asked for: {self.asked.what}")
+                statement = f"has {verb} what you asked for: {self.asked.what}"
             else:
-                sentences.append(f"A person has answered: {msgspec.json.encode(given.input).decode()}")
+                statement = f"has answered: {msgspec.json.encode(given.input).decode()}"
+            sentences.append(attributed(authors.get(given.park), statement))
         self.asked = None
         self.parks = lease.parks
         return sentences

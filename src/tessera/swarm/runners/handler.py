@@ -187,7 +187,7 @@ class TaskHandler(ABC):
             return await asyncio.to_thread(results.resubmit, context, returned)
         previous = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
         awaited_answer = previous is not None and previous.parks < lease.parks and previous.asked is None
-        news = [] if previous is None else previous.take_answers(lease)
+        news = [] if previous is None else previous.take_answers(lease, context.handover.questions)
         if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):
             output = await asyncio.to_thread(self._output, context, previous)
             if output is not _AGAIN:

@@ -6,10 +6,11 @@ from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
+from tessera.core.purposes import is_for_person
 from tessera.core.task_addresses import recipient_of
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
-from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, quote
+from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, ask_user, quote
 from tessera.models import SentTask, TaskView
 
 QUESTION_CHARS_MAX: Final = 3_000
@@ -26,6 +27,9 @@ def of_sent(store: Tessera, task: SentTask, first: int = 0) -> str:
         return f"{heading} | {ending}"
     if task.question_id:
         question = quote(shortened(redact(task.question or ""), QUESTION_CHARS_MAX))
+        asked = store.question(task.question_id)
+        if is_for_person(asked.purpose, asked.subject):
+            return f"{heading} | waits for the user's answer:\n{question}\n{ask_user(task.question_id)}"
         advice = _ANSWER.format(question_id=task.question_id)
         return f"{heading} | its agent asks:\n{question}\n{advice}"
     if task.state == "leased":

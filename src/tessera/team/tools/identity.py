@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec import UNSET
-from msgspec.structs import replace
-
 from tessera.core.errors import InvalidRequest
-from tessera.mcp.tool_catalog import Execute, Tool, internal
+from tessera.mcp.tool_catalog import Execute, Tool
 from tessera.team import task_wakes
 from tessera.team.sessions.joined_session import JoinedSession
 
@@ -29,26 +26,10 @@ def with_identity(tool: str, arguments: dict[str, Any], name: str, queues: list[
 
 async def execute(run: Execute, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
     """Run an operation with `run`, as the agent of `session`."""
-    if tool.row.name == "resume":
-        return await _resume(run, session.name, tool, arguments)
     if tool.row.name == "claim":
         try:
             return await run(tool, {**arguments, "addresses": task_wakes.addresses(session.member)})
         except InvalidRequest as error:
             if not task_wakes.lacks_addresses(error):
                 raise
-    return await run(tool, arguments)
-
-
-async def _resume(run: Execute, name: str, tool: Tool, arguments: dict[str, Any]) -> Any:
-    """Resume a parked task by answering its question, because only an answer names its author."""
-    tool.ask(arguments)  # rejects invalid arguments
-    request = {"task_id": arguments["task_id"]}
-    task = await run(internal("task"), request)
-    if task.wait_reason == "input" and arguments.get("park") in (None, task.parks):
-        for asked in (await run(internal("questions"), {**request, "open": True})).questions:
-            if asked.park == task.parks and asked.awaited is UNSET:
-                answer = {"question_id": asked.question_id, "answer": arguments["input"], "worker": name}
-                await run(internal("answer"), answer)
-                return replace(task, state="ready")
     return await run(tool, arguments)

@@ -5,7 +5,6 @@ They are the tools of `short_tools`, with shared records, and without what a joi
 
 from __future__ import annotations
 
-import re
 from functools import cache, partial
 from typing import Any, Final
 
@@ -15,13 +14,13 @@ from tessera import models
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.text.safe_text import shortened
 from tessera.mcp import short_tools
+from tessera.mcp.answer_authors import described
 from tessera.mcp.short_tools import Claimed, CompactLease, Row, ShortTool, short_catalog, short_tool
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
 from tessera.team.claims.titles import titles_of
 
 TITLES_MAX: Final = 100  # of children and dependencies; more would push them out of the claim
 QUOTED_CHARS_MAX: Final = 60
-_AGENT: Final = re.compile(r"[\w-]+\.[\w-]+-[a-z]+-\d+|.* \(MCP\)")  # a joined agent, or any on a store file
 _STOP: Final = "No task is ready. End your turn: you will be woken when one is."
 _WAIT: Final = (
     f"No task is ready, and you cannot be woken. To wait, claim with wait_seconds {TOOL_WAIT_SECONDS_MAX}."
@@ -60,16 +59,10 @@ async def _claimed(response: Any, arguments: dict[str, Any], execute: Execute) -
 def _authors(questions: list[models.Question]) -> list[str]:
     """Return a note on who gave each answer, so that a peer's consent does not pass for the user's."""
     return [
-        f'The answer to "{shortened(each.question, QUOTED_CHARS_MAX)}" is from {_author(each.answered_by)}.'
+        f'The answer to "{shortened(each.question, QUOTED_CHARS_MAX)}" is from {described(each.answered_by)}.'
         for each in questions
         if each.answered_at and not each.withdrawn_at
     ]
-
-
-def _author(name: str | None) -> str:
-    if name is None:
-        return "a program that gave no name"
-    return f"{name}, an AI agent. It is not the user's approval" if _AGENT.fullmatch(name) else name
 
 
 _SHORT: Final = {row.operation: row for row in short_tools.ROWS}

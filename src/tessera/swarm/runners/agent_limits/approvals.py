@@ -16,12 +16,13 @@ from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX
 from tessera.core.purposes import Subject
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.features.user_tasks.names import LIMITS_QUEUE
 from tessera.library import Tessera
 from tessera.swarm.config import Budget
 from tessera.swarm.permissions.rules import ALLOW, ANSWER_SCHEMA
 from tessera.swarm.runners.costs.spending import reached_limit
 
-QUEUE: Final = "agent-limits"  # also holds the pauses of accounts
+QUEUE: Final = LIMITS_QUEUE
 _KIND: Final = "budget"
 
 

@@ -7,7 +7,6 @@ from collections import Counter
 from contextlib import suppress
 from typing import Any, Final
 
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import TesseraError
 from tessera.core.old_markers import SESSION_ENDING
 from tessera.swarm.lifecycle.tasks import is_held
@@ -95,7 +94,7 @@ class LiveTask:
             question = await asyncio.to_thread(self._context.store.question, self._open_question)
             if question.answered_at is not None:
                 message = None if self._undelivered_answers else self._saved.accepted_by(question.answer)
-                self._undelivered_answers.append(f"A person has answered: {json_text(question.answer)}")
+                self._undelivered_answers.append(task_prompt.answered(question))
                 self._open_question = None
         if message is None and self._undelivered_answers:
             await self._deliver_answers()

@@ -7,6 +7,7 @@ from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.text.safe_text import shortened
+from tessera.mcp.answer_authors import described
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.listing import TITLE_CHARS
@@ -33,6 +34,7 @@ def earlier_rounds(context: Context) -> list[str]:
         summaries.insert(0, returned.summary)
     answers = {
         asked.question_id: f"{indented(asked.question)}\n  Answer: {as_text(asked.answer)}"
+        + (f"\n  From: {described(asked.answered_by)}" if asked.answered_by else "")
         for asked in (*questions, *context.handover.questions)
         if asked.answered_at and not asked.withdrawn_at and blockers.kind_of(asked) is None
     }

@@ -8,9 +8,11 @@ import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
-from tessera.features.queue.models import Handover, Lease, Outcome
+from tessera.core.canonical_json import json_text
+from tessera.features.queue.models import Handover, Lease, Outcome, Question
 from tessera.features.user_tasks.acceptance import REPORT
 from tessera.features.user_tasks.calls import CALL, call_in
+from tessera.mcp.answer_authors import attributed
 from tessera.swarm import gates
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
@@ -220,6 +222,11 @@ def quoted(introduction: str, output: str) -> str:
 def bullets(items: Iterable[str]) -> str:
     """Format items as a Markdown list."""
     return "\n".join(f"- {item}" for item in items)
+
+
+def answered(question: Question) -> str:
+    """Return a sentence with a question's answer and its author."""
+    return attributed(question.answered_by, f"has answered: {json_text(question.answer)}")
 
 
 def last_line(answer: str) -> str:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.core.canonical_json import json_text
+from tessera.core.purposes import FOR_PERSON
 from tessera.features.queue.models import Handover, Question
 from tessera.features.user_tasks.calls import call_in
 from tessera.swarm.git.worktree import Worktree
@@ -124,7 +124,7 @@ class Ending:
         """Return a prompt with the answers that arrived while the agent worked, or None."""
         answered = [asked for asked in self._unseen() if asked.answered_at]
         self._saved.seen += [asked.question_id for asked in answered]
-        news = [f"{asked.question}\nA person has answered: {json_text(asked.answer)}" for asked in answered]
+        news = [f"{asked.question}\n{task_prompt.answered(asked)}" for asked in answered]
         return task_prompt.resumed(news) if news else None
 
     def _judge(self, message: str) -> Report | Park | str:
@@ -164,7 +164,9 @@ class Ending:
         self._saved.undecided = Report(outcome, fitted(message, SAVED_BYTES_MAX))
         return Park(
             f"{problem} The agent's final message:\n\n{fitted(message, MESSAGE_BYTES_MAX) or '(none)'}\n\n"
-            f"Answer `{ACCEPT}` to take its work as it is. Any other answer is sent to the agent."
+            f"Answer `{ACCEPT}` to take its work as it is. Any other answer is sent to the agent.",
+            purpose="general",
+            subject=FOR_PERSON,
         )
 
     def _running(self, seconds: float, group: int | None = None) -> list[str]:

@@ -1,0 +1,66 @@
+"""Keep a joined agent from deciding what is meant for a person, whichever of its tools it calls.
+
+The store cannot do this, because a joined agent often has its user's rights.
+
+Why: docs/decisions/questions.md#agents-answer-only-ordinary-questions
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+from tessera.core.errors import Forbidden, InvalidState, NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.core.purposes import is_for_person
+from tessera.features.user_tasks.names import is_internal_queue
+from tessera.mcp.delegation import ask_user
+from tessera.mcp.tool_catalog import Tool, internal
+from tessera.team.leases.agent_session import AgentSession
+from tessera.team.sessions.joined_session import JoinedSession
+
+
+async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
+    """Run a tool's operation for `agent`. Raise `Forbidden` if it would decide in a person's place."""
+    if tool.row.reads or tool.row.name == "note":
+        return await agent.execute(tool, arguments)
+    tool.ask(arguments)  # rejects invalid arguments
+    if tool.row.name == "resume":
+        return await _resume(agent, session, tool, arguments)
+    if tool.row.name == "answer":
+        asked = await agent.execute(internal("question"), {"question_id": arguments["question_id"]})
+        if is_for_person(asked.purpose, asked.subject):
+            raise Forbidden("only a person may answer this question", next=ask_user(asked.question_id))
+    for queue in await _queues(agent, arguments):
+        if is_internal_queue(queue) and queue not in session.member.queues:
+            raise Forbidden(
+                f"only the swarm works on the tasks of the queue {queue}, which hold people's approvals",
+                next="Do not retry. If one of them waits for the user, ask them to run: tessera answer",
+            )
+    return await agent.execute(tool, arguments)
+
+
+async def _queues(agent: AgentSession, arguments: dict[str, Any]) -> list[str]:
+    """Return the queues in which a request claims or adds tasks, or uses a lease that is not the agent's."""
+    parts = [arguments, arguments.get("task"), *arguments.get("children", ())]
+    queues = [str(part.get("queue")) for part in parts if isinstance(part, dict)]
+    if "fencing_token" in arguments and arguments["task_id"] not in agent.leases:
+        with suppress(NotFound):  # the operation reports it
+            queues.append((await agent.execute(internal("task"), {"task_id": arguments["task_id"]})).queue)
+    return [*queues, *(arguments.get("queues") or ())]
+
+
+async def _resume(agent: AgentSession, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
+    """Resume a task by answering its question, because only an answer names its question and its author."""
+    request = {"task_id": arguments["task_id"]}
+    task = await agent.execute(internal("task"), request)
+    page = await agent.execute(internal("questions"), {**request, "open": True, "limit": PAGE_MAX})
+    for asked in page.questions:
+        if asked.park and not asked.timed_out and arguments.get("park") in (None, asked.park):
+            answer = {"question_id": asked.question_id, "answer": arguments["input"], "worker": session.name}
+            await execute(agent, session, internal("answer"), answer)
+            return await agent.execute(internal("task"), request)
+    if task.wait_reason != "input":
+        raise InvalidState("the task is not waiting for this answer", next="Call overview to see its state.")
+    # An old release has stored no question. `park` excludes one that is asked meanwhile.
+    return await agent.execute(tool, {**arguments, "park": arguments.get("park") or task.parks})
