@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import re
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE, SETTINGS_FILE
 from tessera.agent_programs.record import AgentProgram, Settings, table
@@ -19,6 +20,8 @@ _ASSIGNMENT: Final = re.compile(r"""^(?:export +)?(\w+)=["']?([^\s"']*)""", re.M
 # `*_*` matches the tools of MCP servers.
 _OPENCODE_ASKS_FOR: Final = ("bash", "edit", "webfetch", "websearch", "*_*")
 _OPENCODE_EDITS: Final = ("write", "patch")
+# These tools of version 2 never ask, and can run a project's set-up command or load other settings.
+_OPENCODE_DENIES: Final = ("opencode_worktree_create", "opencode_session_move")
 
 
 def read(program: AgentProgram, environ: Mapping[str, str]) -> Settings:
@@ -26,11 +29,15 @@ def read(program: AgentProgram, environ: Mapping[str, str]) -> Settings:
 
     Project-level settings are ignored, because agents can change them.
     """
+    return merged(*_layers(program, environ))
+
+
+def _layers(program: AgentProgram, environ: Mapping[str, str]) -> list[Settings]:
     files = [program.config_directory(environ) / name for name in program.settings_files]
     layers = [read_file(file) for file in files]
     if program is OPENCODE:
         layers += [read_file(Path(environ.get(SETTINGS_FILE, ""))), parse(environ.get(INLINE_SETTINGS, ""))]
-    return merged(*layers)
+    return layers
 
 
 def variables(program: AgentProgram, settings: Settings, environ: Mapping[str, str]) -> dict[str, str]:
@@ -46,17 +53,49 @@ def asking_opencode(
 
     By default opencode never asks. The user's own permission rules still take precedence.
     """
-    rules = {f"{tool} *": "ask" for tool in _OPENCODE_ASKS_FOR if (tool, mode) != ("edit", "plan")}
+    rules: Settings = {f"{tool} *": "ask" for tool in _OPENCODE_ASKS_FOR if (tool, mode) != ("edit", "plan")}
     rules[f"{tool_server}_* *"] = "allow"
     in_project = (read_file(project / name) for name in OPENCODE.settings_files[1:])
     for tool, is_enabled in table(merged(read(OPENCODE, environ), *in_project), "tools").items():
         key = "edit *" if tool in _OPENCODE_EDITS else f"{tool} *"
         previous = rules.pop(key, "ask")
         rules[key] = previous if is_enabled else "deny"
+    rules |= {f"{tool} *": "deny" for tool in _OPENCODE_DENIES}
+    rules["shell *"] = _shell_rules(environ, project)
     # In opencode the last matching rule wins, so ours must come before the user's. Listing a rule under
     # `tools` moves it to the front. The key `NAME *` matches the tool without replacing the user's `NAME`.
     added = {"tools": dict.fromkeys(rules, True), "permission": rules}
     return {INLINE_SETTINGS: json.dumps(merged(added, parse(environ.get(INLINE_SETTINGS, ""))))}
+
+
+def _shell_rules(environ: Mapping[str, str], project: Path) -> Settings:
+    """Return the rules for commands in opencode 2, which calls the tool `shell`.
+
+    It applies our settings after all of the user's, so their rules are repeated after the one that asks.
+    """
+    *own, inline = _layers(OPENCODE, environ)
+    directories = (project, project / ".opencode")
+    in_project = [read_file(each / name) for each in directories for name in OPENCODE.settings_files[1:]]
+    rules = {"*": "ask"}
+    for layer in (*own, *in_project, inline):
+        for tool, pattern, effect in _opencode_rules(layer):
+            if tool == "bash" or fnmatchcase("shell", tool.removesuffix(" *")):
+                rules.pop(pattern, None)  # the order matters
+                rules[pattern] = effect
+    return rules
+
+
+def _opencode_rules(settings: Settings) -> Iterator[tuple[str, str, Any]]:
+    """Yield the tool, pattern and effect of each permission rule, in the formats of both versions."""
+    yield from ((tool, "*", "deny") for tool, is_on in table(settings, "tools").items() if not is_on)
+    for tool, rule in _by_pattern(settings.get("permission")).items():
+        yield from ((tool, pattern, effect) for pattern, effect in _by_pattern(rule).items())
+    for rule in map(table, settings.get("permissions") or ()):
+        yield str(rule.get("action")), str(rule.get("resource")), rule.get("effect")
+
+
+def _by_pattern(rule: object) -> Settings:
+    return {"*": rule} if isinstance(rule, str) else table(rule)
 
 
 def read_file(file: Path) -> Settings:
