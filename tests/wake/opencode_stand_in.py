@@ -40,11 +40,18 @@ class Handler(BaseHTTPRequestHandler):
             self._respond(
                 [{"id": name, "time": {"updated": conversation["updated"]}} for name, conversation in newest]
             )
-        elif found := re.fullmatch(r"/session/(\w+)/message", url.path):
-            texts = conversations[found[1]]["texts"]
-            self._respond(
-                [{"info": {"role": "user"}, "parts": [{"type": "text", "text": text}]} for text in texts]
-            )
+        elif url.path == "/agent":
+            self._respond([{"name": name, "mode": "primary"} for name in ("build", "plan", "docs")])
+        elif found := re.fullmatch(r"/session/(\w+)/message(/msg_a)?", url.path):
+            conversation = conversations[found[1]]
+            time_ = {"created": conversation["updated"]}
+            info = {"role": "user", "agent": conversation.get("agent"), "time": time_}
+            prompts = [
+                {"info": info, "parts": [{"type": "text", "text": text}]} for text in conversation["texts"]
+            ]
+            summary = {"role": "assistant", "agent": "compaction", "time": time_, "parentID": "msg_a"}
+            messages = [*prompts, {"info": summary, "parts": []}] if prompts else []
+            self._respond(prompts[-1] if found[2] else messages[-int(parse_qs(url.query)["limit"][0]) :])
 
     def do_POST(self) -> None:
         """Create or select a conversation, or append a prompt to one."""
@@ -56,12 +63,15 @@ class Handler(BaseHTTPRequestHandler):
             response = {"id": "ses_new", "time": {"updated": 0}}
         elif self.path == "/tui/select-session":
             state["shown"] = body["sessionID"]
+        elif self.path == "/tui/show-toast":
+            state["toast"] = body["message"]
         elif state.get("refuses"):
             self._respond("no such model", 400)
             return
         else:
             conversation = state["conversations"][self.path.split("/")[2]]
             conversation["texts"] += [part["text"] for part in body["parts"]]
+            state["agent"] = body.get("agent")
             response = None
         STATE.write_text(json.dumps(state))
         self._respond(response)

@@ -7,6 +7,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -133,6 +134,36 @@ def test_resumed_conversation_receives_the_wake(home: Path, open_terminal: Open,
     [session] = found(home)
     assert deliver(session) == Result(states.WRITTEN)
     assert read_state(home)["conversations"] == {"ses_old": {"updated": 1, "texts": [TEXT]}}
+
+
+@pytest.mark.parametrize(
+    ("words", "last", "is_resumed", "expected"),
+    [
+        ((), None, False, None),
+        (("--agent=plan",), None, False, "plan"),
+        ((), "docs", False, "docs"),
+        (("--agent", "plan"), "build", False, "build"),
+        (("--continue",), "plan", True, "plan"),
+        (("--continue", "--agent", "plan"), "build", True, "plan"),
+        (("--continue", "--agent", "removed"), "plan", True, "plan"),
+    ],
+)
+def test_a_wake_keeps_the_agent_and_shows_it(
+    home: Path,
+    open_terminal: Open,
+    words: tuple[str],
+    last: str | None,
+    is_resumed: bool,
+    expected: str | None,
+) -> None:
+    """`last` is the agent of the last message, which a resumed conversation got before opencode started."""
+    open_terminal("--port", "0", *words)
+    used = {"updated": 1 if is_resumed else (time.time() + 60) * 1_000, "texts": ["Hello"], "agent": last}
+    write_state(home, conversations={"ses_a": used} if last else {})
+
+    assert deliver(found(home)[0]) == Result(states.WRITTEN)
+    assert read_state(home)["agent"] == expected
+    assert (expected or "default") in read_state(home)["toast"]
 
 
 def test_delivery_failures_are_reported(home: Path, open_terminal: Open) -> None:

@@ -6,6 +6,8 @@ is on screen. A session therefore represents one opencode process and its termin
 A wake-up prompt goes to the conversation used most recently since the process started. If none has been used,
 the prompt starts a new conversation and opencode switches to it. A joined session reports its conversation
 itself, so that several can work in one directory.
+
+A prompt runs as the default agent unless it names one, so a wake names the agent that the user last used.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import os
 from base64 import b64encode
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from itertools import pairwise
@@ -68,7 +70,8 @@ class _StatusError(_RequestError):
 
 
 class _Time(msgspec.Struct, frozen=True):
-    updated: float
+    created: float = 0
+    updated: float = 0  # Messages have none.
 
 
 class _Conversation(msgspec.Struct, frozen=True):
@@ -80,8 +83,16 @@ class _Part(msgspec.Struct, frozen=True):
     text: str = ""
 
 
-class _Author(msgspec.Struct, frozen=True):
+class _Author(msgspec.Struct, frozen=True, rename={"prompt_id": "parentID"}):
     role: str
+    time: _Time
+    agent: str | None = None
+    prompt_id: str | None = None  # The user's message that this one replies to.
+
+
+class _Agent(msgspec.Struct, frozen=True):
+    name: str
+    mode: str
 
 
 class _Message(msgspec.Struct, frozen=True):
@@ -189,7 +200,7 @@ def resumed_conversation(session: Session, argv: list[str]) -> str | None:
     if "--fork" in argv:
         return ""
     if _CONTINUES.isdisjoint(argv):
-        return _named(argv) or ""
+        return _value_of(_NAMES, argv) or ""
     with suppress(_RequestError):
         return next((each.id for each in _conversations(session, 1)), "")
     return None
@@ -208,10 +219,11 @@ def _prompt(session: Session, text: str) -> Result:
         return Result(states.LOST, "owner_ended")
     try:
         current = _current_conversation(session)
+        agent = _agent(session, current)
         conversation = current or _request(session.address, "/session", _Conversation, {}).id
     except (_RequestError, *PROCESS_ERRORS):
         return Result(states.NOT_READY, "no_inbox")
-    prompt = {"parts": [{"type": "text", "text": text}]}
+    prompt = {"parts": [{"type": "text", "text": text}], **({"agent": agent} if agent else {})}
     try:
         _request(
             session.address, f"/session/{conversation}/prompt_async", type(None), prompt, HOOK_SECONDS_MAX
@@ -222,9 +234,12 @@ def _prompt(session: Session, text: str) -> Result:
         return Result(states.NOT_READY, f"inbox_refused: {error}")
     except _RequestError:
         return Result(states.STAGED, "inbox_silent")
-    if current is None:
-        with suppress(_RequestError):
+    with suppress(_RequestError):
+        if current is None:
             _request(session.address, "/tui/select-session", bool, {"sessionID": conversation})
+        # The server does not know what the terminal has selected since, so the user must see the choice.
+        notice = f"This wake runs as {agent or 'the default agent'}. Tab counts after your next message."
+        _request(session.address, "/tui/show-toast", bool, {"message": notice, "variant": "info"})
     return Result(states.WRITTEN)
 
 
@@ -237,12 +252,36 @@ def _current_conversation(session: Session) -> str | None:
     last = next(iter(_conversations(session, 1)), None)
     if last is not None and (last.time.updated >= process.create_time() * 1_000 or _CONTINUES & {*argv}):
         return last.id
-    return _named(argv)
+    return _value_of(_NAMES, argv)
 
 
-def _named(argv: list[str]) -> str | None:
+def _agent(session: Session, conversation: str | None) -> str | None:
+    """Return the agent, such as `plan`, that the user is last known to have selected. None is the default.
+
+    As in the terminal, `--agent` overrides a resumed conversation's agent, and a removed one is ignored.
+    """
+    process = psutil.Process(session.pid)
+    choices = [_value_of(["--agent"], running_programs.words(process))]
+    if conversation and (prompt := _last_prompt(session, conversation)):
+        is_since_start = prompt.time.created >= process.create_time() * 1_000
+        choices.insert(0 if is_since_start else 1, prompt.agent)
+    known = {
+        each.name for each in _request(session.address, "/agent", list[_Agent]) if each.mode != "subagent"
+    }
+    return next((name for name in choices if name in known), None)
+
+
+def _last_prompt(session: Session, conversation: str) -> _Author | None:
+    path = f"/session/{conversation}/message"
+    last = next((each.info for each in _request(session.address, f"{path}?limit=1", list[_Message])), None)
+    if last and last.prompt_id:  # A reply may be from another agent, such as the one that summarizes.
+        return _request(session.address, f"{path}/{last.prompt_id}", _Message).info
+    return last
+
+
+def _value_of(option: Container[str], argv: list[str]) -> str | None:
     words = [part for word in argv for part in word.split("=", 1)]
-    return next((after for word, after in pairwise(words) if word in _NAMES), None)
+    return next((after for word, after in pairwise(words) if word in option), None)
 
 
 def _exists(session: Session) -> bool:
