@@ -47,3 +47,10 @@ def test_both_versions_ask_before_a_command(tmp_path):
 )
 def test_the_users_rules_for_commands_come_last_in_version_2(tmp_path, files, expected):
     assert list(rules(tmp_path, files)["shell *"].items()) == expected
+
+
+def test_the_users_denials_of_other_tools_do_not_become_questions(tmp_path):
+    found = rules(tmp_path, {OWN: {"permission": {"edit": {"*.env": "deny"}, "webfetch": "deny"}}})
+
+    assert list(found["edit *"].items()) == [("*", "ask"), ("*.env", "deny")]
+    assert (found["webfetch *"], found["websearch *"]) == ({"*": "deny"}, {"*": "ask"})

@@ -22,6 +22,14 @@ _OPENCODE_ASKS_FOR: Final = ("bash", "edit", "webfetch", "websearch", "*_*")
 _OPENCODE_EDITS: Final = ("write", "patch")
 # These tools of version 2 never ask, and can run a project's set-up command or load other settings.
 _OPENCODE_DENIES: Final = ("opencode_worktree_create", "opencode_session_move")
+# The tools of version 2 that ask, each with the names that a rule may give it.
+_OPENCODE_NAMES: Final = {
+    "shell": ("shell", "bash"),
+    "edit": ("edit",),
+    "webfetch": ("webfetch",),
+    "websearch": ("websearch",),
+}
+_Rule = tuple[str, str, Any]  # a tool, a pattern and an effect
 
 
 def read(program: AgentProgram, environ: Mapping[str, str]) -> Settings:
@@ -61,37 +69,41 @@ def asking_opencode(
         previous = rules.pop(key, "ask")
         rules[key] = previous if is_enabled else "deny"
     rules |= {f"{tool} *": "deny" for tool in _OPENCODE_DENIES}
-    rules["shell *"] = _shell_rules(environ, project)
+    rules["shell *"] = "ask"
+    own = list(_own_rules(environ, project))
+    for tool in _OPENCODE_NAMES:
+        if rules.get(f"{tool} *") == "ask":
+            rules[f"{tool} *"] = _asking_first(tool, own)
     # In opencode the last matching rule wins, so ours must come before the user's. Listing a rule under
     # `tools` moves it to the front. The key `NAME *` matches the tool without replacing the user's `NAME`.
     added = {"tools": dict.fromkeys(rules, True), "permission": rules}
     return {INLINE_SETTINGS: json.dumps(merged(added, parse(environ.get(INLINE_SETTINGS, ""))))}
 
 
-def _shell_rules(environ: Mapping[str, str], project: Path) -> Settings:
-    """Return the rules for commands in opencode 2, which calls the tool `shell`.
+def _asking_first(tool: str, own: list[_Rule]) -> Settings:
+    """Return a rule that asks about `tool`, followed by the user's `own` rules for it.
 
-    It applies our settings after all of the user's, so their rules are repeated after the one that asks.
+    They are repeated because version 2 applies our settings after all of the user's.
     """
-    *own, inline = _layers(OPENCODE, environ)
-    directories = (project, project / ".opencode")
-    in_project = [read_file(each / name) for each in directories for name in OPENCODE.settings_files[1:]]
     rules = {"*": "ask"}
-    for layer in (*own, *in_project, inline):
-        for tool, pattern, effect in _opencode_rules(layer):
-            if tool == "bash" or fnmatchcase("shell", tool.removesuffix(" *")):
-                rules.pop(pattern, None)  # the order matters
-                rules[pattern] = effect
+    for name, pattern, effect in own:
+        if any(fnmatchcase(each, name.removesuffix(" *")) for each in _OPENCODE_NAMES[tool]):
+            rules.pop(pattern, None)  # the order matters
+            rules[pattern] = effect
     return rules
 
 
-def _opencode_rules(settings: Settings) -> Iterator[tuple[str, str, Any]]:
-    """Yield the tool, pattern and effect of each permission rule, in the formats of both versions."""
-    yield from ((tool, "*", "deny") for tool, is_on in table(settings, "tools").items() if not is_on)
-    for tool, rule in _by_pattern(settings.get("permission")).items():
-        yield from ((tool, pattern, effect) for pattern, effect in _by_pattern(rule).items())
-    for rule in map(table, settings.get("permissions") or ()):
-        yield str(rule.get("action")), str(rule.get("resource")), rule.get("effect")
+def _own_rules(environ: Mapping[str, str], project: Path) -> Iterator[_Rule]:
+    """Yield the user's permission rules for opencode in order, from the formats of both versions."""
+    *own, inline = _layers(OPENCODE, environ)
+    directories = (project, project / ".opencode")
+    in_project = [read_file(each / name) for each in directories for name in OPENCODE.settings_files[1:]]
+    for settings in (*own, *in_project, inline):
+        yield from ((tool, "*", "deny") for tool, is_on in table(settings, "tools").items() if not is_on)
+        for tool, rule in _by_pattern(settings.get("permission")).items():
+            yield from ((tool, pattern, effect) for pattern, effect in _by_pattern(rule).items())
+        for rule in map(table, settings.get("permissions") or ()):
+            yield str(rule.get("action")), str(rule.get("resource")), rule.get("effect")
 
 
 def _by_pattern(rule: object) -> Settings:
