@@ -66,6 +66,7 @@ def test_status_tells_the_sender_to_relay_a_decision(store, machine):
 
 @pytest.mark.parametrize("queue", ["agent-limits", "q.landing", "q.forge"])
 def test_the_swarms_own_tasks_are_out_of_reach(store, machine, queue):
+    store.define_queue("q.landing")
     store.define_queue(queue)
     for task_id in ("leased", "ready"):
         store.enqueue(queue=queue, kind="k", brief={}, task_id=task_id)
@@ -87,6 +88,15 @@ def test_the_swarms_own_tasks_are_out_of_reach(store, machine, queue):
         assert agent.call(tool, **arguments)["code"] == "forbidden", tool
     assert agent.call("note", text="It is urgent.", queue=queue) == "Noted."
     assert [task.state for task in store.overview(queue).tasks] == ["leased", "ready"]
+
+
+def test_an_applications_queue_with_a_similar_name_stays_open(store, machine):
+    store.define_queue("pages.landing")
+    agent = machine.start(ignores, tools="joined-all")
+
+    agent.call("enqueue", queue="pages.landing", kind="k", brief={}, task_id="t")
+
+    assert store.task("t").queue == "pages.landing"
 
 
 def test_a_pipelines_question_is_ordinary_and_gets_its_author(store, machine):

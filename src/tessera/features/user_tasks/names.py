@@ -91,11 +91,6 @@ def helper_queues(swarms: Collection[str]) -> set[str]:
     return {name + suffix for name in swarms for suffix in (LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX)}
 
 
-def is_internal_queue(name: str) -> bool:
-    """Return True if `name` is that of a queue in which swarms keep their own tasks."""
-    return name == LIMITS_QUEUE or name.endswith((LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX))
-
-
 def short_title(title: str, brief: Any) -> str:
     """Shorten an auto-generated `title` to the first line of the task's input, `brief`.
 

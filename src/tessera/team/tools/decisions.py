@@ -7,13 +7,15 @@ Why: docs/decisions/questions.md#agents-answer-only-ordinary-questions
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from typing import Any
 
 from tessera.core.errors import Forbidden, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.purposes import is_for_person
-from tessera.features.user_tasks.names import is_internal_queue
+from tessera.features.user_tasks.names import LIMITS_QUEUE, helper_queues, with_landings
+from tessera.library import Tessera
 from tessera.mcp.delegation import ask_user
 from tessera.mcp.tool_catalog import Tool, internal
 from tessera.team.leases.agent_session import AgentSession
@@ -31,8 +33,8 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
         asked = await agent.execute(internal("question"), {"question_id": arguments["question_id"]})
         if is_for_person(asked.purpose, asked.subject):
             raise Forbidden("only a person may answer this question", next=ask_user(asked.question_id))
-    for queue in await _queues(agent, arguments):
-        if is_internal_queue(queue) and queue not in session.member.queues:
+    for queue in await _queues(agent, arguments) - {*session.member.queues}:
+        if queue == LIMITS_QUEUE or await asyncio.to_thread(_is_helper_queue, session.store(), queue):
             raise Forbidden(
                 f"only the swarm works on the tasks of the queue {queue}, which hold people's approvals",
                 next="Do not retry. If one of them waits for the user, ask them to run: tessera answer",
@@ -40,14 +42,18 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
     return await agent.execute(tool, arguments)
 
 
-async def _queues(agent: AgentSession, arguments: dict[str, Any]) -> list[str]:
+def _is_helper_queue(store: Tessera, queue: str) -> bool:
+    return "." in queue and queue in helper_queues(with_landings({each.name for each in store.queues()}))
+
+
+async def _queues(agent: AgentSession, arguments: dict[str, Any]) -> set[str]:
     """Return the queues in which a request claims or adds tasks, or uses a lease that is not the agent's."""
     parts = [arguments, arguments.get("task"), *arguments.get("children", ())]
     queues = [str(part.get("queue")) for part in parts if isinstance(part, dict)]
     if "fencing_token" in arguments and arguments["task_id"] not in agent.leases:
         with suppress(NotFound):  # the operation reports it
             queues.append((await agent.execute(internal("task"), {"task_id": arguments["task_id"]})).queue)
-    return [*queues, *(arguments.get("queues") or ())]
+    return {*queues, *(arguments.get("queues") or ())}
 
 
 async def _resume(agent: AgentSession, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
