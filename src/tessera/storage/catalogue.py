@@ -13,6 +13,8 @@ three optional files adapt it, matching statements by name:
 - `statements_postgres.sql` and `statements_d1.sql` replace a statement on that database.
 - `locks_postgres.sql` holds SQL that locks the rows which a query is about to read.
 
+A subpackage's `fragments.sql` names conditions that several of its statements include, as `{name}`.
+
 A statement marked `-- rows: as arrays` writes many rows at once. PostgreSQL receives an array for each
 parameter. D1 receives one JSON array, which the SQL reads as the table `given_rows`. SQLite runs the
 statement once per row.
@@ -179,7 +181,11 @@ def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Bloc
         path = package / feature / f"{stem}.sql"
         if not path.exists():
             continue
-        _, *parts = _NAME.split(path.read_text(encoding="utf-8"))
+        source = path.read_text(encoding="utf-8")
+        fragments = {} if stem == "fragments" else _blocks([feature], package, "fragments")
+        for name, fragment in fragments.items():
+            source = source.replace(f"{{{name}}}", _sql(fragment.text))
+        _, *parts = _NAME.split(source)
         for name, text in zip(parts[::2], parts[1::2], strict=True):
             if name in blocks:
                 raise ValueError(f"statement {name} is defined twice")

@@ -80,7 +80,7 @@ SQLITE = Dialect(None, "?", (*_SQLITE_AND_D1, _ONE_ROW))
 D1 = Dialect("d1", "?", (*_SQLITE_AND_D1, words("given_rows", "json_each(?)")))
 
 _ITEMS = r"json_array_elements_text(cast(\g<list> as json))"
-_LIST = r"\((?P<list>:\w+)\)"
+_LIST = r"\((?P<list>:\w+|\w+\.\w+)\)"  # a parameter or a column
 _ARGUMENTS = r"(\((?:[^()]|\([^()]*\))*\))"  # with at most one level of nested calls
 POSTGRES = Dialect(
     "postgres",

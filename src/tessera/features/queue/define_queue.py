@@ -13,7 +13,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue import queue_settings
-from tessera.features.queue.limits import task_groups
+from tessera.features.queue.limits import lines, task_groups
 from tessera.features.queue.models import DefineQueue, QueueConfig, QueueRef
 from tessera.features.queue.rows import QueueRow
 from tessera.features.queue.state import tasks
@@ -35,6 +35,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     before = queue_settings.defaults() if queue is None else queue_settings.read(tx, [queue])[0]
     changes = {name: value for name, value in asdict(request).items() if value is not UNSET}
     after = {**before, **changes}
+    calls = lines.affected_by_pause(tx, [number]) if queue and after["paused"] and not queue.paused else []
     runtime.reach("define_queue.read")
 
     queue_settings.save(tx, number, after)
@@ -45,6 +46,7 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     caller.record(tx, "queue_defined", number)
     if after["paused"] != before["paused"]:
         _note_pause(tx, caller, number, after["paused"])
+    lines.call(tx, calls)
     runtime.reach("define_queue.written")
     return _config(after)
 
@@ -87,12 +89,14 @@ def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *,
     queue = tasks.accessible_queue(tx, caller, name)
     (before,) = queue_settings.read(tx, [queue])
     after = {**before, "paused": paused}
+    calls = lines.affected_by_pause(tx, [queue.queue]) if paused and not queue.paused else []
     runtime.reach("pause_queue.read")
     if paused == queue.paused:
         return _config(after)
 
     queue_settings.save(tx, queue.queue, after)
     _note_pause(tx, caller, queue.queue, paused)
+    lines.call(tx, calls)
     runtime.reach("pause_queue.written")
     return _config(after)
 

@@ -1,7 +1,7 @@
 """The line of tasks whose steps wait for a shared limit.
 
 A task keeps its place while it is suspended, and is called (woken) when its turn comes. If it does not ask
-again within `CALL_SECONDS`, those behind it may pass.
+again within `CALL_SECONDS`, those behind it may pass. They pass immediately if it cannot be claimed.
 
 Why: docs/decisions/applications.md#limits-on-steps
 """
@@ -67,6 +67,16 @@ def call(tx: Transaction, places: Iterable[Place]) -> None:
     if uncalled := [replace(place, due_at=tx.now) for place in places if place.due_at > tx.now]:
         tx.save_any("call_place", uncalled)
         _wake_called(tx, {place.queued_in for place in uncalled if place.queued_in})
+
+
+def affected_by_pause(tx: Transaction, queues: Collection[int], resource: str = "") -> list[Place]:
+    """Return the tasks to `call` when `queues`, or a kind or `resource` in them, are about to be paused.
+
+    A line may be relying on a task that the pause stops, so the first task of each kind in each queue asks
+    again. Those that are paused do so when the pause ends.
+    """
+    names = [row.value for row in tx.all("lines_of_queues", queues=json_text(sorted(queues)))]
+    return tx.all("first_of_lanes", resources=json_text(names), paused=resource, now=tx.now) if names else []
 
 
 def next_params(permits: Collection[str], now: int) -> dict[str, object]:

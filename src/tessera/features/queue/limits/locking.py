@@ -39,6 +39,11 @@ def _waiter_locks(request: Any) -> Iterator[Lock]:
         yield from (SHARED_RULES, Lock(Kind.PERMITS, ("waiter", request.task_id)))
 
 
+def _lines(params: Any) -> Iterator[Lock]:
+    for name in msgspec.json.decode(params.resources):
+        yield from (SHARED_RULES, Lock(Kind.PERMITS, ("resource", name)))
+
+
 def _may_share(planner: Planner, claim: Any) -> bool:
     rules = planner.recall("shared_rules")
     queues = (planner.recall("queue_named", name=name) for name in (claim.queue, *(claim.queues or ())))
@@ -96,6 +101,7 @@ POSTGRES = Hints(
     tasks_of_writes={"wake_called": "called_sleepers"},
     operation_locks={
         "hold_shared_rules": _shared_rules,
+        "first_of_lanes": _lines,
         "label_budgets_to_change": _budget_rules,
         "budget_to_change": _budget,
         **dict.fromkeys(("spending_of_label", "spending_of_queue", "spending_of_family"), _total),
@@ -114,4 +120,4 @@ POSTGRES = Hints(
         **dict.fromkeys(("next_grouped", "limits_due", "resource_states_unless_locked"), Kind.RESOURCE_USAGE),
     },
 )
-D1 = Hints(may_change=frozenset({"budgets_to_review"}))
+D1 = Hints(may_change=frozenset({"budgets_to_review", "lines_of_queues", "first_of_lanes"}))

@@ -17,7 +17,7 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.limits import lines, reservations, resources, waiting
 from tessera.features.queue.limits.resources import TOGETHER
-from tessera.features.queue.limits.rows import LimitStateRow
+from tessera.features.queue.limits.rows import LimitStateRow, Place
 from tessera.features.queue.limits.rules import Rules, SharedRules
 from tessera.features.queue.limits.shared_limits import matching_limits
 from tessera.features.queue.limits.shared_usage import SharedResources
@@ -48,6 +48,7 @@ class Pause(Struct, frozen=True):
     paused_until: int
     reason: str | None
     sharing: tuple[QueueRow, ...] = ()  # the other queues that use the resource, if it is shared
+    calls: tuple[Place, ...] = ()  # the tasks in lines for shared limits that must ask again
 
 
 def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineLimit) -> QueueLimit:
@@ -133,7 +134,7 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
         for row in usage.rows.values():
             if row.queue in queues and (row.paused_until or 0) > pauses[0].paused_until:
                 if caller.admin and grants.sees_queue(caller, queues[row.queue].name):
-                    shortened = structs.replace(pauses[0], queue=row.queue, sharing=())
+                    shortened = structs.replace(pauses[0], queue=row.queue, sharing=(), calls=())
                     by_queue[queues[row.queue]] = [shortened]
                 else:
                     until = max(until, row.paused_until or 0)
@@ -191,7 +192,9 @@ def planned(
             assert row is not None
             pauses.append(Pause(queue.queue, resource, kind, before, row.reason, sharing))
         else:
-            pauses.append(Pause(queue.queue, resource, kind, until, reason, sharing))
+            queues = [each.queue for each in (queue, *sharing)]
+            calls = lines.affected_by_pause(tx, queues, resource) if before <= tx.now < until else ()
+            pauses.append(Pause(queue.queue, resource, kind, until, reason, sharing, tuple(calls)))
     return pauses
 
 
@@ -203,6 +206,7 @@ def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause])
     tx.save_all("pause_starts", pauses)
     for pause in pauses:
         tx.alarm(queue.queue, pause.paused_until)
+        lines.call(tx, pause.calls)
         caller.record(
             tx,
             "starts_paused",

@@ -700,17 +700,41 @@ delete from permits where resource = :resource and permit in (
 
 -- name: line_front
 -- row: Place
--- List the first unfinished tasks that wait for a resource, except those that have missed their call.
+-- List the first unfinished tasks that wait for a resource, except those that have missed their call or are paused.
 select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting,
-  case when t.state <> 1 then t.queue end as queued_in
+  case when t.state <> 1 then t.queue end as queued_in, case when not {has_room} then t.lane end as full_lane
 from places w cross join tasks t on t.serial = w.serial
 where w.resource = :resource and w.is_waiting = 1 and w.due_at + :call_us > coalesce(server_now, :now) and t.state < 3
+  and {is_callable}
 order by w.priority desc, w.turn, w.joined_at, w.serial limit :limit;
+
+-- name: lines_of_queues
+-- row: Text
+-- List the resources for which tasks of `queues` (a JSON array) wait.
+select distinct w.resource as value from places w
+where w.is_waiting = 1 and (select t.queue from tasks t where t.serial = w.serial and t.state < 3) in integers(:queues) order by 1;
+
+-- name: first_of_lanes
+-- row: Place
+-- List the first uncalled task of each lane in the lines for `resources` (a JSON array). A lane's tasks that use
+-- `paused`, or that cannot run, are counted separately.
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting, w.queued_in,
+  null::bigint as full_lane
+from (
+  select n.resource, n.serial, n.permit, n.tenant, n.priority, n.turn, n.joined_at, n.due_at, n.is_waiting,
+    case when t.state <> 1 then t.queue end as queued_in, row_number() over (
+      partition by n.resource, t.lane, {is_callable},
+        exists (select 1 from json_each(t.uses) j where substr(j.value, 2) = :paused)
+      order by n.priority desc, n.turn, n.joined_at, n.serial) as position
+  from places n cross join tasks t on t.serial = n.serial
+  where n.resource in texts(:resources) and n.is_waiting = 1 and n.due_at + 0 > :now and t.state < 3) w
+where w.position = 1 order by w.resource, w.serial;
 
 -- name: places_of_task
 -- row: Place
 -- List a leased task's places in lines.
-select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting, null::bigint as queued_in
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting, null::bigint as queued_in,
+  null::bigint as full_lane
 from places w where w.serial = (select serial from tasks where task_id = :task_id) order by w.resource;
 
 -- name: last_turn_of_tenant
@@ -730,17 +754,34 @@ on conflict (serial, resource) do update set permit = excluded.permit, due_at = 
 update places set due_at = :due_at where serial = :serial and resource = :resource;
 
 -- name: call_next
--- Call the first uncalled task in the line for each resource of a permit that is about to be returned.
+-- Call the first uncalled task in the line for each resource of a permit that is about to be returned, and the first
+-- that can run. If they differ, the former is claimed as soon as it can be. 50 is `FRONT_TASKS_MAX`.
 update places set due_at = :now where (serial, resource) in (
-  select (select n.serial from places n cross join tasks u on u.serial = n.serial
-    where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and u.state < 3
-    order by n.priority desc, n.turn, n.joined_at, n.serial limit 1), p.resource
-  from permits p where p.permit = :permit and p.serial = :serial and p.ended_at is null);
+  select case when wanted.column1 = 'first' then (
+      select n.serial from places n cross join tasks u on u.serial = n.serial
+      where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and u.state < 3
+      order by n.priority desc, n.turn, n.joined_at, n.serial limit 1)
+    else (
+      select w.serial from (
+        select n.serial from places n cross join tasks t on t.serial = n.serial
+        where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and t.state < 3
+          and {is_callable}
+        order by n.priority desc, n.turn, n.joined_at, n.serial limit 50) w cross join tasks t on t.serial = w.serial
+      where {has_room} limit 1) end, p.resource
+  from permits p, (values ('first'), ('runnable')) wanted where p.permit = :permit and p.serial = :serial and p.ended_at is null);
 
 -- name: queues_next_in_line
 -- row: Scalar
--- List the queues of the first `limit` uncalled tasks that wait for the resources of `permits`, except for leased tasks.
-select t.queue as value from permits p cross join tasks t on t.serial in (
+-- List the queues of the tasks that `limit` runs of `call_next` would call for `permits`, except for leased tasks.
+select c.queue as value from permits p cross join tasks c on c.serial in (
+  select w.serial from (
+    select n.serial from places n cross join tasks t on t.serial = n.serial
+    where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > :now and t.state < 3 and {is_callable}
+    order by n.priority desc, n.turn, n.joined_at, n.serial limit 50 + :limit) w cross join tasks t on t.serial = w.serial
+  where {has_room} limit :limit)
+where p.permit in texts(:permits) and p.ended_at is null and c.state <> 1
+union
+select t.queue from permits p cross join tasks t on t.serial in (
   select n.serial from places n cross join tasks u on u.serial = n.serial
   where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > :now and u.state < 3
   order by n.priority desc, n.turn, n.joined_at, n.serial limit :limit)
