@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
+from tessera.core.limits import READERS_MAX
 from tessera.core.loggers import logger
 from tessera.storage.port import Overdue, Verb
 
@@ -17,6 +18,9 @@ if TYPE_CHECKING:
 log = logger("tessera.storage")
 _is_low_priority = attrgetter("low_priority")
 AGAIN = object()  # an outcome: commit the processed overdue work, then retry in the next transaction
+# A service's threads by lane. Searches that read megabytes of text wait only for each other, and so do the
+# shorter ones, which leaves readers for all other queries. Ranking holds the GIL, so more would be no faster.
+READ_THREADS: Final = {None: READERS_MAX, "long": 1, "short": 1}
 
 
 class Backlog:
@@ -78,6 +82,11 @@ class Job:
 def name_of(verb: Verb) -> str:
     """Return the name of an operation."""
     return str(getattr(verb, "__name__", verb))
+
+
+def lane_of(args: tuple[Any, ...]) -> str | None:
+    """Return the key in `READ_THREADS` for a query with these arguments. A search's request names it."""
+    return getattr(args[-1], "_read_lane", None) if args else None
 
 
 def answer(jobs: list[Job]) -> None:

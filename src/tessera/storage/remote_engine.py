@@ -11,11 +11,10 @@ from functools import partial
 from typing import Any, Protocol
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import READERS_MAX
 from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.forks import TO_REOPEN, USED_BY_PARENT, keep_alive, register_fork_hooks
-from tessera.storage.jobs import Job, answer, resolve
+from tessera.storage.jobs import READ_THREADS, Job, answer, lane_of, resolve
 from tessera.storage.port import Answer, CommitSummary, LoopWrites, Verb
 
 Deliver = Callable[[list[Job]], None]  # passes the outcomes of finished jobs to their callers
@@ -46,9 +45,9 @@ class Backend(Protocol):
 class _BaseEngine:
     """The base class of `RemoteEngine` and `RemoteLoopEngine`, which handles closing and forks."""
 
-    def __init__(self, backend: Backend, read_pool: ThreadPoolExecutor | None = None) -> None:
+    def __init__(self, backend: Backend, read_pools: Collection[Executor] = ()) -> None:
         self._backend = backend
-        self._read_pool = read_pool
+        self._read_pools = read_pools
         self._closing = threading.Lock()
         self._closed_reason: str | None = None
         register_fork_hooks(self)
@@ -62,8 +61,8 @@ class _BaseEngine:
             elif self._closed_reason is None:
                 self._closed_reason = "the store is closed"
                 self._backend.drain()
-                if self._read_pool is not None:
-                    self._read_pool.shutdown()
+                for pool in self._read_pools:
+                    pool.shutdown()
                 self._backend.close()
 
     def before_fork(self) -> None:
@@ -84,7 +83,7 @@ class _BaseEngine:
         self._closing = threading.Lock()
         if self._closed_reason is None:
             self._closed_reason = reason
-            keep_alive(self._backend, self._read_pool)
+            keep_alive(self._backend, self._read_pools)
 
 
 class RemoteEngine(_BaseEngine):
@@ -214,8 +213,8 @@ class RemoteLoopEngine(_BaseEngine):
     ) -> None:
         self.meter = meter
         self._loop = loop
-        read_pool = ThreadPoolExecutor(READERS_MAX, thread_name_prefix="tessera-read")
-        super().__init__(backend(self._deliver), read_pool)
+        self._pools = {lane: ThreadPoolExecutor(size, "tessera-read") for lane, size in READ_THREADS.items()}
+        super().__init__(backend(self._deliver), self._pools.values())
 
     def submit(self, verb: Verb, *args: Any) -> asyncio.Future[Any]:
         """Queue an operation and return a future for its result."""
@@ -233,16 +232,16 @@ class RemoteLoopEngine(_BaseEngine):
 
     def read(self, query: Verb, *args: Any) -> asyncio.Future[Any]:
         """Run a read-only operation in a worker thread."""
-        return self.compute(self._backend.reader(query, *args))
+        return self.compute(self._backend.reader(query, *args), lane_of(args))
 
-    def compute(self, work: Callable[[], Any]) -> asyncio.Future[Any]:
+    def compute(self, work: Callable[[], Any], lane: str | None = None) -> asyncio.Future[Any]:
         """Run a function in a worker thread."""
         notice_fork()
         if self._closed_reason is not None:
             future: asyncio.Future[Any] = self._loop.create_future()
             future.set_exception(Unavailable(self._closed_reason, definite=True))
             return future
-        return self._loop.run_in_executor(self._read_pool, work)
+        return self._loop.run_in_executor(self._pools[lane], work)
 
     def watch(self, callback: Callable[[CommitSummary], None]) -> None:
         """Call `callback` on the loop after each commit, by any process, that changed something."""

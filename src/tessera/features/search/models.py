@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import ClassVar, Literal
 
 from tessera.core.models import Answer, Model
 from tessera.features.data.recall.models import SCENTS_DEFAULT, Scents
@@ -18,6 +18,8 @@ class Search(Model, frozen=True):
     limit: Scents = SCENTS_DEFAULT
     after: str | None = None
     """The `next` of an earlier response, to search only what that one did not reach."""
+
+    _read_lane: ClassVar[str] = "long"
 
 
 class SearchHit(Answer, frozen=True):
@@ -49,3 +51,15 @@ class SearchHits(Answer, frozen=True):
     """False if the key lacks the `store` scope, so that only results and notes were searched."""
     next: str | None
     """Set if older results, notes or feed items were not searched. Pass it as `after` to search them."""
+    scanned: int | None = None
+    """How many results, notes and feed items this call ranked. Older services omit it."""
+
+    def coverage(self, after: str | None = None) -> str:
+        """Say how little was ranked, or return an empty string if everything was.
+
+        Args:
+            after: The cursor that the search was given.
+        """
+        number = "some" if self.scanned is None else f"{self.scanned:,}"
+        which = "older" if after else "of the newest"
+        return f"Ranked only {number} {which} results, notes and feed items." if after or self.next else ""

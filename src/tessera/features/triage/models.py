@@ -80,6 +80,12 @@ class TaskFilter(_IdFilter, frozen=True):
     max_priority: Priority | None = None
     """Only tasks with at most this priority."""
 
+    @property
+    def _read_lane(self) -> str | None:
+        """The lane in which a search with this filter waits. Plain listings have none."""
+        ranges = {self.since, self.until, self.min_priority, self.max_priority} - {None}
+        return "long" if self.text else "short" if self.error or self.cause or self.worker or ranges else None
+
 
 class FindTasks(TaskFilter, frozen=True):
     """A request for a page of matching tasks. Pass the previous page's `next` as `after`.

@@ -32,11 +32,11 @@ from queue import SimpleQueue
 from typing import Any, Final
 
 from tessera.core.errors import Unavailable
-from tessera.core.limits import BATCH_OPERATIONS_MAX, BUSY_SECONDS_MAX, READERS_MAX, SECOND_US
+from tessera.core.limits import BATCH_OPERATIONS_MAX, BUSY_SECONDS_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.fork_detection import notice_fork
 from tessera.storage.forks import USED_BY_PARENT, forbid_reopen, register_fork_hooks
-from tessera.storage.jobs import AGAIN, Job, answer, resolve
+from tessera.storage.jobs import AGAIN, READ_THREADS, Job, answer, lane_of, resolve
 from tessera.storage.port import CommitSummary, Verb
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.connection import Busy
@@ -64,7 +64,7 @@ class LoopEngine:
         self._writer = Writer(path, runtime, on_loop=True)
         self.meter = self._writer.wal.meter
         self._readers = Readers(path, runtime, self._writer)
-        self._pool = ThreadPoolExecutor(READERS_MAX, thread_name_prefix="tessera-read")
+        self._pools = {lane: ThreadPoolExecutor(size, "tessera-read") for lane, size in READ_THREADS.items()}
         self._checkpointer = Checkpointer(path)
         self._loop = loop
         self._queue: deque[Job] = deque()  # waiting to run
@@ -105,16 +105,16 @@ class LoopEngine:
 
     def read(self, query: Verb, *args: Any) -> asyncio.Future[Any]:
         """Run a read-only operation in a worker thread."""
-        return self.compute(partial(self._readers.read, query, *args))
+        return self.compute(partial(self._readers.read, query, *args), lane_of(args))
 
-    def compute(self, work: Callable[[], Any]) -> asyncio.Future[Any]:
+    def compute(self, work: Callable[[], Any], lane: str | None = None) -> asyncio.Future[Any]:
         """Run a function in a worker thread."""
         notice_fork()
         if self._closed:
             future: asyncio.Future[Any] = self._loop.create_future()
             future.set_exception(Unavailable(self._closed_reason, definite=True))
             return future
-        return self._loop.run_in_executor(self._pool, work)
+        return self._loop.run_in_executor(self._pools[lane], work)
 
     def watch(self, callback: Callable[[CommitSummary], None]) -> None:
         """Register a callback to run on the loop after each commit that changed something."""
@@ -150,7 +150,8 @@ class LoopEngine:
         self._low_priority.clear()
         for job in left:
             job.outcome = Unavailable("the store was closed before the operation ran", definite=True)
-        self._pool.shutdown()
+        for pool in self._pools.values():
+            pool.shutdown()
         self._checkpointer.close()
         self._readers.close()
         self._writer.close()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Literal
+from typing import Annotated, ClassVar, Final, Literal
 
 from msgspec import Meta
 
@@ -28,11 +28,13 @@ class SearchNouns(Model, frozen=True):
     bucket: Name | None = None
     limit: Scents = SCENTS_DEFAULT
 
+    _read_lane: ClassVar[str] = "short"
+
 
 class NounScent(Answer, frozen=True):
     """One search result: the title and a short summary of a stored JSON record or file.
 
-    The title and summary together are at most 600 bytes (about 150 tokens). For a record, `ref` is
+    The title and summary together are at most 600 bytes and an estimated 150 tokens. For a record, `ref` is
     `store/key` and `bucket` is null. For a file, `ref` is `bucket/key` and `store` is null. `size` is in
     bytes.
     """
@@ -45,7 +47,7 @@ class NounScent(Answer, frozen=True):
     summary: str
     """The sentence that matches best, with the text around it."""
     tokens: int
-    """The number of tokens in the title and summary."""
+    """The size of the title and summary in tokens of four bytes. A model needs more for logs and tables."""
     size: int
     sha256: str
     version: int
@@ -136,6 +138,8 @@ class MatchReflex(Model, frozen=True):
 
     query: Query
     limit: Scents = SCENTS_DEFAULT
+
+    _read_lane: ClassVar[str] = "short"
 
 
 class ReflexMatch(Answer, frozen=True):
