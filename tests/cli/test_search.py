@@ -45,8 +45,37 @@ def test_an_incomplete_search_can_be_continued(cli, store, monkeypatch):
     store.define_queue("q")
     finish(store, "old", {}, "one needle")
     finish(store, "new", {}, "hay")
+    finish(store, "newer", {}, "another needle")
+    result = cli("search", "--", "--needles")
 
-    assert "one needle" in follow(cli, cli("search", "--", "--needles").stderr)
+    assert result.output.startswith("Ranked only 1 of the newest results, notes and feed items.\n")
+    assert "one needle" not in result.output
+    assert "one needle" in follow(cli, result.stderr)
+
+
+@pytest.mark.parametrize("flags", [[], ["--ranked"]])
+def test_a_search_continues_until_a_match_is_close(cli, store, monkeypatch, flags):
+    monkeypatch.setattr(scan, "SCANNED_ITEMS_MAX", 1)
+    store.define_queue("q")
+    for task_id, output in {"old": "the needle is rusty", "weak": "a needle", "new": "hay"}.items():
+        finish(store, task_id, {}, output)
+    result = cli("search", "Why do needles rust and get rusty?", *flags)
+
+    assert re.findall(r"Ranked only (\d)", result.output) == ["1", "2"]
+    assert re.findall("is rusty|a needle", result.stdout) == ["is rusty", "a needle"]
+    assert "--after" not in result.output
+
+
+def test_a_program_pages_through_a_search_itself(cli, store, monkeypatch):
+    monkeypatch.setattr(scan, "SCANNED_ITEMS_MAX", 1)
+    store.define_queue("q")
+    finish(store, "old", {}, "needle")
+    finish(store, "new", {}, "hay")
+    first = cli.json("search", "needle", "--ranked")
+    second = cli.json("search", "needle", "--ranked", "--after", first["next"])
+
+    assert (first["hits"], first["scanned"]) == ([], 1)
+    assert ([hit["ref"] for hit in second["hits"]], second["next"]) == (["old"], None)
 
 
 def test_an_older_service_still_lists_tasks(cli, store, monkeypatch):

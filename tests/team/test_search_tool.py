@@ -85,9 +85,12 @@ def test_an_incomplete_search_says_how_to_continue(store, monkeypatch):
     monkeypatch.setattr(scan, "SCANNED_ITEMS_MAX", 1)
     finish(store, "old", {}, "needle")
     finish(store, "new", {}, "hay")
-    after = re.search(r'after "(.+)"', call(store, query="needle"))[1]
+    first = call(store, query="needle")
+    second = call(store, query="needle", after=re.search(r'after "(.+)"', first)[1])
 
-    assert "result:old" in call(store, query="needle", after=after)
+    assert first.startswith("[Ranked only 1 of the newest results")
+    assert second.startswith("[Ranked only 1 older results")
+    assert "result:old" in second
 
 
 def test_wrong_refs_are_errors(store, lease):

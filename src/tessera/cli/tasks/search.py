@@ -99,7 +99,7 @@ def find(
             raise click.UsageError(f"--ranked cannot be used with {task_flags or 'an empty search'}")
         found = best_matches.find(store, query, hits_max, after)
         emit(found)
-        best_matches.explain(found, query)
+        best_matches.explain(found, query, after)
         return
     if words:
         filters["text"] = " ".join(filter(None, (*words, filters["text"])))

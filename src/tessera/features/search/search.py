@@ -32,7 +32,7 @@ def search(tx: Transaction, runtime: Runtime, caller: Caller, request: Search) -
     has_store = "store" in caller.scopes
     query = _shortened(request.query.strip())
     if not query:
-        return SearchHits([], has_store, None)
+        return SearchHits([], has_store, None, 0)
     limit = request.limit
     scan = Scan(tx, caller, request.after)
     items = list(scanned_hits.read(tx, scan))
@@ -44,7 +44,7 @@ def search(tx: Transaction, runtime: Runtime, caller: Caller, request: Search) -
     if room := limit - len(hits):
         own = scanned_hits.find(tx, caller, query, [item for item in items if item.is_own], room)
         hits += _best([*own, *filter(_is_own_record, found)], room)
-    return SearchHits(hits, has_store, scan.next)
+    return SearchHits(hits, has_store, scan.next, len(items))
 
 
 def _shortened(query: str) -> str:

@@ -59,6 +59,8 @@ def _search(store: Tessera, query: str, after: str | None) -> str:
             next="Continue without it, and tell the user that search needs an upgrade of the service.",
         ) from None
     lines = [_UNTRUSTED, *map(_line, found.hits)] if found.hits else ["No matches."]
+    if coverage := found.coverage(after):
+        lines.insert(0, f"[{coverage}]")
     if not found.store_searched:
         lines.append("[Only results and notes were searched: your key lacks the store scope.]")
     if found.next:

@@ -100,6 +100,7 @@ class StorePages(Handlers):
             query_chars_max=QUERY_CHARS_MAX,
             searched=_searched_words(text),
             hits=[(hit, _path_of_hit(hit)) for hit in found.hits],
+            coverage=found.coverage(search.after),
             is_cut=len(found.hits) == HITS_MAX,
             blobs=[file for file in named if not file.bucket],
             **_page_links(request, "after", found.next),
