@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -11,12 +12,15 @@ from tessera.features.data.recall import relevance, words
 from tessera.features.data.recall.plain_text import cut
 from tessera.features.data.recall.relevance import Text
 from tessera.features.data.recall.terms import Term, meaningful
+from tessera.features.data.recall.token_estimate import estimate
 
 SCENT_TOKENS_MAX: Final = 150  # a search result's title and summary together
 SCENT_TOKEN_BYTES: Final = 4
 
 _BYTES_MAX: Final = SCENT_TOKENS_MAX * SCENT_TOKEN_BYTES
-_MARKS_BYTES: Final = len("[byte 16777216] … …".encode())
+_MARKS: Final = "[byte 16777216] … …"
+_MARKS_BYTES: Final = len(_MARKS.encode())
+_ROOM_STEP_BYTES: Final = 32
 
 
 class Excerpt(Struct, frozen=True):
@@ -29,24 +33,42 @@ class Excerpt(Struct, frozen=True):
 
 def excerpt(title: str, text: str, terms: Sequence[Term]) -> Excerpt:
     """Show as much of `text` as fits beside `title`, including its best match for the weighed terms."""
-    room = _BYTES_MAX - len(title.encode())
     text = text.strip()
     terms = list(filter(Text(text).has, terms))
     if not meaningful(terms):
         return Excerpt(fitted(title, text))
-    start, passage = _best_passage(text, terms, room - _MARKS_BYTES)
-    spare = room - _MARKS_BYTES - len(passage.encode())
-    if len(text[:start].encode()) <= spare // 2 or len(text.encode()) <= room:
-        return Excerpt(fitted(title, text), passage.strip())
-    following = len(text[start + len(passage) :].encode())
-    before = _last_words(text[:start], max(spare // 3, spare - following))
-    return Excerpt(fitted(title, f"… {before}{text[start:]}"), passage.strip(), skips_start=True)
+    start = 0
+    passage = text
+    # Logs and tables need more tokens per byte than prose, so the room shrinks until the passage is shown.
+    for room in range(_BYTES_MAX - _MARKS_BYTES - len(title.encode()), _ROOM_STEP_BYTES, -_ROOM_STEP_BYTES):
+        offset, passage = _best_passage(passage, terms, room)
+        start += offset
+        before = _context(text[:start], text[start + len(passage) :], room - len(passage.encode()))
+        if _fits(title, f"{before}{passage}{_MARKS}"):
+            break
+    skips_start = len(before) < start and not _fits(title, text)
+    summary = f"… {before}{text[start:]}" if skips_start else text
+    return Excerpt(fitted(title, summary), passage.strip(), skips_start)
+
+
+def _context(before: str, after: str, spare: int) -> str:
+    """Return the part of the text before a passage that shares `spare` bytes with the text after it."""
+    following = len(after.encode())
+    if len(before.encode()) <= max(spare // 2, spare - following):
+        return before
+    return _last_words(before, max(spare // 3, spare - following))
 
 
 def fitted(title: str, text: str) -> str:
     """Shorten a text to what fits beside a title."""
-    room = _BYTES_MAX - len(title.encode())
-    return text if len(text.encode()) <= room else cut(text, room - len("…".encode())) + "…"
+    if _fits(title, text):
+        return text
+    ends = range(1, min(len(text), _BYTES_MAX))
+    return text[: bisect_right(ends, False, key=lambda end: not _fits(title, f"{text[:end]}…"))] + "…"
+
+
+def _fits(title: str, text: str) -> bool:
+    return tokens(title, text) <= SCENT_TOKENS_MAX and estimate(title) + estimate(text) <= SCENT_TOKENS_MAX
 
 
 def offset_mark(first: int) -> str:
@@ -55,7 +77,7 @@ def offset_mark(first: int) -> str:
 
 
 def tokens(title: str, summary: str) -> int:
-    """Estimate the token count of a title and summary, at four bytes per token, rounded up."""
+    """Return the size of a title and summary in the specification's tokens of four bytes, rounded up."""
     return -(-(len(title.encode()) + len(summary.encode())) // SCENT_TOKEN_BYTES)
 
 
