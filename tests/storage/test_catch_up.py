@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.features.data.recall.backfill import NOUNS_PER_CATCH_UP
+from tessera.features.data.recall.backfill import NOUNS_PER_CATCH_UP, finish
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
 from tests.features.lite.workspace_helpers import put, set_up_workspace, won
@@ -101,3 +101,12 @@ def test_damage_does_not_stop_indexing(old: Path, world: World) -> None:
         assert store.search_nouns("k-5", bucket="kits")[0].ref == "kits/k-5"
         assert store.search_nouns("note 106")[0].ref == "notes/n-106"
         assert store.match_reflex("compile").warnings[0].kind == "compile"
+
+
+def test_finishing_reports_progress_and_indexes_everything(old: Path, world: World) -> None:
+    reports: list[tuple[str, int, int]] = []
+    with tessera.open(str(old), runtime=world.runtime()) as store:
+        finish(store._transport.engine, lambda *report: reports.append(report))
+        assert len(reports) > 4
+        assert store.search_nouns("kit 106")[0].ref == "kits/k-106"
+        assert store.match_reflex("no memory").warnings

@@ -212,19 +212,23 @@ def new_epoch(url: str, emit: Any, yes: bool) -> None:
 @click.command("upgrade-store")
 @options.takes_url
 def upgrade_store(url: str) -> None:
-    """Upgrade the store's tables to this version of Tessera.
+    """Upgrade the store's tables and search index to this version of Tessera.
 
-    Services, workers and commands that write do this automatically. Run it to choose the moment, or to use a
-    database role that owns the tables. Back up first, because older versions cannot open an upgraded store.
+    Services, workers and commands that write upgrade the tables automatically. Run it to choose the moment,
+    or to use a database role that owns the tables. Back up first, because older versions cannot open an
+    upgraded store.
 
     \b
     Example:
       tessera upgrade-store
     """
-    from tessera.app import existing
+    from tessera.app import LocalTransport, existing
+    from tessera.features.data.recall import backfill
 
     existing(url)
-    tessera.open(url).close()
+    with tessera.open(url) as store, progress() as on_progress:
+        if isinstance(store._transport, LocalTransport):  # a service completes its own index
+            backfill.finish(store._transport.engine, on_progress)
     click.echo("The store is up to date.")
 
 

@@ -16,9 +16,9 @@ def keys(store, query, /, **options):
     return [hit.ref.partition("/")[2] for hit in store.search_nouns(query, **options)]
 
 
-def fail(store, task_id, brief, error="it broke", queue="once", **fields):
+def fail(store, task_id, brief, error="it broke", queue="once", kind="code", **fields):
     store.define_queue(queue, max_attempts=1)
-    store.enqueue(queue=queue, kind="code", brief=brief, task_id=task_id, **fields)
+    store.enqueue(queue=queue, kind=kind, brief=brief, task_id=task_id, **fields)
     store.submit(task_id, store.claim(queue, "w").fencing_token, None, task_id, ok=False, error=error)
 
 

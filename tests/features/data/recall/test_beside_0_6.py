@@ -5,8 +5,10 @@ import subprocess
 import sys
 
 import pytest
+from click.testing import CliRunner
 
 import tessera
+from tessera.cli.maintenance.commands import upgrade_store
 from tessera.features.data.recall import backfill
 from tests.features.data.recall.scenes import fail, keys, warned
 from tests.support.last_release import released_source
@@ -66,6 +68,16 @@ def test_both_versions_find_and_erase_what_the_other_wrote(url, old):
         old("store.erase_tasks(task_ids=['t'])")
         assert keys(store, "billing") == warned(store, "Rebuild the atlas") == []
         assert store.verify().ok
+
+
+def test_upgrading_the_store_finishes_the_index(url, old):
+    old("store.define_queue('q', max_attempts=1)")
+    old("store.enqueue(queue='q', kind='send_invoice', brief={'customer': 'acme'}, task_id='t')")
+    old("store.submit('t', store.claim('q', 'w').fencing_token, None, 't', ok=False, error='OOMKilled')")
+    with tessera.open(url) as store:
+        assert warned(store, "send_invoice acme") == ["t"]
+        assert CliRunner().invoke(upgrade_store, ["--store", url]).exit_code == 0
+        assert warned(store, "oom") == ["t"]
 
 
 @pytest.mark.parametrize("url", ["postgres"], indirect=True)

@@ -5,6 +5,8 @@ from contextlib import closing
 import pytest
 
 from tessera.core.names import APP_SIGNATURES, TOMBSTONES
+from tessera.core.operations.progress import ignore_progress
+from tessera.features.data.recall import backfill
 from tests.features.data.recall.scenes import TRACEBACK, fail, keys, put
 from tests.support import raw_sql
 
@@ -79,3 +81,16 @@ def test_knowledge_comes_first_and_a_cause_is_one_hit(store):
     assert [hit.score for hit in hits] == sorted((hit.score for hit in hits), reverse=True)
     assert keys(store, "gateway")[0] == "runbook"
     assert len(keys(store, "gateway timeout", store=TOMBSTONES, limit=100)) == 56
+
+
+def test_a_version_matches_with_and_without_its_v(store):
+    put(store, {"inv-2": "Invoice", "release": "We shipped v2.14.3", "inv-7": "Paid", "pin": "Needs 7.1.0"})
+    assert keys(store, "2.14")[0] == keys(store, "v2.14")[0] == "release"
+    assert keys(store, "v7.1")[0] == "pin"
+
+
+def test_finishing_the_index_completes_a_large_batch(store):
+    put(store, {f"k{n}": f"{'hay ' * 4_000}needle{n} {'hay ' * 4_000}" for n in range(70)})
+    assert keys(store, "needle69") == []
+    backfill.finish(store._transport.engine, ignore_progress)
+    assert keys(store, "needle69") == ["k69"]

@@ -98,3 +98,23 @@ def test_a_trigger_with_typos_matches(store):
     put(store, {f"k{n}": {"trigger": each, "step": each} for n, each in enumerate(queries)}, REFLEXES)
     for trigger, query in queries.items():
         assert [match.step for match in store.match_reflex(query).matches] == [trigger]
+
+
+def test_a_kind_counts_if_the_input_matches_too(store):
+    fail(store, "csv", {"url": "https://x.example/a.csv"}, kind="import")
+    fail(store, "invoice", {"customer": "acme", "currency": "euro", "plan": "yearly"}, kind="send_invoice")
+    assert warned(store, "import a.csv") == ["csv"]
+    assert warned(store, "send_invoice acme") == ["invoice"]
+    assert warned(store, "import the users from LDAP") == warned(store, "send_invoice initech") == []
+
+
+def test_common_abbreviations_match_their_words(store):
+    queries = {
+        "database migration fails with a lock timeout": "db migration",
+        "the k8s rollout hangs on a readiness probe": "kubernetes rollout",
+        "environment variables are missing in the container": "env variables",
+    }
+    put(store, {f"k{n}": {"trigger": each, "step": each} for n, each in enumerate(queries)}, REFLEXES)
+    for trigger, query in queries.items():
+        assert [match.step for match in store.match_reflex(query).matches] == [trigger]
+    assert store.match_reflex("dns migration").matches == []

@@ -15,13 +15,14 @@ import msgspec
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import RECORD_BYTES_MAX
 from tessera.core.names import TOMBSTONES
+from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.features.data.files.rows import BucketRow, ObjectRow
 from tessera.features.data.recall import file_ends, index
 from tessera.features.data.recall.index import IN_BUCKET, IN_STORE
 from tessera.features.data.recall.rows import SliceRow, UnindexedRow
-from tessera.storage.port import Transaction
+from tessera.storage.port import Engine, Transaction
 
 NOUNS_PER_CATCH_UP: Final = 50  # items indexed per transaction
 CATCH_UP_BYTES_MAX: Final = 1 << 20  # total size of those items, not counting the first
@@ -40,6 +41,14 @@ def lacks_entries(tx: Transaction) -> bool:
 def restart(tx: Transaction) -> None:
     """Forget the key at which the backfill continues. It then skips what it has already indexed."""
     _save_progress(tx, IN_STORE, "", "")
+
+
+def finish(engine: Engine, on_progress: ProgressCallback) -> None:
+    """Index everything that is missing or incomplete, without running any other maintenance."""
+    while engine.read(lambda tx, _: is_due(tx)):
+        done, total = engine.read(lambda tx, _: tx.all("backfill_progress"))
+        on_progress("Indexing for search", done.value, total.value)
+        engine.submit(catch_up).result()
 
 
 def catch_up(tx: Transaction, runtime: Runtime) -> int:

@@ -39,7 +39,7 @@ def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: Mat
     input and error. A dead task is omitted if it was requeued and then succeeded.
     """
     grants.require_store_scope(caller)
-    terms = parse(request.query)
+    terms = [similarity.abbreviated(term) for term in parse(request.query)]
     if not terms:
         return Recalled(matches=[], warnings=[])
     steps = _similar(tx, caller, request, terms, STEP)
@@ -88,7 +88,7 @@ def _dead_end_cosine(comparison: Comparison, text: str) -> float:
     kind, *errors, task_input = text.split("\n")
     title = task_input.partition("\t")[0]
     return max(
-        comparison.with_kind(kind),
+        comparison.with_kind(kind, task_input),
         comparison.with_title(title),
         comparison.with_input(task_input),
         *(comparison.with_situation(error) for error in set(errors)),

@@ -12,7 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.features.data.recall import words
+from tessera.features.data.recall import languages, words
 from tessera.features.data.recall.relevance import Text, bounded_weight
 from tessera.features.data.recall.stop_words import ROUTINE_WORDS
 from tessera.features.data.recall.terms import Role, Term, without_frames
@@ -25,6 +25,16 @@ _ROUTINE_WEIGHT: Final = 0.2
 _NOT_EXACT_MAX: Final = 0.99
 _MISSPELT_CHARS_MIN: Final = 4
 _TWO_TYPOS_CHARS_MIN: Final = 8
+# Common abbreviations that are too short for `corrected`.
+_ABBREVIATED: Final = {
+    "app": "application", "arg": "argument", "cfg": "configuration", "ctx": "context", "db": "database",
+    "dep": "dependency", "dir": "directory", "doc": "documentation", "env": "environment", "err": "error",
+    "fs": "filesystem", "img": "image", "js": "javascript", "k8s": "kubernetes", "lib": "library",
+    "mem": "memory", "msg": "message", "pg": "postgres", "pkg": "package", "pwd": "password",
+    "py": "python", "req": "request", "svc": "service", "tmp": "temporary", "ts": "typescript",
+    "txn": "transaction",
+}  # fmt: skip
+_SYNONYMS: Final = _ABBREVIATED | {word: short for short, word in _ABBREVIATED.items()}
 
 
 class Comparison:
@@ -33,6 +43,7 @@ class Comparison:
     def __init__(self, query: str, terms: Sequence[Term]) -> None:
         terms = [term for term in terms if term.role is Role.WORD]
         self._length = len(terms)
+        self._specific = set(_specific(terms))
         self._title = words.folded(_first_line(query))
         self._long = _Vector(query, terms)
         # Common words in long texts are a template. In titles and errors, they are a frequent failure.
@@ -51,9 +62,15 @@ class Comparison:
         letters = OSA.normalized_similarity(self._title, words.folded(text), score_cutoff=_SAME_LETTERS_MIN)
         return max(self._short.overall(Text(text)), letters**2)
 
-    def with_kind(self, text: str) -> float:
-        """Compare with a task's kind. Unrelated tasks share one, so it must be the whole query."""
-        return self.with_title(text) if self._length <= len(words.split(text)) else 0
+    def with_kind(self, kind: str, task_input: str) -> float:
+        """Compare with a task's kind.
+
+        Unrelated tasks share one, so it must be the whole query, or another word must match the task's input.
+        """
+        alone = self.with_title(kind) if self._length <= len(words.split(kind)) else 0
+        in_kind = set(filter(Text(kind).has, self._specific))
+        is_confirmed = in_kind and any(map(Text(task_input).has, self._specific - in_kind))
+        return max(alone, self.with_input(f"{kind} {task_input}") if is_confirmed else 0)
 
     def with_situation(self, text: str) -> float:
         """Compare with a trigger or an error, which any one sentence of the query may describe."""
@@ -106,6 +123,12 @@ class _Vector:
 def score(cosine: float) -> float:
     """Convert a cosine to a score between 0.5 and 1, or to 0 if it is too low for a match."""
     return round(min(math.sqrt(cosine), _NOT_EXACT_MAX), 4) if cosine >= _COSINE_MIN else 0
+
+
+def abbreviated(term: Term) -> Term:
+    """Let a common abbreviation also match its word, and the word its abbreviation."""
+    other = _SYNONYMS.get(term.written)
+    return replace(term, forms=(*term.forms, *languages.forms(other, languages.ENGLISH))) if other else term
 
 
 def corrected(term: Term, vocabulary: Sequence[str]) -> Term:

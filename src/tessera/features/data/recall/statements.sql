@@ -105,6 +105,16 @@ order by b.name, h.key limit :limit;
 select in_bucket, place, key, version, size from nouns indexed by nouns_incomplete
 where substr(text, length(text)) <> char(10) order by noun limit :limit;
 
+-- name: backfill_progress
+-- row: Scalar
+-- Get the number of the first incomplete entry, and then of the last entry. Either is 0 if there is none.
+select value from (
+  select 0 as place, coalesce((select noun from nouns indexed by nouns_incomplete
+    where substr(text, length(text)) <> char(10) order by noun limit 1), 0) as value
+  union all
+  select 1, coalesce((select max(noun) from nouns), 0)
+) p order by place;
+
 -- name: complete_noun
 -- Mark an entry as complete, unless another transaction has replaced or removed it.
 update nouns set text = text || char(10)

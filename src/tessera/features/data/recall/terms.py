@@ -25,6 +25,7 @@ _FRAMES: Final = re.compile(
     re.MULTILINE,
 )
 _FRAME_STRESS: Final = 0.2
+_VERSION: Final = re.compile(r"\W*[vV]?(\d+)\.\d")
 
 
 class Role(Enum):
@@ -108,7 +109,15 @@ def as_prefixes(terms: Sequence[Term]) -> list[Term]:
 
 
 def _of_text(text: str, language: str) -> list[Term]:
-    return [term for chunk in text.split() for term in _of_chunk(chunk, language)]
+    return [_as_version(term, chunk) for chunk in text.split() for term in _of_chunk(chunk, language)]
+
+
+def _as_version(term: Term, chunk: str) -> Term:
+    """Let the start of a version number match with and without a `v`, which the index joins to it."""
+    version = _VERSION.match(chunk)
+    bare = term.written.removeprefix("v")
+    is_start = version and bare.partition(" ")[0] == version[1]
+    return replace(term, forms=(bare, f"v{bare}")) if is_start else term
 
 
 def _of_chunk(chunk: str, language: str) -> Iterator[Term]:
