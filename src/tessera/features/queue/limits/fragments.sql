@@ -53,6 +53,6 @@ case when t.state = 1 or (select q.limited from queues q where q.queue = t.queue
       cross join limit_states s on s.queue = t.queue and s.resource = substr(j.value, 2) and s.kind = ''
     where j.value like '+%' and s.leased >= (
       select m.at_once from limits m
-      where m.queue = s.queue and m.resource in (s.resource, substr(s.resource, 1, length(m.resource) - 1) || '*')
+      where m.queue = s.queue and m.resource in (s.resource, substr(s.resource, 1, length(rtrim(m.resource, '*'))) || '*')
       order by m.resource like '%*', length(m.resource) desc limit 1)) > 0 then false
   else true end

@@ -125,6 +125,7 @@ def test_paused_tasks_are_passed_and_continue_after_the_pause(line, pause, is_ca
     ids=["queue", "kind", "resource", "rate", "lock"],
 )
 def test_tasks_that_get_no_lease_are_passed(line, limit):
+    line.store.define_limit("bulk", at_once=100)
     line.fill()
     if limit:
         line.store.define_limit("bulk", **limit)
