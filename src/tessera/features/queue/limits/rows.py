@@ -229,7 +229,6 @@ class Place(Row, frozen=True):
     due_at: int
     is_waiting: int
     queued_in: int | None = None  # the task's queue, unless it has a lease
-    full_lane: int | None = None  # the task's lane, if its queue has no room for it
 
     @property
     def order(self) -> tuple[int, ...]:

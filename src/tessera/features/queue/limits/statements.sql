@@ -702,7 +702,7 @@ delete from permits where resource = :resource and permit in (
 -- row: Place
 -- List the first unfinished tasks that wait for a resource, except those that have missed their call or are paused.
 select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting,
-  case when t.state <> 1 then t.queue end as queued_in, case when not {has_room} then t.lane end as full_lane
+  case when t.state <> 1 then t.queue end as queued_in
 from places w cross join tasks t on t.serial = w.serial
 where w.resource = :resource and w.is_waiting = 1 and w.due_at + :call_us > coalesce(server_now, :now) and t.state < 3
   and {is_callable}
@@ -718,8 +718,7 @@ where w.is_waiting = 1 and (select t.queue from tasks t where t.serial = w.seria
 -- row: Place
 -- List the first uncalled task of each lane in the lines for `resources` (a JSON array). A lane's tasks that use
 -- `paused`, or that cannot run, are counted separately.
-select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting, w.queued_in,
-  null::bigint as full_lane
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting, w.queued_in
 from (
   select n.resource, n.serial, n.permit, n.tenant, n.priority, n.turn, n.joined_at, n.due_at, n.is_waiting,
     case when t.state <> 1 then t.queue end as queued_in, row_number() over (
@@ -733,8 +732,7 @@ where w.position = 1 order by w.resource, w.serial;
 -- name: places_of_task
 -- row: Place
 -- List a leased task's places in lines.
-select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting, null::bigint as queued_in,
-  null::bigint as full_lane
+select w.resource, w.serial, w.permit, w.tenant, w.priority, w.turn, w.joined_at, w.due_at, w.is_waiting, null::bigint as queued_in
 from places w where w.serial = (select serial from tasks where task_id = :task_id) order by w.resource;
 
 -- name: last_turn_of_tenant
@@ -755,30 +753,26 @@ update places set due_at = :due_at where serial = :serial and resource = :resour
 
 -- name: call_next
 -- Call the first uncalled task in the line for each resource of a permit that is about to be returned, and the first
--- that can run. If they differ, the former is claimed as soon as it can be. 50 is `FRONT_TASKS_MAX`.
+-- that can run. If they differ, the former is claimed as soon as it can be.
 update places set due_at = :now where (serial, resource) in (
   select case when wanted.column1 = 'first' then (
       select n.serial from places n cross join tasks u on u.serial = n.serial
       where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and u.state < 3
       order by n.priority desc, n.turn, n.joined_at, n.serial limit 1)
     else (
-      select w.serial from (
-        select n.serial from places n cross join tasks t on t.serial = n.serial
-        where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and t.state < 3
-          and {is_callable}
-        order by n.priority desc, n.turn, n.joined_at, n.serial limit 50) w cross join tasks t on t.serial = w.serial
-      where {has_room} limit 1) end, p.resource
+      select n.serial from places n cross join tasks t on t.serial = n.serial
+      where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and t.state < 3
+        and {is_callable}
+      order by n.priority desc, n.turn, n.joined_at, n.serial limit 1) end, p.resource
   from permits p, (values ('first'), ('runnable')) wanted where p.permit = :permit and p.serial = :serial and p.ended_at is null);
 
 -- name: queues_next_in_line
 -- row: Scalar
 -- List the queues of the tasks that `limit` runs of `call_next` would call for `permits`, except for leased tasks.
 select c.queue as value from permits p cross join tasks c on c.serial in (
-  select w.serial from (
-    select n.serial from places n cross join tasks t on t.serial = n.serial
-    where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > :now and t.state < 3 and {is_callable}
-    order by n.priority desc, n.turn, n.joined_at, n.serial limit 50 + :limit) w cross join tasks t on t.serial = w.serial
-  where {has_room} limit :limit)
+  select n.serial from places n cross join tasks t on t.serial = n.serial
+  where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > :now and t.state < 3 and {is_callable}
+  order by n.priority desc, n.turn, n.joined_at, n.serial limit :limit)
 where p.permit in texts(:permits) and p.ended_at is null and c.state <> 1
 union
 select t.queue from permits p cross join tasks t on t.serial in (

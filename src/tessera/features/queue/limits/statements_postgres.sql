@@ -456,12 +456,10 @@ update places set due_at = coalesce(server_now, :now) where ctid = any (array(
     select true from places l where l.due_at between coalesce(server_now, :now) - 5000000 and coalesce(server_now, :now) - 1000000
       and l.resource || '' = p.resource and l.is_waiting = 1 limit 1))
   union all
-  select (select w.place from (
-      select n.ctid as place, n.serial from places n join tasks t on t.serial = n.serial
-      where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and t.state < 3
-        and {is_callable}
-      order by n.priority desc, n.turn, n.joined_at, n.serial limit 50) w join tasks t on t.serial = w.serial
-    where {has_room} limit 1)
+  select (select n.ctid from places n join tasks t on t.serial = n.serial
+    where n.resource = p.resource and n.is_waiting = 1 and n.due_at + 0 > coalesce(server_now, :now) and t.state < 3
+      and {is_callable}
+    order by n.priority desc, n.turn, n.joined_at, n.serial limit 1)
   from permits p where p.permit = :permit and p.serial = :serial and p.ended_at is null))
 returning pg_notify(current_setting('tessera.channel'), json_build_object('node', '', 'called', permit)::text);
 

@@ -76,16 +76,9 @@ class StepLimit:
         return self.rule.at_once - self._usage.running <= free
 
     def others(self, task: TaskRow) -> list[Place]:
-        """Return the first places of the other tasks in line, in order.
-
-        Those for which their queue has no room are omitted, except in the task's own lane, where the task's
-        suspension makes room.
-        """
+        """Return the first places of the other tasks in line, in order."""
         places = self._waiting([*self._front, *filter(None, self._changed.values())])
-        others = (
-            each for each in places if each.serial != task.serial and each.full_lane in (None, task.lane)
-        )
-        return sorted(others, key=lambda each: each.order)
+        return sorted((each for each in places if each.serial != task.serial), key=lambda each: each.order)
 
     def _waiting(self, places: list[Place]) -> list[Place]:
         """Return the current versions of those `places` that still hold up the line."""

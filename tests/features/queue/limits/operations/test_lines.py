@@ -1,4 +1,4 @@
-"""A limit's free slot is not held for a suspended task that cannot be claimed, on every engine."""
+"""A limit's free slot is not held for a suspended task that is paused or delayed, on every engine."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -111,40 +111,6 @@ def test_paused_tasks_are_passed_and_continue_after_the_pause(line, pause, is_ca
     for task_id in BULK:
         assert (task_id, True) in list(iter(lambda: line.run("bulk"), None))
         line.end_step(task_id)
-
-
-@pytest.mark.parametrize(
-    "limit",
-    [
-        {"at_once": 1},
-        {"kind": "slow", "at_once": 1},
-        {"resource": "a*", "at_once": 1},
-        {"per_minute": 1},
-        None,
-    ],
-    ids=["queue", "kind", "resource", "rate", "lock"],
-)
-def test_tasks_that_get_no_lease_are_passed(line, limit):
-    line.store.define_limit("bulk", at_once=100)
-    line.fill()
-    if limit:
-        line.store.define_limit("bulk", **limit)
-    line.store.enqueue(queue="bulk", kind="slow", brief={}, **{"uses" if limit else "alone": ["api"]})
-    assert line.store.claim("bulk", "w")
-    line.end_step("holder")
-
-    assert line.run("bulk") is None
-    assert line.run("web") == ("last", True)
-
-
-def test_a_full_queue_keeps_the_order_of_its_own_tasks(line):
-    line.store.define_limit("bulk", at_once=1)
-    line.add("bulk", "slow", BULK)
-    line.store.enqueue(queue="bulk", kind="slow", brief={}, task_id="new")
-    token = line.store.claim("bulk", "w").fencing_token
-    line.end_step("holder")
-
-    assert not line.store.start_step("new", token, uses=["llm"], permit="new", join_line=True).may_start
 
 
 def test_a_shared_resource_may_be_paused_by_a_worker_of_another_queue(line):
