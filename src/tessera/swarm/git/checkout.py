@@ -135,7 +135,7 @@ class Checkout:
         exclude = self.common_dir / "info" / "exclude"
         exclude.parent.mkdir(exist_ok=True)
         content = exclude.read_bytes() if exclude.exists() else b""
-        if line not in content:
+        if line.rstrip() not in content.splitlines():
             with exclude.open("ab") as file:
                 file.write(line if not content or content.endswith(b"\n") else b"\n" + line)
 
@@ -143,7 +143,8 @@ class Checkout:
         """Remove the git ignore rule that `ignore_store` added for a store's files."""
         exclude = self.common_dir / "info" / "exclude"
         if Path(path).is_relative_to(self.root) and exclude.exists():
-            exclude.write_bytes(exclude.read_bytes().replace(self._exclude_line(path), b""))
+            lines = exclude.read_bytes().splitlines(keepends=True)
+            exclude.write_bytes(b"".join(line for line in lines if line != self._exclude_line(path)))
 
     def _exclude_line(self, path: str) -> bytes:
         return f"/{Path(path).relative_to(self.root)}*\n".encode()
