@@ -84,6 +84,25 @@ def test_copied_settings_are_not_committed(project: Project, home: Path) -> None
     assert not (repository.clone.state / "CLAUDE.md").exists()
 
 
+@pytest.mark.usefixtures("home")
+def test_the_local_instructions_of_every_program_are_copied(project: Project) -> None:
+    copied = ["AGENTS.md", "AGENTS.override.md", "GEMINI.md", "QWEN.md", ".qwen/QWEN.local.md"]
+    copied += [".claude/rules/style.md", "web/AGENTS.override.md", "web/CLAUDE.local.md"]
+    project.commit(".gitignore", "*.override.md\nnode_modules/")
+    project.commit("web/AGENTS.md", "Shared.")
+    for name in (*copied, "web/AGENTS.md", "node_modules/a/AGENTS.md"):
+        project.write(name, "Mine.")
+    repository = Repository(project.path, real_runtime())
+    worktree, _ = repository.worktrees.begin("a", 1, repository.local_target())
+
+    agent_settings.copy(repository, worktree)
+
+    files = (file for file in worktree.path.rglob("*.md") if "Mine." in file.read_text())
+    assert {str(file.relative_to(worktree.path)) for file in files} == set(copied)
+    worktree.stage()
+    assert worktree.staged_files() == []
+
+
 @pytest.mark.costly
 @pytest.mark.usefixtures("home")
 def test_open_finds_a_worktree_by_its_name(

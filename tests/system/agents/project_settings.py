@@ -22,7 +22,7 @@ for message in map(json.loads, sys.stdin):
 """
 EXPECTED = {
     "claude": {"claude_md", "claude_local_md", "shared_settings", "local_settings", "skill", "mcp_server"},
-    "codex": {"agents_md", "codex_config"},
+    "codex": {"agents_override_md", "codex_config"},
     "opencode": {"agents_md", "skill"},
 }
 
@@ -30,10 +30,11 @@ EXPECTED = {
 def add(home: Home) -> None:
     """Write the settings, and commit those that a team would share."""
     files = {
-        ".gitignore": "*.local.*\n",
+        ".gitignore": "*.local.*\n*.override.md\n",
         "CLAUDE.md": "MARKER_claude_md",
         "CLAUDE.local.md": "MARKER_claude_local_md",
         "AGENTS.md": "MARKER_agents_md",
+        "AGENTS.override.md": "MARKER_agents_override_md",
         ".claude/settings.json": _claude_settings("shared"),
         ".claude/settings.local.json": _claude_settings("local"),
         ".claude/skills/own/SKILL.md": "---\nname: own\ndescription: MARKER_skill\n---\nDo nothing.",

@@ -1,4 +1,4 @@
-"""Carry the user's Claude Code and Codex settings over from their checkout to agents' worktrees.
+"""Carry the user's settings for agent programs over from their checkout to agents' worktrees.
 
 This covers personal settings and the user's answer to the "trust this directory?" dialog. Both are tied to
 the checkout's path or git repository, and a worktree shares neither. The user's own files are never modified.
@@ -26,8 +26,17 @@ from tessera.swarm.processes.included_files import make_parents
 
 _SHARED_SETTINGS: Final = ".claude/settings.json"
 _LOCAL_SETTINGS: Final = ".claude/settings.local.json"
-_EXTENSIONS: Final = (".claude/agents", ".claude/commands", ".claude/skills")
+_EXTENSIONS: Final = (".claude/agents", ".claude/commands", ".claude/rules", ".claude/skills")
 _INSTRUCTIONS: Final = ("CLAUDE.md", ".claude/CLAUDE.md", "CLAUDE.local.md")
+# What Codex, opencode, Gemini CLI and Qwen Code read. Most of them look no higher than the worktree.
+_OTHER_INSTRUCTIONS: Final = (
+    "AGENTS.md",
+    "AGENTS.override.md",
+    "CONTEXT.md",
+    "GEMINI.md",
+    "QWEN.md",
+    ".qwen/QWEN.local.md",
+)
 _MCP_SERVERS: Final = ".mcp.json"
 _INSTALLED_SERVER: Final = "tessera"  # from `tessera mcp install`; it would duplicate the task's own tools
 _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared settings without trust
@@ -47,7 +56,7 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
 
 
 def copy(repository: Repository, worktree: Worktree) -> None:
-    """Make the user's untracked Claude Code settings apply in `worktree`.
+    """Make the user's untracked instructions and Claude Code settings apply in `worktree`.
 
     Most files are copied into the worktree, where git ignores them. `CLAUDE.md` and `.mcp.json` are copied to
     a parent directory of all worktrees, where Claude Code also looks for them.
@@ -66,7 +75,7 @@ def copy(repository: Repository, worktree: Worktree) -> None:
 
     copies = {
         name: content_of(checkout.root / name)
-        for name in _untracked_extensions(checkout)
+        for name in (*_untracked_extensions(checkout), *_untracked_instructions(checkout, worktree))
         if not os.path.lexists(worktree.path / name)
     }
     if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
@@ -90,6 +99,17 @@ def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
             yield from (
                 str(Path(parent, name).relative_to(checkout.root)) for name in files if name != ".git"
             )
+
+
+def _untracked_instructions(checkout: Checkout, worktree: Worktree) -> list[str]:
+    """Return the checkout's untracked instruction files that belong in a directory of `worktree`."""
+    directories = worktree.git.fields("ls-tree", "-r", "-d", "-z", "--name-only", "HEAD")
+    nested = (
+        f"{directory}/{name}" for directory in directories for name in (*_INSTRUCTIONS, *_OTHER_INSTRUCTIONS)
+    )
+    names = (name for name in (*_OTHER_INSTRUCTIONS, *nested) if name not in _INSTRUCTIONS)
+    found = [f":(literal){name}" for name in names if os.path.isfile(f"{checkout.root}/{name}")]
+    return checkout.git.fields("ls-files", "--others", "-z", "--", *found) if found else []
 
 
 def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any]:
