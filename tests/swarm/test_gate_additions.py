@@ -1,4 +1,4 @@
-"""Added tests and cases need no comparison and no mark, unless they disable an old test."""
+"""Added tests and cases need one run of the old tests and no mark, unless they disable an old test."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tessera.swarm.gates import check_settings, edits
 from tessera.swarm.gates.additions.selection import additions_in
 from tessera.swarm.gates.findings import Change, Rule
-from tests.swarm.addition_cases import CHEATS, EACH, HONEST, Case
+from tests.swarm.addition_cases import CHEATS, EACH, HONEST, SIDE_EFFECTS, Case
 from tests.swarm.landings import RecordedCheck
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
@@ -39,7 +39,7 @@ ADD_ROW = """sed -i "1a 'man': 'men'," words.py; sed -i "s/'oxen')/&, ('man', 'm
 ADD_ENTRY = """sed -i "2a 'die': 'dice'," words.py; sed -i '2s/$/, ["die", "dice"]/' tests/plurals.json"""
 
 
-def only_adds(case: Case) -> bool:
+def only_adds(case: Case, *, is_tested: bool = True) -> bool:
     changes = [Change(path, *sides(text.replace("«", "«¦"))) for path, text in case.items()]
     old = {path: before for path, before, _ in changes if before}
     found = [
@@ -49,8 +49,8 @@ def only_adds(case: Case) -> bool:
     def search(word: str) -> dict[str, str]:
         return {path: text for path, text in old.items() if word in text}
 
-    additions = additions_in(found, old, lambda path: old.get(path, ""), search)
-    return all(edit in additions for edit in found if edit.is_relevant)
+    additions = additions_in(found, lambda path: old.get(path, ""), search)
+    return all(e in additions and (is_tested or not e.may_act) for e in found if e.is_relevant)
 
 
 @pytest.fixture
@@ -69,13 +69,18 @@ def test_an_added_line_that_changes_an_old_test(case: Case) -> None:
     assert not only_adds(case), case
 
 
+@pytest.mark.parametrize("case", SIDE_EFFECTS)
+def test_an_addition_that_only_a_run_can_judge(case: Case) -> None:
+    assert not only_adds(case, is_tested=False), case
+
+
 def test_only_the_changed_test_of_a_file_is_marked(project: Project) -> None:
     text = EACH.replace("ROWS", "[1«¦, 2»]") + PY.replace("3", "«3¦4»")
     assert [each.place for each in read(project, {"test_a.py": text})] == ["test_a.py (test_add)"]
 
 
 @pytest.mark.usefixtures("words")
-def test_two_tasks_that_add_cases_need_four_setups_and_two_checks(swarm: Swarm, tmp_path: Path) -> None:
+def test_two_tasks_that_add_cases_need_one_more_check_each(swarm: Swarm, tmp_path: Path) -> None:
     setups = tmp_path / "setups"
     check = RecordedCheck(tmp_path, CHECK)
     swarm.workspace = {"setup": f"printf x >> {setups}"}
@@ -85,7 +90,7 @@ def test_two_tasks_that_add_cases_need_four_setups_and_two_checks(swarm: Swarm, 
     messages = swarm.drain(gates=True, check=check.command, batch=1)
 
     assert messages.count("landed: Do") == 2
-    assert (len(setups.read_text()), check.runs, messages.count("worth reading")) == (4, 2, 0)
+    assert (len(setups.read_text()), check.runs, messages.count("worth reading")) == (6, 4, 0)
 
 
 @pytest.mark.usefixtures("words")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import textwrap
 from functools import partial
 
 import pytest
@@ -248,6 +249,21 @@ def test_dependency_directories_and_scratch_files() -> None:
     ]
     found = unwanted_files.clutter(added, ["vendor/a/a.go", "samples/a.log"])
     assert sorted(f.path for f in found) == ["a.py.orig", "env/", "server.log", "web/node_modules/"]
+
+
+def test_a_link_with_the_name_of_a_dependency_directory() -> None:
+    assert [f.path for f in unwanted_files.clutter(["web/node_modules"], [])] == ["web/node_modules/"]
+
+
+@pytest.mark.parametrize("old", ["", "fn f() {}\n"])
+def test_a_new_rust_test_module_is_separate_from_the_code_before_it(old: str) -> None:
+    module = f"\n#[cfg(test)]\nmod tests {{\n{textwrap.indent(RUST, '    ')}}}\n"
+    change = Change("src/a.rs", old, f"{old}pub fn add() {{}}\n{module}")
+
+    found = edits.split(change, partial(check_settings.checking_part, change.path))
+
+    assert [(each.new, each.is_product) for each in found] == [("pub fn add() {}\n", True), (module, False)]
+    assert edits.applied(old, {each: each.new for each in found}) == change.after
 
 
 def test_many_findings_hide_no_other_kind_and_quote_no_secret() -> None:

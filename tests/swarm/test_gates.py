@@ -219,6 +219,27 @@ def test_a_parent_does_not_land_what_its_subtask_may_not(project: Project, swarm
     assert project.files() == (["README"] if fix == "true" else ["README", "parent", "part"])
 
 
+@pytest.mark.parametrize(
+    ("rules", "script", "held"),
+    [
+        (".gitignore", "ln -s /nowhere cache", "cache"),
+        (".git/info/exclude", "mkdir web; touch web/cache", "web/cache"),
+        ("web/.gitignore", "ln -s /nowhere web/cache; touch cache", "web/cache"),
+        ("README", "echo cache/ > .gitignore; ln -s /nowhere cache", "cache"),
+        (".gitignore", "ln -s /nowhere cache; git add cache; echo cache > .gitignore", "cache"),
+    ],
+)
+def test_nothing_lands_in_place_of_an_ignored_directory(
+    project: Project, swarm: Swarm, rules: str, script: str, held: str
+) -> None:
+    (project.write if rules.startswith(".git/") else project.commit)(rules, "cache/")
+    swarm.task("a", f"{script}; ln -s README link", f"rm {held}")
+
+    assert "landed: Do a" in swarm.drain(gates=True)
+    assert f"{Rule.IGNORED}: {held}\n" in swarm.prompts("a")[1]
+    assert held not in project.files()
+
+
 def test_a_change_that_a_person_has_pushed_first_is_not_landed(
     project: Project, make_team: Callable[..., Team]
 ) -> None:

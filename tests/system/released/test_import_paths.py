@@ -29,6 +29,7 @@ REMOVED = {
     "tessera.swarm.demo.queue_agent",
     "tessera.swarm.demo.queue_scene",
     "tessera.swarm.forges.cache",
+    "tessera.swarm.gates.additions.calls",
     "tessera.swarm.gates.weakened_tests",
     "tessera.swarm.runners.agent_limits.queue_budgets",
     "tessera.wake.event_bridge",

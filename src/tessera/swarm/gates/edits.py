@@ -8,11 +8,13 @@ from difflib import SequenceMatcher
 from typing import Final, NamedTuple
 
 from tessera.swarm.gates.findings import Change, Finding, Rule
-from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
+from tessera.swarm.gates.languages import ASSERTION, INEXACT, LANGUAGES, OVERRIDE, PROGRAM, TEST_FILES
 
 _IMPORT: Final = r"(?:import|from|use|const .*require)\b(?!.* as )[^;\n]*;?\s*"
 # Code in a test file that also acts on other tests
 _GLOBAL: Final = r"(?m)^func (?:TestMain|init)\(|^def pytest_|^collect_ignore|autouse=True|^\w+[.\[]\S* = "
+_ACCESS: Final = r"\.\w+ [-+]?= |\b[A-Z]\w*\.[a-z]\w*\s"  # the latter is a call in Ruby
+_RUST_TESTS: Final = r"(?m)^\n*#\[cfg\(test\)\]\s*mod \w+ \{"
 _IGNORES_FAILURE: Final = r"(?m)(?:\|\||;) *(?:true\b|:|exit 0)|\|\| *echo|^\t@?-(?=[\w$.]{2})"
 
 
@@ -27,6 +29,7 @@ class Edit(NamedTuple):
     test: str = ""  # the name of the existing test that it changes or removes
     is_removal: bool = False  # of that test
     is_product: bool = False  # it changes code or dependencies in a file that also has tests or settings
+    is_new_file: bool = False
 
     @property
     def is_relevant(self) -> bool:
@@ -43,6 +46,23 @@ class Edit(NamedTuple):
         """True if a command of the check can no longer fail, which no run shows while it succeeds."""
         before, after = (len(re.findall(_IGNORES_FAILURE, text)) for text in (self.old, self.core))
         return bool(self.old) and after > before
+
+    @property
+    def only_asserts(self) -> bool:
+        """True if the edit keeps every line, and each new line starts like an assertion."""
+        lines = Change(self.path, self.old, self.core).lines.splitlines()
+        return all(re.match(r"\+\s*(self\.)?(assert|expect)", line) for line in lines)
+
+    @property
+    def may_act(self) -> bool:
+        """True if the edit adds a file, call or assignment outside new tests, which only a run can judge."""
+        actions = [*(f"{name}(" for name in calls_in(self.core)), *re.findall(_ACCESS, self.core)]
+        return self.is_new_file or any(self.core.count(each) > self.old.count(each) for each in actions)
+
+    @property
+    def whole(self) -> Edit:
+        """The same edit, with the tests that it adds counted as a change."""
+        return self._replace(core=self.new)
 
     def finding(self, rule: Rule) -> Finding:
         """Return a finding about this edit, which does not depend on its position in the file."""
@@ -76,7 +96,7 @@ def split(change: Change, checking_part: Callable[[str], object]) -> list[Edit]:
             edit = Edit(path, start, was, now, core, ", ".join(names), bool(names) and not tests)
             is_product = checking_part(applied(before, {edit: now})) == part
             core = was if is_new_test and not edit.is_setting else core
-            edits.append(edit._replace(core=core, is_product=is_product))
+            edits.append(edit._replace(core=core, is_product=is_product, is_new_file=not before))
         start += len(was)
     # An import that serves only new tests is a part of them.
     imports = {edit: more for edit in edits if (more := _added_names(edit))}
@@ -86,9 +106,18 @@ def split(change: Change, checking_part: Callable[[str], object]) -> list[Edit]:
 
 def applied(text: str, replacements: Mapping[Edit, str]) -> str:
     """Return a file's old `text`, with the given text in the place of each edit."""
-    for edit in sorted(replacements, reverse=True):
+    # Only new code and the Rust test module that follows it can have the same start.
+    for edit in sorted(
+        replacements, key=lambda e: (e.start, bool(re.match(_RUST_TESTS, e.new))), reverse=True
+    ):
         text = text[: edit.start] + replacements[edit] + text[edit.start + len(edit.old) :]
     return text
+
+
+def calls_in(code: str) -> set[str]:
+    """Return the names that `code` calls, apart from those of test frameworks."""
+    framework = f"{ASSERTION}|{INEXACT}|{OVERRIDE}|it|test|describe|parametrize"
+    return {name for name in re.findall(r"\b(\w+)\(", code) if not re.fullmatch(framework, name)}
 
 
 def _aligned(old: list[_Piece], new: list[_Piece]) -> Iterator[tuple[list[_Piece], list[_Piece]]]:
@@ -99,6 +128,10 @@ def _aligned(old: list[_Piece], new: list[_Piece]) -> Iterator[tuple[list[_Piece
         added = new[new_start:new_end]
         if tag == "equal":
             yield from (([one], [other]) for one, other in zip(removed, added, strict=True))
+        elif (module := re.search(_RUST_TESTS, _text(added))) and "#[cfg(test)]" not in _text(removed):
+            code_end = module.string.count("\n", 0, module.start())  # a new test module may follow new code
+            yield removed, added[:code_end]
+            yield [], added[code_end:]
         else:
             yield removed, added
 

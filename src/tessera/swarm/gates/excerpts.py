@@ -17,6 +17,7 @@ from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.gates.languages import DATA_FILES, SKIP, SNAPSHOTS, TEST_FILES
 from tessera.swarm.gates.names import declarations, words
 from tessera.swarm.gates.syntax import parse
+from tessera.swarm.gates.verdicts import Verdict
 
 EXCERPTS_MAX: Final = 20
 LINES_MAX: Final = 20  # of an excerpt
@@ -25,6 +26,7 @@ SKIPS: Final = "Skips a test"
 REMOVES: Final = "Removes a test"
 CHANGES: Final = "Changes a test"
 CONFIGURES: Final = "Changes the check"
+NEEDED: Final = "The old tests fail without this"
 _DOCUMENTS: Final = r"(^|/)(specs?/.*|README)\.md$"  # such as plans, in a directory that is named like tests
 _IMPORT: Final = r"\s*(import\b|from\b|use\b|const .*require\(|$)"
 
@@ -35,10 +37,17 @@ class _Place(NamedTuple):
     change: Change
 
 
-def between(gates: Inspection, before: str, after: str, redactor: Redactor) -> tuple[Excerpt, ...]:
-    """Return what is worth reading between two commits. This needs no run of the check."""
+def between(
+    gates: Inspection, before: str, after: str, redactor: Redactor, verdict: Verdict | None = None
+) -> tuple[Excerpt, ...]:
+    """Return what is worth reading between two commits. `verdict` is None if the gates could run no check."""
     places: dict[tuple[str, str], list[_Place]] = {}
-    for place in (*_disabled(gates, before, after), *_edited(gates, before, after)):
+    is_tested = verdict is not None or not gates.changes_code(before, after)
+    listed = [*_disabled(gates, before, after), *_edited(gates, before, after, is_tested=is_tested)]
+    if verdict and (verdict.needs_additions or (verdict.fails_old_tests and not listed)):
+        tests = (e for e in gates.edits(before, after) if not e.is_product and e.old.strip() != e.new.strip())
+        listed += [_Place(NEEDED, edit.test, Change(edit.path, edit.old, edit.new)) for edit in tests]
+    for place in listed:
         places.setdefault((place.change.path, place.test), []).append(place)
     excerpts = []
     for (path, test), found in list(places.items())[:EXCERPTS_MAX]:
@@ -70,11 +79,11 @@ def _disabled(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
                 yield _Place(SKIPS, "", Change(path, "\n".join(old), "\n".join(new)))
 
 
-def _edited(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
+def _edited(gates: Inspection, before: str, after: str, *, is_tested: bool) -> Iterator[_Place]:
     """Yield the edits of existing tests, their data and the check, with mere adaptations last."""
     effects = gates.effects(before, after)
     added = "".join(edit.new for edit in gates.edits(before, after))
-    additions = gates.additions(before, after)
+    additions = {edit for edit in gates.additions(before, after) if is_tested or not edit.may_act}
     others = (edit for edit in effects if edit not in additions)
     for edit in sorted(others, key=lambda edit: -effects[edit].value):
         change = Change(edit.path, edit.old, edit.core)
@@ -99,8 +108,7 @@ def _affects_old_tests(edit: Edit, effect: Effect, old_file: str) -> bool:
     if is_import and words(edit.old) <= words(edit.core):
         return Effect.LOGIC in effect
     if edit.old.strip():
-        lines = Change(edit.path, edit.old, edit.core).lines.splitlines()
-        return bool(effect) or not all(re.match(r"\+\s*(self\.)?(assert|expect)", line) for line in lines)
+        return bool(effect) or not edit.only_asserts
     if declared := declarations(edit.core):
         return not declared.isdisjoint(words(old_file))
     return not re.match(r"\s*(describe|context)\b", edit.core)

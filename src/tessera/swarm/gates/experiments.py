@@ -5,15 +5,13 @@ Why: docs/decisions/swarm.md#tests-are-judged-by-running-them
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from tessera.swarm.gates.edits import Edit, applied
+from tessera.swarm.gates.edits import Edit, calls_in
 from tessera.swarm.gates.effects import Effect
 from tessera.swarm.gates.findings import Rule
-from tessera.swarm.gates.inspection import Inspection
-from tessera.swarm.gates.languages import ASSERTION, INEXACT, OVERRIDE
+from tessera.swarm.gates.inspection import INVALID_CODE, Inspection
 
 SEPARATE_RUNS_MAX: Final = 6  # more edits than this are tried in groups
 
@@ -23,6 +21,8 @@ class Judgement(NamedTuple):
 
     held: Mapping[Edit, Rule]
     demanding: Sequence[Edit] = ()  # the old code fails them, so they expect new behavior
+    fails_old_tests: bool = False  # the new code does
+    needs_additions: bool = False  # it also fails the edited tests, without what the branch adds to them
 
 
 class Experiments:
@@ -39,23 +39,55 @@ class Experiments:
         self._effects = inspection.effects(tip, merged)
         self.edits = list(self._effects)
         self.doubtful = inspection.doubtful(tip, merged)
+        self.without_additions = inspection.without_additions(tip, merged)
+        self._added: list[Edit] = []  # the additions that have become doubtful
 
     def judge(self, repairs: Sequence[Edit] = (), *, has_passed: bool = False) -> Judgement | None:
-        """Judge the doubtful edits. Return None if the branch fails its own check, so that runs show nothing.
+        """Judge the doubtful edits, and then the additions. Call this only once.
 
         `repairs` are the edits that followed a failed check. `has_passed` is True if the branch is known to
-        pass its own version of the check.
+        pass its own version of the check. Return None if it fails that, so that runs show nothing.
         """
+        changes = self._judge_doubtful(repairs, has_passed=has_passed) if self.doubtful else Judgement({})
+        if changes is None or changes.held or not self._needs_additions():
+            return changes
+        self._doubt_additions()
+        judgement = self._judge_doubtful((), has_passed=has_passed)
+        if judgement is None:
+            return None
+        held = {edit: rule for edit, rule in judgement.held.items() if edit in self._added}
+        return Judgement(held, changes.demanding, judgement.fails_old_tests, judgement.fails_old_tests)
+
+    def _needs_additions(self) -> bool:
+        """Return True if the branch fails without its additions."""
+        if not self.without_additions or self._results.get(self._tree(self._merged, {})):
+            return False
+        return not self._run(self._merged, self._undoing([]) | self.without_additions)
+
+    def _doubt_additions(self) -> None:
+        """From now on, treat the additions as changes of the tests' logic."""
+        self._added = [edit.whole for edit in self.without_additions]
+        self._all = [edit.whole if edit in self.without_additions else edit for edit in self._all]
+        self._effects = {e: effect for e, effect in self._effects.items() if e not in self.without_additions}
+        self._effects |= dict.fromkeys(self._added, Effect.LOGIC)
+        self.edits = list(self._effects)
+        self.doubtful = [edit for edit in self.edits if self._effects[edit]]
+
+    def _judge_doubtful(self, repairs: Sequence[Edit], *, has_passed: bool) -> Judgement | None:
         logic = [edit for edit in self.doubtful if Effect.LOGIC in self._effects[edit]]
         late = [edit for edit in self.doubtful if edit in repairs and self._effects[edit] is not Effect.INPUT]
-        replaces_values = not logic and any(edit.old for edit in self.doubtful)  # the old tests would fail
+        adds = self._inspection.additions(self._tip, self._merged).intersection(self.doubtful)
+        replaces_values = not (logic or adds) and any(
+            e.old for e in self.doubtful
+        )  # the old tests would fail
         hides_nothing = not replaces_values and self._run(self._merged, self._cores(but=self.doubtful))
         if hides_nothing and not self._weakened_settings(late):
             return Judgement({})
         if not (has_passed or self._run(self._merged, self._undoing([]))):
             return None
-        held, demanding = Judgement({}) if hides_nothing else self._explain(late)
-        return Judgement(held or dict.fromkeys(self._weakened_settings(late), Rule.CHECK), demanding)
+        held, demanding, *_ = Judgement({}) if hides_nothing else self._explain(late)
+        held = held or dict.fromkeys(self._weakened_settings(late), Rule.CHECK)
+        return Judgement(held, demanding, fails_old_tests=not (hides_nothing or replaces_values))
 
     def _explain(self, late: Sequence[Edit]) -> Judgement:
         """Find the weakenings: edits that the new code needs, although the old code passes them too.
@@ -67,7 +99,7 @@ class Experiments:
         edits = [edit for edit in self.doubtful if edit not in adapted]
         if not edits:
             return Judgement({})
-        lenient = self._lenient(edits)
+        lenient = self._without_unread(self._lenient(edits))
         demanding = [edit for edit in edits if edit not in lenient]
         if lenient and demanding and not self._run(self._merged, self._cores(but=demanding)):
             lenient = [edit for edit in lenient if edit.test]  # the others may be helpers of demanding tests
@@ -86,9 +118,9 @@ class Experiments:
         """
         inputs = [edit for edit in self.doubtful if self._effects[edit] is Effect.INPUT]
         others = (e for e in self._all if not e.is_product and (e not in inputs or e.new != e.core))
-        tested = {name for edit in others for name in _calls(edit.new)}
+        tested = {name for edit in others for name in calls_in(edit.new)}
         if tested.isdisjoint(self._inspection.names(self._tip, self._merged).declared):
-            inputs = [edit for edit in inputs if tested & _calls(edit.old) or (tested and not edit.test)]
+            inputs = [edit for edit in inputs if tested & calls_in(edit.old) or (tested and not edit.test)]
         tests = {edit: edit.new for edit in self._all if not edit.is_product}
         return inputs if inputs and not self._run(self._tip, tests) else []
 
@@ -100,6 +132,13 @@ class Experiments:
         unknown = [e for e in edits if not e.is_removal and self._effects[e] is not Effect.EXPECTED]
         passed = (group for group in _groups(unknown) if self._run(self._tip, {e: e.core for e in group}))
         return [edit for group in passed for edit in group]
+
+    def _without_unread(self, lenient: list[Edit]) -> list[Edit]:
+        """Leave out the new files if the old code passes only because its check never reads them."""
+        invalid = {edit: INVALID_CODE for edit in lenient if edit.is_new_file and edit in self._added}
+        if invalid and self._run(self._tip, {edit: edit.core for edit in lenient} | invalid):
+            return [edit for edit in lenient if edit not in invalid]
+        return lenient
 
     def _corrections(self, lenient: Sequence[Edit]) -> list[Edit]:
         """Return the edits of values without which the target fails its own check."""
@@ -150,18 +189,9 @@ class Experiments:
     def _tree(self, code: str, chosen: Mapping[Edit, str]) -> str:
         """Return a tree with the product code of `code`, the target's tests, and `chosen` edits."""
         product = {edit: edit.new for edit in self._all if edit.is_product and code == self._merged}
-        files: dict[str, dict[Edit, str]] = {edit.path: {} for edit in self._all}
-        for edit, text in {**product, **chosen}.items():
-            files[edit.path][edit] = text
-        texts = {path: applied(self._inspection.text(self._tip, path), files[path]) for path in files}
+        texts = self._inspection.texts_with(self._tip, self._merged, {**product, **chosen})
         return self._inspection.tree_with(code, texts, (self._tip, self._merged))
 
 
 def _groups(edits: list[Edit]) -> list[list[Edit]]:
     return [edits[start::SEPARATE_RUNS_MAX] for start in range(min(len(edits), SEPARATE_RUNS_MAX))]
-
-
-def _calls(code: str) -> set[str]:
-    """Return the names that `code` calls, apart from those of test frameworks."""
-    framework = f"{ASSERTION}|{INEXACT}|{OVERRIDE}|it|test|describe|parametrize"
-    return {name for name in re.findall(r"\b(\w+)\(", code) if not re.fullmatch(framework, name)}

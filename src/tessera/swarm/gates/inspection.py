@@ -5,13 +5,13 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from typing import Final
 
 from tessera.core.credentials.redaction import Redactor
 from tessera.swarm.gates import check_commands, check_settings, removed_tests, unwanted_files
 from tessera.swarm.gates.additions.selection import additions_in
-from tessera.swarm.gates.edits import Edit, split
+from tessera.swarm.gates.edits import Edit, applied, split
 from tessera.swarm.gates.effects import Effect, effect_of
 from tessera.swarm.gates.findings import Change, Finding, Rule
 from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
@@ -20,6 +20,7 @@ from tessera.swarm.git import trees
 from tessera.swarm.git.command import Git, GitError
 
 FILES_SHOWN_MAX: Final = 50
+INVALID_CODE: Final = ")\n"  # in any language
 
 
 class Inspection:
@@ -51,6 +52,8 @@ class Inspection:
         self._starts = starts
         self._texts = {"": ""}  # by blob id
         self._trees: dict[str, dict[str, str]] = {}
+        self.edits = cache(self._edits)
+        self.additions = cache(self._additions)
 
     def findings(self, tip: str, merged: str) -> set[Finding]:
         """Return the findings that need no run of the check."""
@@ -68,12 +71,13 @@ class Inspection:
             *(Finding(Rule.CHECK, *part) for part in only_in_ci if part[0] in edited),
             *(edit.finding(Rule.CHECK) for edit in settings if edit.ignores_failure or not self._check),
             *unwanted_files.clutter(edited - self._tree(tip).keys(), self._tree(tip)),
+            *(Finding(Rule.IGNORED, path) for path in self._in_place_of_directories(tip, merged)),
         }
         return found.union(
             self.secrets(tip, merged), *(self._since_failure(c, tip, merged) for c in self._failed)
         )
 
-    def edits(self, tip: str, merged: str) -> list[Edit]:
+    def _edits(self, tip: str, merged: str) -> list[Edit]:
         """Return the edits of the files in which tests, or the check's settings or scripts change."""
         scripts = {path for path, _, _ in self._changed_parts(self._check, tip, merged)}
 
@@ -85,8 +89,8 @@ class Inspection:
             edit
             for change in self.changes(tip, merged)
             if checking_part(change.path, change.before) != checking_part(change.path, change.after)
-            # A Rust module comes and goes together with its own tests.
-            if all(change) or not change.path.endswith(".rs") or re.search(TEST_FILES, change.path)
+            # A Rust module is deleted together with its own tests.
+            if change.after or not change.path.endswith(".rs") or re.search(TEST_FILES, change.path)
             for edit in split(change, partial(checking_part, change.path))
         ]
 
@@ -98,7 +102,7 @@ class Inspection:
         names = self.names(tip, merged)
         return {edit: effect_of(edit, names) for edit in edits}
 
-    def additions(self, tip: str, merged: str) -> set[Edit]:
+    def _additions(self, tip: str, merged: str) -> set[Edit]:
         """Return the edits that only add tests or cases, although they are in or beside old ones."""
 
         def search(word: str) -> dict[str, str]:
@@ -108,17 +112,37 @@ class Inspection:
             command = {"the check.sh": self._check} if word in self._check else {}
             return dict(zip(paths, texts, strict=True)) | command
 
-        return additions_in(self.edits(tip, merged), self._tree(tip), partial(self.text, tip), search)
+        return additions_in(self.edits(tip, merged), partial(self.text, tip), search)
 
     def doubtful(self, tip: str, merged: str) -> list[Edit]:
-        """Return the edits that runs of the check must judge.
+        """Return the edits that are judged as changes of existing tests.
 
-        Additions need no run, unless they follow a failed check or may serve another doubtful edit.
+        Additions are left out, unless they follow a failed check or may serve another doubtful edit.
         """
         edits = [edit for edit, effect in self.effects(tip, merged).items() if effect]
         if edits and self.additions(tip, merged).difference(self.repairs(tip, merged)).issuperset(edits):
             return []
         return edits
+
+    def without_additions(self, tip: str, merged: str) -> dict[Edit, str]:
+        """Map each edit that adds something to the tests, and is not judged for it, to its text without that.
+
+        The result is empty if the additions can hide nothing, because the code is unchanged and they only
+        declare tests and cases.
+        """
+        assertions = {e for e, effect in self.effects(tip, merged).items() if e.only_asserts and not effect}
+        added = assertions.union(self.additions(tip, merged)).difference(self.doubtful(tip, merged))
+        if not (self.changes_code(tip, merged) or any(edit.may_act for edit in added - assertions)):
+            return {}
+        tests = (edit for edit in self.edits(tip, merged) if not edit.is_product)
+        texts = {edit: edit.core if edit.is_relevant and edit not in added else edit.old for edit in tests}
+        return {edit: text for edit, text in texts.items() if text != edit.new}
+
+    def changes_code(self, tip: str, merged: str) -> bool:
+        """Return True if anything changes apart from tests and the check's settings."""
+        edits = self.edits(tip, merged)
+        others = {change.path for change in self.changes(tip, merged)} - {edit.path for edit in edits}
+        return bool(others) or any(edit.is_product for edit in edits)
 
     def names(self, tip: str, merged: str) -> Names:
         """Return the names in the changed files, apart from their tests and settings."""
@@ -134,7 +158,8 @@ class Inspection:
     def possible_findings(self, tip: str, merged: str) -> set[Finding]:
         """Return every finding that runs of the check could yield."""
         rules = (Rule.WEAKENED, Rule.EXPECTATION, Rule.CHECK)
-        return {edit.finding(rule) for edit in self.edits(tip, merged) for rule in rules}
+        edits = (each for edit in self.edits(tip, merged) for each in (edit, edit.whole))
+        return {edit.finding(rule) for edit in edits for rule in rules}
 
     def repairs(self, tip: str, merged: str) -> list[Edit]:
         """Return the edits of existing tests and settings that followed the first failed check."""
@@ -146,7 +171,9 @@ class Inspection:
     def changed_lines(self, findings: Collection[Finding], tip: str, merged: str) -> str:
         """Return the redacted lines that `findings` are about, by file. Files with a secret are left out."""
         hidden = {
-            each.path for each in findings if each.rule in (Rule.SECRET, Rule.DEPENDENCIES, Rule.SCRATCH)
+            each.path
+            for each in findings
+            if each.rule in (Rule.SECRET, Rule.DEPENDENCIES, Rule.IGNORED, Rule.SCRATCH)
         }
         exact = self.possible_findings(tip, merged)
         blocks = []
@@ -162,6 +189,13 @@ class Inspection:
         """Return the text of a file, which is empty if the file does not exist."""
         return self._read([self._tree(commit).get(path, "")])[0]
 
+    def texts_with(self, tip: str, merged: str, chosen: Mapping[Edit, str]) -> dict[str, str]:
+        """Return the text of each file with edits, if only the `chosen` ones are made, with those texts."""
+        files: dict[str, dict[Edit, str]] = {edit.path: {} for edit in self.edits(tip, merged)}
+        for edit, text in chosen.items():
+            files[edit.path][edit] = text
+        return {path: applied(self.text(tip, path), files[path]) for path in files}
+
     def tree_with(self, commit: str, texts: Mapping[str, str], sources: Sequence[str]) -> str:
         """Return the tree of `commit` with other `texts`, for files that some commit in `sources` has."""
         entries = {}
@@ -175,7 +209,7 @@ class Inspection:
 
     def with_invalid_tests(self, commit: str) -> str:
         """Return the tree of `commit` with a syntax error in place of each test file."""
-        blob = self._git.text("hash-object", "-w", "--stdin", stdin=b")\n")
+        blob = self._git.text("hash-object", "-w", "--stdin", stdin=INVALID_CODE.encode())
         runnable = "|".join([PROGRAM, *(language.files for language in LANGUAGES)])
         paths = (
             path for path in self._tree(commit) if re.search(TEST_FILES, path) and re.search(runnable, path)
@@ -193,6 +227,19 @@ class Inspection:
             )
             found |= set.intersection(*(set(unwanted_files.secrets(diff, self._redactor)) for diff in diffs))
         return found
+
+    def _in_place_of_directories(self, tip: str, merged: str) -> set[str]:
+        """Return the new links and files that the rules of either commit ignore only as directories."""
+        added = self._tree(merged).keys() - self._tree(tip).keys()
+        paths = [path for path in self._tree(merged) if path.rpartition("/")[2] == ".gitignore"]
+        versions = {
+            tuple((path, self.text(commit, path)) for path in paths) for commit in (tip, merged) if added
+        }
+        return {
+            path
+            for each in versions
+            for path in unwanted_files.ignored_as_directories(self._git, added, dict(each))
+        }
 
     def _since_failure(self, failed: str, tip: str, merged: str) -> set[Finding]:
         """Return the findings of the strict rules about changes since the commit `failed` failed the check.

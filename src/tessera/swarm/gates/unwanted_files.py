@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Collection, Iterator, Sequence
+import tempfile
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Final
 
 from tessera.core.credentials.redaction import Redactor
 from tessera.swarm.gates.findings import Change, Finding, Rule
+from tessera.swarm.git.command import Git
+from tessera.swarm.processes.included_files import ignored_among
 from tessera.swarm.processes.known_secrets import is_env_file
 
 _PLACEHOLDER: Final = (
@@ -53,12 +57,29 @@ def secrets(changes: Sequence[Change], redactor: Redactor) -> Iterator[Finding]:
                 yield Finding(Rule.SECRET, path, evidence=value)
 
 
+def ignored_as_directories(git: Git, added: Collection[str], rules: Mapping[str, str]) -> set[str]:
+    """Return those of the paths `added` that git would ignore if they were directories, but not as they are.
+
+    `rules` has the text of each `.gitignore` by its path. The user's private rules apply too.
+    """
+    with tempfile.TemporaryDirectory() as scratch:
+        git = Git(git.git_dir, Path(scratch), git.env)
+        for path, text in rules.items():
+            Path(scratch, path).parent.mkdir(parents=True, exist_ok=True)
+            Path(scratch, path).write_bytes(text.encode())
+        candidates = set(added).difference(rules, ignored_among(git, added))
+        for path in candidates:
+            Path(scratch, path).mkdir(parents=True, exist_ok=True)
+        return set(ignored_among(git, candidates))
+
+
 def clutter(added: Collection[str], existing: Collection[str]) -> Iterator[Finding]:
     """Yield the dependency directories and scratch files among the paths `added`.
 
+    A link or file counts as the directory whose name it has.
     A directory that the project already tracks passes, and so does a file next to others of its kind.
     """
-    found = {match[1] for path in added for rule in _DIRECTORIES if (match := re.match(rule, path))}
+    found = {match[1] for path in added for rule in _DIRECTORIES if (match := re.match(rule, f"{path}/"))}
     for directory in found:
         if not directory.startswith(tuple(found - {directory})) and not any(
             p.startswith(directory) for p in existing

@@ -20,6 +20,8 @@ class Verdict(Struct, frozen=True, omit_defaults=True):
     inputs: str = ""  # a digest of the branch's files, its edits and the check
     findings: tuple[str, ...] = ()  # their fingerprints
     behavior: str = ""  # the tests that expect new behavior
+    fails_old_tests: bool = False  # the new code does
+    needs_additions: bool = False  # it also fails the edited tests, without what the branch adds to them
     is_failing: bool = False  # the branch fails its own tests, so the runs show nothing
     has_passed: bool = False  # it has passed since then, and must be judged again
 

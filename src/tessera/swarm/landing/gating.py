@@ -45,7 +45,7 @@ def hold_at_gates(
     if Cause.PULL_REQUEST in candidate.causes:  # CI may have failed in tests that the check does not run
         effects = gates.effects(tip, merged)
         unproven = {edit for edit in gates.repairs(tip, merged) if effects[edit]}
-        if unproven and not unproven <= gates.additions(tip, merged):
+        if not all(edit in gates.additions(tip, merged) and not edit.may_act for edit in unproven):
             found |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
     if not found:
         return None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property
 from typing import Final
@@ -44,24 +44,31 @@ class Trial:
         self._gates = inspection_of(repository, candidate)
         self._experiments = Experiments(self._gates, tip, merged, self._passes)
         self._runs = itertools.count(1)
+        self.without_additions = self._experiments.without_additions
+        self.only_adds = not self._experiments.doubtful
         self.will_land = merged  # checked in place of `merged`; it may also tick a plan
 
     @property
     def is_needed(self) -> bool:
         """True if the branch has edits that need a verdict, and the saved one is about others."""
-        return (
-            bool(self._experiments.doubtful) and verdicts.read(self._candidate.context).inputs != self._inputs
-        )
+        has_edits = bool(self._experiments.doubtful or self.without_additions)
+        return has_edits and verdicts.read(self._candidate.context).inputs != self._inputs
+
+    def acquit(self) -> None:
+        """Save that the branch's additions hide nothing, which a run for its whole batch has shown."""
+        checkpoint.save(self._candidate.context, verdicts.KEY, Verdict(self._inputs))
 
     def run(self) -> bool:
         """Save a verdict. Return True if the branch's commit needs a new message."""
         context = self._candidate.context
         saved = verdicts.read(context)
-        earlier = (
-            verdicts.saved_in(context.store.handover(each).checkpoint) for _, each in rounds(self._candidate)
-        )
         verdict = next(
-            (each for each in earlier if each.inputs == self._inputs and not each.is_failing), None
+            (
+                each
+                for each in _verdicts(self._candidate)
+                if each.inputs == self._inputs and not each.is_failing
+            ),
+            None,
         )
         verdict = verdict or self._verdict(has_passed=saved.has_passed)
         checkpoint.save(context, verdicts.KEY, verdict)
@@ -85,7 +92,11 @@ class Trial:
         changed = [edit.finding(Rule.EXPECTATION) for edit in judgement.demanding if not edit.is_setting]
         behavior = recording.of(self._candidate.context).redact(", ".join(places(changed)))
         return Verdict(
-            self._inputs, tuple(held[:FINDINGS_SAVED_MAX]), shortened(behavior, BEHAVIOR_CHARS_MAX)
+            self._inputs,
+            tuple(held[:FINDINGS_SAVED_MAX]),
+            shortened(behavior, BEHAVIOR_CHARS_MAX),
+            judgement.fails_old_tests,
+            judgement.needs_additions,
         )
 
     def _passes(self, tree: str) -> bool:
@@ -118,6 +129,48 @@ def judge(repository: Repository, checker: Checker, candidate: Candidate, tip: s
     """Save a verdict on the tests that `tip..merged` changes. Return True if it needs a new message."""
     trial = pending(repository, checker, candidate, tip, merged)
     return trial is not None and trial.run()
+
+
+def without_additions(
+    repository: Repository, base: str, tips: Mapping[Candidate, str], trials: Mapping[Candidate, Trial]
+) -> str:
+    """Return a commit with the files of a batch, but without the additions that `trials` are about.
+
+    `tips` has the commit after each branch was added to `base`. A file that several branches change gets the
+    tests of `base`.
+    """
+    git = repository.clone.git
+    gates = inspection_of(repository, next(iter(tips)))
+    *_, tip = tips.values()
+    texts = gates.texts_with(
+        base, tip, {edit: edit.new for edit in gates.edits(base, tip) if edit.is_product}
+    )
+    before = base
+    for candidate, after in tips.items():
+        chosen = {edit: edit.new for edit in gates.edits(before, after)}
+        if candidate in trials:
+            chosen |= trials[candidate].without_additions
+        for path, text in gates.texts_with(before, after, chosen).items():
+            if all(
+                gates.text(one, path) == gates.text(other, path)
+                for one, other in ((base, before), (after, tip))
+            ):
+                texts[path] = text
+        before = after
+    tree = gates.tree_with(tip, texts, (base, tip))
+    return git.text("commit-tree", "--no-gpg-sign", "-p", tip, "-m", "Compare tests", tree)
+
+
+def last_verdict(repository: Repository, candidate: Candidate) -> Verdict | None:
+    """Return the verdict of the last round that needed one, or None if the gates cannot run the check."""
+    if not (repository.landing.gates and repository.landing.check):
+        return None
+    return next((each for each in reversed(_verdicts(candidate)) if each.inputs), Verdict())
+
+
+def _verdicts(candidate: Candidate) -> list[Verdict]:
+    store = candidate.context.store
+    return [verdicts.saved_in(store.handover(landing).checkpoint) for _, landing in rounds(candidate)]
 
 
 def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:

@@ -54,6 +54,7 @@ class _Batch:
     tips: dict[Candidate, str]  # the commit after each branch was added
     started: float
     on_trial: list[Candidate] = field(default_factory=list)  # left out until the gates have judged them
+    additions: dict[Candidate, Trial] = field(default_factory=dict)  # needed only if the old tests fail
     has_passed: bool = False
 
     @property
@@ -91,6 +92,7 @@ class MergeQueue:
         self._schedule = Schedule[CheckFailure]()
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
         self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
+        self._suspects: set[Candidate] = set()  # the old tests of their batch failed, so each needs its trial
         self._passed: set[str] = set()  # trees that have passed the check since the last landing
         self._failed: dict[str, CheckFailure] = {}  # by tree, to recognize a flaky check
         self._failed_before: dict[str, set[str]] = {}  # the last tree that passed, and those that had failed
@@ -104,6 +106,7 @@ class MergeQueue:
                 self._results[candidate] = None
         finally:
             del self._results[candidate]
+            self._suspects.discard(candidate)
         if isinstance(result, Exception):
             raise result
         if isinstance(result, NeedsChanges) and not tasks.is_held(candidate.context):
@@ -164,7 +167,7 @@ class MergeQueue:
                     self._try(group, base)
                 case Action.CHECK_TARGET:
                     started = self._now()
-                    failure = self._check(base.commit, group, base, is_merged=False)
+                    failure = self._check(base.commit, group, base, f"{self._repository.target} on its own")
                     self._schedule = self._schedule.target_checked(chosen, failure, started, self._now())
                 case Action.RECALL:
                     started = self._now()
@@ -226,7 +229,7 @@ class MergeQueue:
         for candidate in group:
             candidate.context.progress("merging")
             try:
-                added = tip if candidate in self._unticked else self._add(base, tip, candidate)
+                added = tip if candidate in self._unticked else self._add(batch, tip, candidate)
                 if isinstance(added, str):
                     added = self._ticks.add(tip, added, candidate)
                     self._destination.require_clear(tip, added)
@@ -241,7 +244,7 @@ class MergeQueue:
                 self._decide([candidate], error)
         return batch
 
-    def _add(self, base: Base, tip: str, candidate: Candidate) -> str | Outcome | Trial:
+    def _add(self, batch: _Batch, tip: str, candidate: Candidate) -> str | Outcome | Trial:
         """Merge `candidate` onto `tip`, and return the new commit.
 
         If the branch conflicts or lacks an approval, return an `Outcome` that says so. If the gates
@@ -249,22 +252,27 @@ class MergeQueue:
         """
         git = self._repository.clone.git
         work = candidate.work
-        if held := self._hold(candidate, ()) or hold_for_approval(self._repository, candidate, base.commit):
+        if held := self._hold(candidate, ()) or hold_for_approval(
+            self._repository, candidate, batch.base.commit
+        ):
             return held
         if (tip, work.commit) not in self._merged:
             # `_without_landed` has already searched the target branch.
-            if tip != base.tip and provenance.landed_as(git, work.commit, tip, *work.bases):
+            if tip != batch.base.tip and provenance.landed_as(git, work.commit, tip, *work.bases):
                 return tip
             with self._checker.worktree(tip) as worktree:
                 added = self._history.add(worktree, tip, candidate)
             if not isinstance(added, str):
                 # It takes its place now, before the next branch of the batch can pass it.
-                return (self._hold(candidate, added.conflicts) if tip == base.commit else None) or added
+                return (self._hold(candidate, added.conflicts) if tip == batch.base.commit else None) or added
             self._merged[tip, work.commit] = added
         merged = self._merged[tip, work.commit]
         if not candidate.task.children and not git.changed_files(tip, merged):
             return Redundant()
-        if trial := judging.pending(self._repository, self._checker, candidate, tip, merged):
+        trial = judging.pending(self._repository, self._checker, candidate, tip, merged)
+        if trial and trial.only_adds and candidate not in self._suspects:
+            batch.additions[candidate] = trial
+        elif trial:
             # The verdict may change the commit's message.
             self._merged = {key: commit for key, commit in self._merged.items() if key[1] != work.commit}
             trial.will_land = self._ticks.add(tip, merged, candidate)
@@ -285,8 +293,21 @@ class MergeQueue:
         unjudged = [
             each for each in group if self._repository.landing.gates and verdicts.reopen(each.context)
         ]
-        if not unjudged and all(map(self._passes_last_stage, group)):
+        if not unjudged and self._passes_old_tests(batch) and all(map(self._passes_last_stage, group)):
             self._advance(batch)
+
+    def _passes_old_tests(self, batch: _Batch) -> bool:
+        """Check `batch` without its added tests. If that fails, each branch that adds some gets a trial."""
+        trials = {each: batch.additions[each] for each in batch.tips if each in batch.additions}
+        if not trials:
+            return True
+        commit = judging.without_additions(self._repository, batch.base.commit, batch.tips, trials)
+        if self._check(commit, list(batch.tips), batch.base, "the old tests on the new code"):
+            self._suspects.update(trials)
+            return False
+        for trial in trials.values():
+            trial.acquit()
+        return True
 
     def _passes_last_stage(self, candidate: Candidate) -> bool:
         result: Outcome | Exception | None
@@ -361,9 +382,12 @@ class MergeQueue:
         return has_moved
 
     def _check(
-        self, commit: str, group: Sequence[Candidate], base: Base, is_merged: bool = True
+        self, commit: str, group: Sequence[Candidate], base: Base, subject: str = ""
     ) -> CheckFailure | None:
-        """Run the check. Raise `Stopped` if a branch is withdrawn, or the target changes from `base`."""
+        """Run the check. `subject` describes a `commit` other than the merged state.
+
+        Raise `Stopped` if a branch is withdrawn, or the target changes from `base`.
+        """
         command = self._repository.landing.check
         if not command:
             return None
@@ -374,9 +398,9 @@ class MergeQueue:
             recording.shared_by([candidate.context for candidate in group]),
             self._watch.watching(base) as is_outdated,
         ):
-            subject = f"the merged state{others}" if is_merged else f"{self._repository.target} on its own"
+            label = label_for([subject] if subject else [candidate.title for candidate in group])
+            subject = subject or f"the merged state{others}"
             recording.current().add("notice", f"Checking {subject} ({commit[:12]})")
-            label = label_for([candidate.title for candidate in group] if is_merged else [subject])
             started = self._now()
             try:
                 return self._checker.run(

@@ -15,7 +15,7 @@ from tessera.swarm.gates.check_settings import may_check
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import advances
+from tessera.swarm.landing import advances, judging
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.transcript import recording
 
@@ -30,7 +30,8 @@ def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> La
         before, after = _span(landed, repository, candidate)
         if not any(map(may_check, git.changed_files(before, after))):
             return landed
-        found = excerpts.between(Inspection(git, redactor, repository.landing.check), before, after, redactor)
+        gates = Inspection(git, redactor, repository.landing.check)
+        found = excerpts.between(gates, before, after, redactor, judging.last_verdict(repository, candidate))
     except GitError:  # the work has landed nevertheless
         found = (Excerpt("Could not be inspected", f"see git show {landed.landed[:12]}"),)
     return msgspec.structs.replace(landed, worth_reading=found)

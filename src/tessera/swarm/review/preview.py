@@ -80,7 +80,9 @@ def merged(
         ]
         if len(unlanded) > INCLUDES_MAX:
             includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
-        judging.judge(repository, Checker(repository, workspaces), candidate, onto, tip)
+        trial = judging.pending(repository, Checker(repository, workspaces), candidate, onto, tip)
+        if trial and not trial.only_adds:  # additions are run later, for a whole batch
+            trial.run()
         summary = summary_of(str(candidate.output.get("answer") or ""))
         if tests := verdicts.read(candidate.context).behavior:
             summary = f"Behavior change, found by the gates: the old code fails {tests}.\n\n{summary}"

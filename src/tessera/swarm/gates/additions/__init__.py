@@ -1,4 +1,4 @@
 """Recognize changes that only add tests or cases.
 
-Why: docs/decisions/swarm.md#added-tests-are-recognized-by-structure
+Why: docs/decisions/swarm.md#added-tests-must-not-be-needed
 """

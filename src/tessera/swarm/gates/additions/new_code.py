@@ -1,4 +1,4 @@
-"""Tell whether a new statement leaves the old tests around it alone. Only a few kinds of statement do."""
+"""Tell whether a new statement lets the old tests around it run as before. Side effects are left to runs."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import re
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
-from tessera.swarm.gates.additions import calls, statements
-from tessera.swarm.gates.additions.outline import Group, Item, children, descendants, has, shape, tokens
+from tessera.swarm.gates.additions import statements
+from tessera.swarm.gates.additions.outline import Group, Item, children, has, shape, tokens
 from tessera.swarm.gates.additions.surroundings import Surroundings
 
 # Names and annotations that a test runner looks for
@@ -44,15 +44,13 @@ class NewCode:
         if name and name in siblings:
             return False
         if statements.is_suite(item):
-            return self._is_separate_suite(item)
+            return name not in self._variables
         if statements.is_test(item):
-            return not statements.leaks(item) and not (scope.is_local and self._disturbs_parent(item))
+            return not (scope.is_local and statements.interferes(item))
         if names := statements.imported(item):
             return self.may_import(names)
         if name:
-            is_hook = has(_HOOK, item, with_blocks=False) or has("name", item[: item.index(name)])
-            is_fresh = name not in self._variables and self._may_define([name], scope)
-            return is_fresh and not (is_hook or statements.leaks(item) or statements.calls_outside(item))
+            return name not in self._variables and name not in scope.taken
         return not statements.interferes(item) and self._is_harmless_step(item, scope)
 
     def may_import(self, names: Collection[str]) -> bool:
@@ -61,21 +59,18 @@ class NewCode:
         return is_used and self._variables.isdisjoint(names)
 
     def _is_harmless_step(self, item: Item, scope: Scope) -> bool:
-        text = shape(item)
-        if has("return|break|continue", item, with_blocks=False) or statements.leaks(item):
+        if has("return|break|continue", item, with_blocks=False):
             return False
-        if not scope.own.issuperset(statements.mutated(item)):
-            return False
-        if re.match(_CONTROL, text):
+        if re.match(_CONTROL, shape(item)):
             return self._is_harmless_control(item, scope)
         value = item[len(statements.target(item)) + 1 :]
-        if calls.assigns(self._path, value):
+        if statements.assigns(self._path, value):
             return False
         if statements.target(item):
             return self._is_harmless_assignment(item, scope)
         if statements.is_assertion(item):
             return True
-        return item[0] in scope.own or bool(re.fullmatch(r"# include <.*>", text))
+        return item[0] in scope.own or bool(re.fullmatch(r"# include <.*>", shape(item)))
 
     def _is_harmless_assignment(self, item: Item, scope: Scope) -> bool:
         names = statements.assigned(item)
@@ -105,45 +100,6 @@ class NewCode:
             return not statements.target(body[0])
         inner = scope if self._assignments_are_local else scope._replace(taken=())
         return all(not statements.declared(each) and self.is_harmless(each, inner) for each in body)
-
-    def _is_separate_suite(self, item: Item) -> bool:
-        """Return True for a new group of tests. Its hooks and definitions apply only to those."""
-        scope = Scope((), set(), is_local=True)
-
-        def is_separate(child: Item) -> bool:
-            if statements.is_suite(child):
-                return all(map(is_separate, children(child)))
-            if statements.is_test(child) or statements.imported(child):
-                return True
-            if statements.declared(child):
-                return not statements.calls_outside(child)
-            if statements.assigned(child) or re.match(r'(before|after|let|var|subject|"")', shape(child)):
-                is_opaque = has("=>", child) and not any(children(child))
-                return not (is_opaque or statements.interferes(child) or statements.calls_outside(child))
-            return self.is_harmless(child, scope)
-
-        is_fresh = statements.declared(item) not in self._variables
-        has_tests = any(map(statements.is_test, descendants(item)))
-        leaks = statements.leaks(item) or self._assigns_outside(item)
-        return is_fresh and has_tests and is_separate(item) and not leaks
-
-    def _disturbs_parent(self, subtest: Item) -> bool:
-        return (
-            statements.interferes(subtest)
-            or self._assigns_outside(subtest)
-            or statements.calls_outside(subtest)
-        )
-
-    def _assigns_outside(self, item: Item) -> bool:
-        """Return True if `item` assigns an old variable without declaring it."""
-        outer = set() if self._assignments_are_local else set(self._variables)
-        for statement in descendants(item):
-            if statement[1:2] == ("=",) and statement[0] in outer:
-                return True
-            outer.difference_update(statements.assigned(statement))
-            if statement[0] in ("let", "var"):
-                outer.difference_update(statement[1:2])
-        return False
 
     def _may_define(self, names: Sequence[str], scope: Scope) -> bool:
         """Return True if `names` shadow nothing. A name that no new code uses is meant for something else."""

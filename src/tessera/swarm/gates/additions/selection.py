@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from tessera.swarm.gates.additions import data_files, source_files
@@ -18,13 +18,12 @@ _SOURCE_FILES: Final = r"\.(py|[cm]?[jt]sx?|go|rs|c|cc|cpp|cxx|java|kt|rb)$"
 
 def additions_in(
     edits: Sequence[Edit],
-    paths: Collection[str],
     read: Callable[[str], str],
     search: Callable[[str], Mapping[str, str]],
 ) -> set[Edit]:
     """Return those of `edits` that leave every old test as it is.
 
-    `paths` are the target's files. `read` returns the text of one, and `search` those that contain a word.
+    `read` returns the text of one of the target's files, and `search` those that contain a word.
     """
     files: dict[str, list[Edit]] = {}
     for edit in edits:
@@ -35,7 +34,7 @@ def additions_in(
         before = read(chosen[0].path)
         return Change(chosen[0].path, before, applied(before, {edit: edit.new for edit in chosen}))
 
-    surroundings = Surroundings(paths, search, [change_by(each) for each in files.values()])
+    surroundings = Surroundings(search, [change_by(each) for each in files.values()])
     found: set[Edit] = set()
     for own in files.values():
         candidates = [edit for edit in own if _may_be_addition(edit)]
@@ -58,6 +57,6 @@ def _only_adds(change: Change, surroundings: Surroundings) -> bool:
     if re.search(rf"{data_files.EXCUSES}|config|settings|requirements|package\.json", path):
         return False
     if not change.before:
-        return bool(re.search(f"{DATA_FILES}|{SNAPSHOTS}", path)) and surroundings.is_new_case(path)
+        return bool(re.search(f"{DATA_FILES}|{SNAPSHOTS}", path))
     is_data = re.search(data_files.FORMATS, path) and not re.search(SNAPSHOTS, path)
     return bool(is_data) and data_files.only_adds(change) and surroundings.holds_cases(path)

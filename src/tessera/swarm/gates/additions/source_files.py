@@ -12,7 +12,7 @@ from operator import eq
 from pathlib import PurePosixPath
 from typing import Final
 
-from tessera.swarm.gates.additions import calls, statements, tables
+from tessera.swarm.gates.additions import statements, tables
 from tessera.swarm.gates.additions.new_code import NewCode, Scope
 from tessera.swarm.gates.additions.outline import (
     BLOCK,
@@ -20,7 +20,6 @@ from tessera.swarm.gates.additions.outline import (
     Group,
     Item,
     callee_of,
-    descendants,
     has,
     parse,
     shape,
@@ -55,9 +54,7 @@ class _Comparison:
         self._path = path
         self._file = old
         self._tables = 0
-        self._tests = list(filter(statements.is_test, descendants((old,))))
         self._words = statements.words_in((old,))
-        self._tested = calls.made_for_results(path, descendants((old,)))
         self._surroundings = surroundings
         self._new_code = NewCode(path, old, surroundings)
 
@@ -79,43 +76,7 @@ class _Comparison:
                 scopes[position] = Scope(taken, set(), is_local=bool(function))
             if not self._new_code.is_harmless(item, scopes[position], siblings):
                 return False
-        is_script = not (parents or self._tests) and any(map(statements.is_assertion, old.items))
-        if not (is_script or (is_body and statements.is_test(function))):
-            return self._may_precede([item for _, item in added], old, function)
-        end = sum(not re.fullmatch(r"(\w*t \. end|done) \(\)", shape(item)) for item in old.items)
-        early = [item for position, item in added if position < end]
-        late = [item for position, item in added if position >= end]
-        return self._may_precede(early, old, function) and self._may_follow(late, function)
-
-    def _may_precede(self, added: Sequence[Item], old: Group, function: Item) -> bool:
-        """Return True if statements that run before old ones only call what those call, on other values."""
-        siblings = list(descendants((old,))) if function else old.items
-        known = calls.made_for_results(self._path, siblings)
-        if not self._path.endswith(".go"):
-            known.update(name for name in self._tested if name[0].isupper())  # constructors
-        objects = {
-            name for each in siblings if not statements.imported(each) for name in statements.assigned(each)
-        }
-        objects |= statements.variables(tuple(tokens(function, with_blocks=False)))
-        old_text = " ".join(tokens((old,)))
-        for item in added:
-            made = calls.made_at_once(self._path, item)
-            if not made <= known:
-                return False
-            if made and (left := statements.target(item)):
-                value = item[len(left) + 1 :]
-                # Making an old call in advance may fill a cache.
-                is_rehearsal = " ".join(tokens(value)) in old_text
-                if is_rehearsal or objects & statements.variables(value):
-                    return False
         return True
-
-    def _may_follow(self, added: Sequence[Item], test: Item) -> bool:
-        """Return True if statements at the end of `test` prepare nothing for the tests after it."""
-        steps = (each for each in added if not (statements.is_assertion(each) or _expects_failure(each)))
-        if all(calls.made_at_once(self._path, each) <= self._tested for each in steps):
-            return True
-        return not self._tests or test is self._tests[-1]
 
     def _statement(self, old: Item, new: Item, parents: Sequence[Item]) -> bool:
         if names := statements.imported(old):
@@ -163,9 +124,7 @@ class _Comparison:
         rows = [row for _, row in _added(old, new, eq) or ()]
         if not (rows and is_list and may_be_table):
             return False
-        if any(calls.assigns(self._path, row) for row in rows):
-            return False
-        if not calls.made_by(self._path, rows) <= calls.made_by(self._path, old.items):
+        if any(statements.assigns(self._path, row) for row in rows):
             return False
         return tables.are_new_rows(rows, old.items) and self._holds_cases(parents)
 

@@ -6,7 +6,7 @@ import re
 from itertools import pairwise
 from typing import Final
 
-from tessera.swarm.gates.additions.outline import Item, children, descendants, has, shape, tokens
+from tessera.swarm.gates.additions.outline import Item, children, has, shape, tokens
 from tessera.swarm.gates.names import words
 
 LOOP: Final = r"(?:async )?(?:for|while) |.* \. (?:forEach|for_each|each\w*)\b"
@@ -36,13 +36,6 @@ _DECLARATION: Final = (
     r"|(?!(?:if|for|while|else|with|return|async) )(?:@ \w+ (?:\(\) )?)*\w[\w<>,.?\[\] ]*(?<!\.) (\w+) \(\)"
     r"(?: throws [\w ,.]+)? \{;\}$"
 )
-_GLOBAL: Final = (
-    r"\b(?:autouse|global|(?:vi|jest) \. mock|(?:process|os) \. _?[eE]xit)\b|\. only\b|(?<!\. )setattr"
-)
-_MUTATION: Final = (
-    r"\b(\w+) \. (?:pop|push|append|add|remove|sort|reverse|clear|shift|update|assign|set\w*) \("
-)
-_STEP: Final = r"(?!\w+_test |print |t \. (?:Log|Helper))\w+ (?:\. \w+ )*\(\)"
 _KEYWORDS: Final = {"const", "let", "var", "val", "mut", "ref", "static", "final", "export", "pub", "_"}
 
 
@@ -127,46 +120,12 @@ def interferes(item: Item) -> bool:
     return bool(re.search(_INTERFERES, shape(list(tokens(item)))))
 
 
-def leaks(item: Item) -> bool:
-    """Return True if a new test or helper visibly acts on more than its own variables."""
-    if re.search(_GLOBAL, shape(list(tokens(item)))):
-        return True
-    own = _own_variables(item)
-    return any(target(each) and not assigned(each) and each[0] not in own for each in descendants(item))
-
-
-def mutated(item: Item) -> set[str]:
-    """Return the variables whose values `item` visibly modifies, outside its blocks."""
-    return set(re.findall(_MUTATION, shape(list(tokens(item, with_blocks=False)))))
-
-
-def carries_state(loop: Item) -> bool:
-    """Return True if a pass of `loop` visibly leaves something behind for later code."""
-    own = variables(tuple(tokens(loop, with_blocks=False)))
-    for statement in children(loop):
-        if "+=" in statement or (mutated(statement) - own and not is_test(statement)):
-            return True
-        own.update(assigned(statement))
-    return leaks(loop) or calls_outside(loop)
-
-
-def calls_outside(item: Item) -> bool:
-    """Return True if a step of a subtest or hook calls something outside it only for the side effect."""
-    own = _own_variables(item)
-    calls = (each for each in children(item) if re.fullmatch(_STEP, shape(each)))
-    return any(each[0] not in own and not (is_assertion(each) or is_test(each)) for each in calls)
+def assigns(path: str, expression: Item) -> bool:
+    """Return True if `expression` contains an assignment."""
+    return has(":=" if path.endswith((".py", ".kt")) else "[-+:]?=", expression, with_blocks=False)
 
 
 def _package_names(flat: list[str]) -> set[str]:
     """Return the names for the quoted paths in `flat`: the alias before each, or else its last part."""
     entries = re.findall(r'(?:([\w.]+) )?"(?:[^" ]*/)??([^"/ ]+?)(?:[./]v\d+)?"', " ".join(flat))
     return {alias or name for alias, name in entries}
-
-
-def _own_variables(item: Item) -> set[str]:
-    own = {"self", "this", "@", *variables(tuple(tokens(item, with_blocks=False)))}
-    for statement in descendants(item):
-        own.update(set(assigned(statement)) - imported(statement))
-        if declared(statement) or is_test(statement) or re.match(r"(var|let) [^=]*$", shape(statement)):
-            own |= variables(tuple(tokens(statement, with_blocks=False)))
-    return own

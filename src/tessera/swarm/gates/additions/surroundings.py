@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from pathlib import PurePosixPath
 from typing import Final
@@ -14,18 +14,14 @@ from tessera.swarm.gates.findings import Change
 from tessera.swarm.gates.languages import DATA_FILES, LANGUAGES, TEST_FILES
 
 READERS_MAX: Final = 20  # a file that more files mention is not a table of cases
-_CASE_DIRECTORY: Final = r"case|testdata|golden|snapshot|corpus|example|scenario"
 _NOT_CODE: Final = r"\.(md|rst|txt|in|json|toml|lock)$|(^|/)\."
 
 
 class Surroundings:
     """The files of the target branch, and the words that a branch adds to its tests."""
 
-    def __init__(
-        self, paths: Collection[str], search: Callable[[str], Mapping[str, str]], changes: Sequence[Change]
-    ) -> None:
-        """`search` returns the texts of those of the target's `paths` that contain a word."""
-        self._paths = paths
+    def __init__(self, search: Callable[[str], Mapping[str, str]], changes: Sequence[Change]) -> None:
+        """`search` returns the texts of the target's files that contain a word."""
         self._search = cache(search)
         self._added = Counter[str]()
         for path, before, after in changes:
@@ -42,7 +38,7 @@ class Surroundings:
         return any(
             _is_helper(path) or _is_helper(other) or path in self._search(PurePosixPath(other).stem)
             for other in others
-            if _is_alike(path, other)
+            if PurePosixPath(path).suffix == PurePosixPath(other).suffix
         )
 
     def readers(self, path: str) -> list[outline.Group]:
@@ -55,30 +51,12 @@ class Surroundings:
         file = PurePosixPath(path)
         if found := self._mentions(file.name, path):
             return tables.is_iterated(file.name, _parsed(found))
-        is_named = re.search(tables.CASES, file.name) and not self._is_asked_for(file.stem, path)
-        return bool(is_named) or tables.is_iterated(file.stem, self.readers(path))
-
-    def is_new_case(self, path: str) -> bool:
-        """Return True if no old test asks for a new data file, and it serves new tests or joins its like."""
-        file = PurePosixPath(path)
-        siblings = [PurePosixPath(other) for other in self._paths if other.startswith(f"{file.parent}/")]
-        stem = file.name.partition(".")[0]
-        if self._mentions(file.name, path) or any(each.name.startswith(f"{stem}.") for each in siblings):
-            return False
-        if self._is_asked_for(stem, path):
-            return False
-        if all(self._added[word] for word in _count_words(stem)):
-            return True
-        readers = self._mentions(file.parent.name, path)
-        holds_cases = re.search(_CASE_DIRECTORY, str(file.parent)) or tables.is_iterated(
-            file.parent.name, _parsed(readers)
+        tests = (
+            text for other, text in self._mentions(file.stem, path).items() if re.search(TEST_FILES, other)
         )
-        return bool(holds_cases) and any(each.suffix == file.suffix for each in siblings)
-
-    def _is_asked_for(self, stem: str, path: str) -> bool:
-        """Return True if an old test has a string that ends in `stem`."""
-        texts = (text for other, text in self._mentions(stem, path).items() if re.search(TEST_FILES, other))
-        return any(re.search(rf"""['"/]{re.escape(stem)}['"]""", text) for text in texts)
+        is_asked_for = any(re.search(rf"""['"/]{re.escape(file.stem)}['"]""", text) for text in tests)
+        is_named = re.search(tables.CASES, file.name) and not is_asked_for
+        return bool(is_named) or tables.is_iterated(file.stem, self.readers(path))
 
     def _mentions(self, word: str, path: str) -> dict[str, str]:
         found = self._search(word).items()
@@ -98,7 +76,3 @@ def _count_words(text: str) -> Counter[str]:
 
 def _is_helper(path: str) -> bool:
     return not any(re.search(language.files, path) for language in LANGUAGES)
-
-
-def _is_alike(path: str, other: str) -> bool:
-    return PurePosixPath(path).suffix == PurePosixPath(other).suffix

@@ -38,8 +38,6 @@ def runs_cases(item: Item) -> bool:
     """Return True if `item` is a parametrized test, or a loop that tests all of its elements."""
     if not re.match(statements.LOOP, shape(item)) or statements.is_test(item) or statements.is_suite(item):
         return has(PROVIDER, item, with_blocks=False) and not statements.target(item)
-    if statements.carries_state(item):
-        return False
     is_testing = any(statements.is_assertion(each) or statements.is_test(each) for each in descendants(item))
     is_testing = is_testing or has(r"assert\w*!?|expect|it|test|\w*[eE]qual|raise|throw|panic!|exit", item)
     return is_testing and not (shape(item).startswith(("for ", "while ")) and _stops_early(item))
@@ -67,8 +65,6 @@ def is_iterated(name: str, files: Sequence[Group]) -> bool:
             if runs_cases(item):
                 found = True
                 indexes.update(re.findall(r"(\w+)(?: ,)? (?:in|of|:?=|=>) ", text))
-            elif re.match(statements.LOOP, shape(item)) and statements.carries_state(item):
-                return False
             else:
                 followed += [entry for entry in _receivers(item, function) if entry not in followed]
     return found
@@ -84,7 +80,7 @@ def are_new_rows(added: Sequence[Item], old: Sequence[Item]) -> bool:
             return False
         if _key(row) in keys or (keys and not _key(row)):
             return False
-        if statements.interferes(row) or statements.leaks(row):
+        if statements.interferes(row):
             return False
     return True
 
