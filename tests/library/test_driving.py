@@ -77,12 +77,12 @@ def test_uploads_do_not_block_the_loop(tmp_path: Path) -> None:
     async def scenario(engine: LoopEngine) -> None:
         computed = engine.compute
 
-        def recording_compute(work: Callable[[], Any]) -> asyncio.Future[Any]:
+        def recording_compute(work: Callable[[], Any], lane: str | None = None) -> asyncio.Future[Any]:
             def run() -> Any:
                 threads.add(threading.get_ident())
                 return work()
 
-            return computed(run)
+            return computed(run, lane)
 
         engine.compute = recording_compute
         puts = [
