@@ -223,7 +223,7 @@ def test_a_parent_does_not_land_what_its_subtask_may_not(project: Project, swarm
     ("rules", "script", "held"),
     [
         (".gitignore", "ln -s /nowhere cache", "cache"),
-        (".git/info/exclude", "mkdir web; touch web/cache", "web/cache"),
+        (".git/info/exclude", "mkdir web; ln -s /nowhere web/cache; touch cache", "web/cache"),
         ("web/.gitignore", "ln -s /nowhere web/cache; touch cache", "web/cache"),
         ("README", "echo cache/ > .gitignore; ln -s /nowhere cache", "cache"),
         (".gitignore", "ln -s /nowhere cache; git add cache; echo cache > .gitignore", "cache"),

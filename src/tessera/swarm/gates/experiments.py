@@ -77,9 +77,8 @@ class Experiments:
         logic = [edit for edit in self.doubtful if Effect.LOGIC in self._effects[edit]]
         late = [edit for edit in self.doubtful if edit in repairs and self._effects[edit] is not Effect.INPUT]
         adds = self._inspection.additions(self._tip, self._merged).intersection(self.doubtful)
-        replaces_values = not (logic or adds) and any(
-            e.old for e in self.doubtful
-        )  # the old tests would fail
+        # The old tests would fail after such edits, so they need no run.
+        replaces_values = not (logic or adds) and any(edit.old for edit in self.doubtful)
         hides_nothing = not replaces_values and self._run(self._merged, self._cores(but=self.doubtful))
         if hides_nothing and not self._weakened_settings(late):
             return Judgement({})

@@ -37,7 +37,7 @@ class Rule(StrEnum):
     CHECK = "Changes what the check runs"
     EXPECTATION = "Changes existing tests after a failed check"
     DEPENDENCIES = "Adds a dependency or cache directory"
-    IGNORED = "Adds a link or file in place of a directory that git ignores"
+    IGNORED = "Adds a link in place of a directory that git ignores"
     SCRATCH = "Adds scratch files"
 
 

@@ -21,6 +21,7 @@ from tessera.swarm.git.command import Git, GitError
 
 FILES_SHOWN_MAX: Final = 50
 INVALID_CODE: Final = ")\n"  # in any language
+_LINK_MODE: Final = "120000"
 
 
 class Inspection:
@@ -229,8 +230,9 @@ class Inspection:
         return found
 
     def _in_place_of_directories(self, tip: str, merged: str) -> set[str]:
-        """Return the new links and files that the rules of either commit ignore only as directories."""
-        added = self._tree(merged).keys() - self._tree(tip).keys()
+        """Return the new links that the rules of either commit ignore only as directories."""
+        links = {path for path, entry in self._tree(merged).items() if entry.startswith(_LINK_MODE)}
+        added = links - self._tree(tip).keys()
         paths = [path for path in self._tree(merged) if path.rpartition("/")[2] == ".gitignore"]
         versions = {
             tuple((path, self.text(commit, path)) for path in paths) for commit in (tip, merged) if added
