@@ -88,9 +88,9 @@ def test_copied_settings_are_not_committed(project: Project, home: Path) -> None
 def test_the_local_instructions_of_every_program_are_copied(project: Project) -> None:
     copied = ["AGENTS.md", "AGENTS.override.md", "GEMINI.md", "QWEN.md", ".qwen/QWEN.local.md"]
     copied += [".claude/rules/style.md", "web/AGENTS.override.md", "web/CLAUDE.local.md"]
-    project.commit(".gitignore", "*.override.md\nnode_modules/")
+    project.commit(".gitignore", "/AGENTS.md\nGEMINI.md\nQWEN.md\n.claude/\nnode_modules/")
     project.commit("web/AGENTS.md", "Shared.")
-    for name in (*copied, "web/AGENTS.md", "node_modules/a/AGENTS.md"):
+    for name in (*copied, "web/AGENTS.md", "web/CONTEXT.md", "node_modules/a/AGENTS.md"):
         project.write(name, "Mine.")
     repository = Repository(project.path, real_runtime())
     worktree, _ = repository.worktrees.begin("a", 1, repository.local_target())
@@ -99,8 +99,9 @@ def test_the_local_instructions_of_every_program_are_copied(project: Project) ->
 
     files = (file for file in worktree.path.rglob("*.md") if "Mine." in file.read_text())
     assert {str(file.relative_to(worktree.path)) for file in files} == set(copied)
+    (worktree.path / "web/CONTEXT.md").write_text("The task's.")
     worktree.stage()
-    assert worktree.staged_files() == []
+    assert worktree.staged_files() == ["web/CONTEXT.md"]
 
 
 @pytest.mark.costly

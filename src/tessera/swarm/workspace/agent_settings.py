@@ -26,9 +26,9 @@ from tessera.swarm.processes.included_files import make_parents
 
 _SHARED_SETTINGS: Final = ".claude/settings.json"
 _LOCAL_SETTINGS: Final = ".claude/settings.local.json"
-_EXTENSIONS: Final = (".claude/agents", ".claude/commands", ".claude/rules", ".claude/skills")
+_EXTENSIONS: Final = (".claude/agents", ".claude/commands", ".claude/skills")
 _INSTRUCTIONS: Final = ("CLAUDE.md", ".claude/CLAUDE.md", "CLAUDE.local.md")
-# What Codex, opencode, Gemini CLI and Qwen Code read. Most of them look no higher than the worktree.
+# Further instructions for agent programs, most of which look no higher than the worktree.
 _OTHER_INSTRUCTIONS: Final = (
     "AGENTS.md",
     "AGENTS.override.md",
@@ -36,7 +36,9 @@ _OTHER_INSTRUCTIONS: Final = (
     "GEMINI.md",
     "QWEN.md",
     ".qwen/QWEN.local.md",
+    ".claude/rules",
 )
+_PERSONAL_PATTERNS: Final = ("--exclude=*.override.md", "--exclude=*.local.md")
 _MCP_SERVERS: Final = ".mcp.json"
 _INSTALLED_SERVER: Final = "tessera"  # from `tessera mcp install`; it would duplicate the task's own tools
 _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared settings without trust
@@ -56,7 +58,7 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
 
 
 def copy(repository: Repository, worktree: Worktree) -> None:
-    """Make the user's untracked instructions and Claude Code settings apply in `worktree`.
+    """Make the user's personal instructions and untracked Claude Code settings apply in `worktree`.
 
     Most files are copied into the worktree, where git ignores them. `CLAUDE.md` and `.mcp.json` are copied to
     a parent directory of all worktrees, where Claude Code also looks for them.
@@ -75,7 +77,7 @@ def copy(repository: Repository, worktree: Worktree) -> None:
 
     copies = {
         name: content_of(checkout.root / name)
-        for name in (*_untracked_extensions(checkout), *_untracked_instructions(checkout, worktree))
+        for name in (*_untracked_extensions(checkout), *_personal_instructions(checkout, worktree))
         if not os.path.lexists(worktree.path / name)
     }
     if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
@@ -101,15 +103,20 @@ def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
             )
 
 
-def _untracked_instructions(checkout: Checkout, worktree: Worktree) -> list[str]:
-    """Return the checkout's untracked instruction files that belong in a directory of `worktree`."""
+def _personal_instructions(checkout: Checkout, worktree: Worktree) -> list[str]:
+    """Return the checkout's ignored or personal instruction files that belong in a directory of `worktree`.
+
+    Other untracked files are left out, because a copy is never committed, and a task may be to write one.
+    """
     directories = worktree.git.fields("ls-tree", "-r", "-d", "-z", "--name-only", "HEAD")
     nested = (
         f"{directory}/{name}" for directory in directories for name in (*_INSTRUCTIONS, *_OTHER_INSTRUCTIONS)
     )
     names = (name for name in (*_OTHER_INSTRUCTIONS, *nested) if name not in _INSTRUCTIONS)
-    found = [f":(literal){name}" for name in names if os.path.isfile(f"{checkout.root}/{name}")]
-    return checkout.git.fields("ls-files", "--others", "-z", "--", *found) if found else []
+    found = [f":(literal){name}" for name in names if os.path.exists(f"{checkout.root}/{name}")]
+    listing = ("ls-files", "--others", "--ignored", "--exclude-standard", *_PERSONAL_PATTERNS, "-z", "--")
+    files = checkout.git.fields(*listing, *found) if found else []
+    return [name for name in files if os.path.isfile(checkout.root / name)]
 
 
 def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any]:
