@@ -333,6 +333,8 @@ def test_a_change_that_an_approval_has_caused_waits_for_a_person(swarm, reaction
     swarm.task("a", "echo note >> a", "echo note >> a", "echo Yes.")
     number = open_pull(swarm, "a")
     swarm.team.review(number, "approved", "Thanks, this is what I wanted.")
+    if reaction == "accept":
+        swarm.team.comment(number, "Nice work.")
     swarm.run_until(lambda: swarm.posts(number))
     assert "changed since its approval" in swarm.posts(number)[0]
     swarm.team.review(number, "approved", by="outsider")

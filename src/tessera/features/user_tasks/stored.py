@@ -112,7 +112,7 @@ class Record(Struct, frozen=True, omit_defaults=True):
     has_requests: bool = False  # the last round carried comments from people
     purpose: str = ""  # of the last round, as in a commit's subject
     replies: int = 0  # the rounds in which the agent only replied to comments
-    follows_approval: bool = False  # an approval's text has started the last round, which is not reported yet
+    follows_approval: bool = False  # the last round carried an approval's text, and is not reported yet
     is_unapproved: bool = False  # such a round has changed the code, and no person has reacted
 
     @property

@@ -131,7 +131,7 @@ class Round:
             return Postponed()  # a cancelled landing must not start an agent
         self._state.update(
             has_requests=bool(self._objections) or self._has_only_replied,
-            follows_approval=bool(self._feedback.approving) and not (problems or self._objections),
+            follows_approval=bool(self._feedback.approving),
             purpose=_PURPOSES[kinds[0]] if kinds and not self._comment_count else feedback.PURPOSE,
         )
         record = visit.record_for_agent(*(kind + self._suffix for kind in kinds), *requests, *self._retries)
