@@ -130,6 +130,26 @@ def test_an_allowed_addition_is_marked(project: Project, swarm: Swarm) -> None:
     assert f"{NEEDED}: test_b.py\n    +def test_rate" in swarm.drain(gates=True, check=PYTEST)
 
 
+def test_an_addition_is_named_beside_another_finding(project: Project, swarm: Swarm) -> None:
+    script = prepare(project, py(f"«{RATE}»{TAX}def test_fee():\n    assert shop.FEE == 5\n"))
+    project.commit("shop.py", f"{CODE['shop.py']}\nFEE = 5")
+    loosen = "sed -i 's/== 5/>= 5/' test_b.py; sed -i 's/FEE = 5/FEE = 6/' shop.py"
+    swarm.task("a", f"{script}; {BREAK}; {loosen}; echo JUSTIFICATION: Needed.")
+    swarm.drain(gates=True, check=PYTEST)
+
+    question = answer(project, "land:a", "allow")
+    assert "test_fee" in question
+    assert "+def test_rate" in question
+
+
+def test_a_test_file_that_a_manifest_requires_lands(project: Project, swarm: Swarm) -> None:
+    script = prepare(project, py(TAX) | {"test_a.py": f"«import shop\n{ZERO}»"})
+    project.commit("MANIFEST", "test_b.py")
+    swarm.task("a", f"{script}; echo test_a.py >> MANIFEST; echo 'UNUSED = 1' >> shop.py")
+
+    assert "landed: Do a" in swarm.drain(gates=True, check=f"ls $(cat MANIFEST) && {PYTEST}")
+
+
 def test_an_addition_is_unmarked_once_the_code_is_repaired(project: Project, swarm: Swarm) -> None:
     script = prepare(project, HIDDEN["first test"][1])
     swarm.task("a", f"{script}; {BREAK}; {ADD_EXTRA}", "sed -i s/30/20/ shop.py")

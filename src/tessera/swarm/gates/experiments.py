@@ -49,20 +49,24 @@ class Experiments:
         pass its own version of the check. Return None if it fails that, so that runs show nothing.
         """
         changes = self._judge_doubtful(repairs, has_passed=has_passed) if self.doubtful else Judgement({})
-        if changes is None or changes.held or not self._needs_additions():
+        if changes is None or not self._needs_additions():
             return changes
         self._doubt_additions()
         judgement = self._judge_doubtful((), has_passed=has_passed)
         if judgement is None:
             return None
         held = {edit: rule for edit, rule in judgement.held.items() if edit in self._added}
-        return Judgement(held, changes.demanding, judgement.fails_old_tests, judgement.fails_old_tests)
+        fails = judgement.fails_old_tests
+        return Judgement({**changes.held, **held}, changes.demanding, fails, fails)
 
     def _needs_additions(self) -> bool:
         """Return True if the branch fails without its additions."""
         if not self.without_additions or self._results.get(self._tree(self._merged, {})):
             return False
-        return not self._run(self._merged, self._undoing([]) | self.without_additions)
+        without = self._undoing([]) | self.without_additions
+        # A manifest may only require that a new file exists.
+        blank = {edit: "\n" for edit in self.without_additions if edit.is_new_file}
+        return not (self._run(self._merged, without) or (blank and self._run(self._merged, without | blank)))
 
     def _doubt_additions(self) -> None:
         """From now on, treat the additions as changes of the tests' logic."""
