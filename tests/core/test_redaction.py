@@ -115,6 +115,13 @@ def test_prose_and_code_stay_readable(text):
     assert redact(text) == text
 
 
+@pytest.mark.parametrize(
+    ("name", "is_secret"), [("Access key", True), ("Password for staging env", True), ("cache key", False)]
+)
+def test_a_fields_name_may_have_spaces(name, is_secret):
+    assert holds_secret(name, VALUE) is is_secret
+
+
 def test_every_cookie_is_hidden():
     assert redact(f"Cookie: theme=dark; sid={VALUE} was sent") == f"Cookie: {MARK} was sent"
 

@@ -46,12 +46,12 @@ def holds_secret(name: str, value: object) -> bool:
 @lru_cache(maxsize=4096)
 def classify(name: str) -> bool | None:
     """Return True for the name of a credential, False for another name, and None if it could be either."""
-    name = name.replace(" ", "_")
     if is_ordinary(name):
         return False
-    if re.search(_CREDENTIAL, _words(name)):
+    joined = _words(name).replace(" ", "_")  # only now, because "password for the file" is no `password_file`
+    if re.search(_CREDENTIAL, joined):
         return True
-    return None if re.search(_POSSIBLE_CREDENTIAL, _words(name)) else False
+    return None if re.search(_POSSIBLE_CREDENTIAL, joined) and not is_ordinary(joined) else False
 
 
 def is_ordinary(name: str) -> bool:
