@@ -7,9 +7,8 @@ Why: docs/decisions/applications.md#charges
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from tessera.durable.costs.usage_formats import find
 
@@ -26,19 +25,15 @@ _TAGS: Final = (
     "image_generation.completed", "message_delta", "realtime.response", "response.compaction",
     "text_completion", "thread.run", "thread.run.step", "transcript.text.done",
 )  # fmt: skip
-# For each format, the type, value or pattern at each path. An id is not enough, because logs keep it too.
-_Expected: TypeAlias = type | str | re.Pattern[str]
-_ENVELOPES: Final[tuple[Mapping[str, _Expected], ...]] = (
-    # OpenAI: the last chunk of a stream, responses, embeddings, images and transcriptions
-    {"id": re.compile("chatcmpl-"), "choices": list},
+# For each format, the type or the value at each path.
+_ENVELOPES: Final[tuple[Mapping[str, type | str], ...]] = (
+    # OpenAI: responses, embeddings, images and transcriptions
     {"object": "response"},
     {"object": "list", "data": list},
     {"created": int, "data": list},
     {"text": str, "usage.type": "tokens"},
     # Anthropic: messages, and the result of Claude Code
     {"type": "message", "content": list},
-    {"type": "message", "id": re.compile("msg_")},
-    {"id": re.compile("msg_"), "content": list},
     {"type": "result", "session_id": str, "num_turns": int},
     # Gemini: the API's JSON, and the SDK's dump
     {"usageMetadata": object, "candidates": list},
@@ -75,6 +70,7 @@ def has_envelope(value: object) -> bool:
         or _is_from_sdk(value)
         or _is_from_sdk(find(value, "usage", "usage_metadata"))
         or find(value, "object", "type", kind=str) in _TAGS
+        or _has_providers_id(value)
         or _has_choices(value)
         or any(all(_has_field(value, *field) for field in envelope.items()) for envelope in _ENVELOPES)
     )
@@ -91,15 +87,24 @@ def _is_from_sdk(value: object) -> bool:
     return any(f"{kind.__module__}.".startswith(_SDKS) for kind in type(value).__mro__)
 
 
+def _has_providers_id(value: object) -> bool:
+    """Return True for a stream's last chunk or a Claude message. Logs keep ids too, so one is not enough."""
+    response_id = find(value, "id", kind=str) or ""
+    if response_id.startswith("chatcmpl-"):
+        return bool(find(value, "choices", kind=list) == [])
+    blocks = find(value, "content", kind=list)
+    has_blocks = blocks is not None and all(find(each, "type", kind=str) for each in blocks)
+    is_tagged = find(value, "object", "type", kind=str) == "message"
+    return response_id.startswith("msg_") and (has_blocks or is_tagged)
+
+
 def _has_choices(value: object) -> bool:
     """Return True for a completion. Some servers that are compatible with OpenAI's omit `object`."""
     choices = find(value, "choices", kind=list) or ()
     return any(find(each, "message", "delta", "finish_reason") is not None for each in choices)
 
 
-def _has_field(value: object, path: str, expected: _Expected) -> bool:
-    if isinstance(expected, re.Pattern):
-        return expected.match(find(value, path, kind=str) or "") is not None
+def _has_field(value: object, path: str, expected: type | str) -> bool:
     if isinstance(expected, str):
         return bool(find(value, path, kind=str) == expected)
     return find(value, path, kind=expected) is not None

@@ -31,15 +31,17 @@ class UnchargedUsage:
         self._first_step = ""
         self._usd = 0.0
         self._tokens = 0
+        self._cost: models.WorkflowCost | None = None  # as it was last read
 
     async def check(self, held: HeldLease, doubts: DoubtRecorder) -> None:
         """Store a doubt if the budget would be spent. Call this on the worker's loop."""
         if doubts.has(_OVER_BUDGET) or not self._add_new_entries():
             return
-        with suppress(TesseraError):
-            cost = await held.link.store.workflow_cost(held.lease.task_id)
-            if cost.budget and self._spends(cost.budget):
-                doubts.add(self._first_step, _OVER_BUDGET)
+        if self._cost is None or self._spends_budget():  # reading is slow, but a person may have allowed more
+            with suppress(TesseraError):
+                self._cost = await held.link.store.workflow_cost(held.lease.task_id)
+        if self._spends_budget():
+            doubts.add(self._first_step, _OVER_BUDGET)
 
     def _add_new_entries(self) -> bool:
         """Add the usage that was recorded since the last call. Return True if there is any."""
@@ -55,6 +57,9 @@ class UnchargedUsage:
                 has_grown = True
         return has_grown
 
-    def _spends(self, budget: models.Budget) -> bool:
+    def _spends_budget(self) -> bool:
+        budget = self._cost.budget if self._cost else None
+        if budget is None:
+            return False
         lacks_usd = is_reached(budget.usd, budget.spent_usd + self._usd)
         return lacks_usd or is_reached(budget.tokens, budget.spent_tokens + self._tokens)
