@@ -78,9 +78,10 @@ def has_envelope(value: object) -> bool:
 
 def is_chunk(value: object) -> bool:
     """Return True for a chunk of a streamed completion. Without `object`, its choices show that."""
+    if tag := find(value, "object", kind=str):
+        return bool(tag == "chat.completion.chunk")
     choices = find(value, "choices", kind=list)
-    has_only_deltas = choices is not None and all(find(each, "delta") is not None for each in choices)
-    return has_only_deltas or find(value, "object", kind=str) == "chat.completion.chunk"
+    return choices is not None and all(find(each, "delta") is not None for each in choices)
 
 
 def _is_from_sdk(value: object) -> bool:
