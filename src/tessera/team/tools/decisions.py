@@ -43,13 +43,13 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
 
 
 def _is_helper_queue(store: Tessera, queue: str) -> bool:
-    return "." in queue and queue in helper_queues(with_landings({each.name for each in store.queues()}))
+    return queue in helper_queues(with_landings({each.name for each in store.queues()}))
 
 
 async def _queues(agent: AgentSession, arguments: dict[str, Any]) -> set[str]:
     """Return the queues in which a request claims or adds tasks, or uses a lease that is not the agent's."""
     parts = [arguments, arguments.get("task"), *arguments.get("children", ())]
-    queues = [str(part.get("queue")) for part in parts if isinstance(part, dict)]
+    queues = [part["queue"] for part in parts if isinstance(part, dict) and part.get("queue")]
     if "fencing_token" in arguments and arguments["task_id"] not in agent.leases:
         with suppress(NotFound):  # the operation reports it
             queues.append((await agent.execute(internal("task"), {"task_id": arguments["task_id"]})).queue)
