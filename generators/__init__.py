@@ -12,6 +12,7 @@ from typing import Final
 # In the order in which they run. A generator may depend on the output of those before it.
 GENERATORS: Final = (
     "schemas",
+    "table_statements",
     "public_models",
     "typed_arguments",
     "keyword_docs",

@@ -6,6 +6,7 @@ from typing import Any
 
 from tessera.core.states import LEASED, READY, WAITING
 from tessera.features.queue.rows import QueueRow, TaskRow
+from tests.support.task_samples import sample_facts
 
 SECOND = 1_000_000
 NOW = 1_800_000_000 * SECOND
@@ -74,7 +75,7 @@ def a_task(**changes: Any) -> TaskRow:
         expires_at=None,
         hard_expires_at=None,
     )
-    return TaskRow(**{**fields, **changes})
+    return TaskRow(**{**sample_facts(), **fields, **changes})
 
 
 def a_leased_task(**changes: Any) -> TaskRow:

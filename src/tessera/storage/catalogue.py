@@ -15,6 +15,8 @@ three optional files adapt it, matching statements by name:
 
 A subpackage's `fragments.sql` names conditions that several of its statements include, as `{name}`.
 
+`{TaskFacts}` stands for the fields of that row type (see `row_fields.py`).
+
 A statement marked `-- rows: as arrays` writes many rows at once. PostgreSQL receives an array for each
 parameter. D1 receives one JSON array, which the SQL reads as the table `given_rows`. SQLite runs the
 statement once per row.
@@ -26,7 +28,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from operator import attrgetter, itemgetter
 from pathlib import Path
@@ -35,12 +37,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.rows import Row
+from tessera.storage import row_fields
 from tessera.storage.dialects import SQLITE, Dialect, translate
 from tessera.storage.result_columns import name_columns
 
 PACKAGE = Path(__file__).parent.parent
 # The packages that define SQL statements.
 FEATURES = (
+    "features/tables",
     "features/access",
     "features/queue",
     "features/queue/limits",
@@ -135,7 +139,7 @@ class Statements(Mapping[str, Statement]):
 
     def _statement(self, name: str) -> Statement:
         statement = _statement(name, self._blocks[name], self._dialect)
-        if statement.as_rows and set(statement.params) != set(_params(self._replaced[name].text)):
+        if statement.as_rows and set(statement.params) != set(_params(_expanded(self._replaced[name]))):
             raise ValueError(f"{name} must have the same parameters as the statement it overrides")
         if name not in self._locks:
             return statement
@@ -202,8 +206,12 @@ def _row_type(feature: str, name: str) -> type[Row]:
     raise ValueError(f"row type {name}, used by a statement in {feature}, is not defined in any rows.py")
 
 
-def _params(text: str) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(_PARAMETER.findall(_sql(text))))
+def _params(sql: str) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(_PARAMETER.findall(sql)))
+
+
+def _expanded(block: Block) -> str:
+    return row_fields.expand(_sql(block.text), partial(_row_type, block.feature))
 
 
 def _sql(text: str) -> str:
@@ -216,11 +224,11 @@ def _statement(name: str, block: Block, dialect: Dialect) -> Statement:
     row = _ROW.search(text)
     remembered = _REMEMBERED.search(text)
     row_type = _row_type(block.feature, row[1]) if row else None
-    sql = _sql(text)
+    sql = _expanded(block)
+    params = _params(sql)
     if row_type is not None:
         sql = name_columns(sql, row_type.__struct_fields__)
     sql = translate(sql, dialect.rules)
-    params = _params(text)
     places = {param: f"{dialect.place}{place}" for place, param in enumerate(params, 1)}
     return Statement(
         name=name,

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.features.tables.declarations import TABLES
+from tessera.features.tables.parts import Erasure
 from tessera.storage.transfer_tables import tables
 from tessera.testing import World
 from tests.features.erasure.tenants import Tenant, rows_with
@@ -16,26 +18,6 @@ from tests.support import raw_sql
 GONE = "qzxerasedqzx"
 KEPT = "wvykeptwvy"
 ENGINES = ["sqlite", *(pytest.param(name, marks=pytest.mark.external) for name in ("postgres", "d1"))]
-
-# Every other table must get a marker from `Tenant`. So a new table fails until it is covered or listed.
-WITHOUT_MARKERS = {
-    "what agents report about themselves, which is removed with their queue": "joined_agents",
-    "only numbers, ids, hashes and the names of queues, kinds, workers and models": """
-        migrations meta counts lanes task_deps missing_inputs import_links step_blobs blobs uploads workers
-        alert_tasks alert_messages node_roles instructions_shown retention_progress removed_tasks removed_keys
-        removed_costs receipt_log receipt_nodes statistics statistics_cursor statistics_marks
-        statistics_changes key_uses erased_versions ui_sessions""",
-    "settings": """
-        queues queue_settings keys approvals instructions limits shared_limits schedules retention_terms
-        buckets budget_rules""",
-    "the spending of labels, which remains": "budgets removed_label_costs",
-    "rows of unfinished tasks": "leases lock_requests places shared_turns inbox",
-    "filled by retention, which has its own test below": "removed_owners",
-    "notices of the web UI, which every erasure deletes (test_several_processes.py)": "ui_changes",
-    "feeds, which have only retention": "feeds feed_items",
-    "workspaces, whose tasks cannot be erased": """
-        workspaces roles agents requirements claims claim_requests usage_events topics topic_messages""",
-}
 
 
 @pytest.fixture
@@ -64,8 +46,8 @@ def test_one_tenant_is_gone_and_the_other_is_intact(url, tenants):
     world.pass_seconds(61)  # until then, a step counts against rate limits
     store.update_statistics()
     before = without_search_indexes(rows_with(url, world, KEPT))
-    assert {table.name for table in tables()} - before.keys() == set(
-        " ".join(WITHOUT_MARKERS.values()).split()
+    assert before.keys() == {table.name for table in TABLES if table.erasure is Erasure.ERASED}, (
+        "`Tenant` must put its marker in exactly the tables that are declared as erased"
     )
     assert store.search_nouns(GONE)
 

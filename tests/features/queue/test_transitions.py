@@ -10,6 +10,7 @@ from tessera.core.states import CANCELLED, CHILDREN, DEAD, DEPENDENCIES, DONE, I
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import transitions
 from tests.support.sample_rows import NOW, SECOND, a_leased_task, a_queue, a_task, a_waiting_task, changed
+from tests.support.task_samples import sample_facts
 
 TOUCHED = {"revision": 5, "updated_at": NOW}
 NO_LEASE = dict.fromkeys(["worker", "key_id", "claim_key", "claimed_at", "expires_at", "hard_expires_at"])
@@ -284,9 +285,8 @@ def test_a_new_task(given: dict[str, Any], state: int, reason: int | None, due: 
     """A task begins ready or waiting by what it depends on, and is due by its delay only once it is ready."""
     task = transitions.NewTask(
         **{
-            **dict(
-                task_id="t", queue=1, kind="k", effect=0, priority=0, brief="{}", sha256="", title="", now=NOW
-            ),
+            **dict(task_id="t", queue=1, kind="k", effect=0, brief="{}", sha256="", title="", now=NOW),
+            **sample_facts(),
             **given,
         }
     )

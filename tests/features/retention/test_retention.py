@@ -8,7 +8,6 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-import apsw
 import msgspec
 import pytest
 
@@ -16,7 +15,6 @@ import tessera
 import tessera.features.retention
 from tessera.core.errors import InvalidRequest
 from tessera.library import Tessera
-from tessera.storage.sqlite.migrate import migrations, schema
 from tessera.testing import World
 from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite
@@ -74,23 +72,6 @@ def test_the_reaper_removes_a_little_at_a_time(harness: StoreHarness) -> None:
     (every, own) = harness.store.retention().terms
     assert (every.removed, own.removed) == (len(old), 0)
     assert harness.store.verify().findings == []
-
-
-def test_every_table_that_refers_to_tasks_is_cleared(harness: StoreHarness) -> None:
-    """Each table that refers to tasks has a statement that deletes its rows."""
-    file = apsw.Connection(":memory:")
-    file.execute(schema(migrations()))
-    tables = [name for (name,) in file.execute("select name from sqlite_schema where type = 'table'")]
-    refer = {
-        name
-        for name in tables
-        for row in file.execute(f"pragma foreign_key_list({name})")
-        if row[2] == "tasks"
-    }
-    text = (VERIFIERS.parent / "statements.sql").read_text()
-    # Tasks with workspace claims are never removed, and finished tasks have no leases.
-    missing = {name for name in refer - {"tasks", "claims", "leases"} if f"delete from {name} " not in text}
-    assert missing == set(), "tests and docs/decisions/retention.md say what goes with a task"
 
 
 @pytest.fixture(scope="module")

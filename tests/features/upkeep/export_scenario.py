@@ -9,42 +9,17 @@ from typing import Any
 
 from tessera import Tessera
 from tessera.core.limits import CHUNK_BYTES_MAX
+from tessera.features.tables.declarations import TABLES
+from tessera.features.tables.parts import Exported
 from tessera.models import Lease, Receipt
 from tessera.testing import World
 from tests.support import raw_sql
+from tests.support.task_samples import sample_facts
 
 DAY = 86_400
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
-# Every table is in one of these groups. The guide lists the last one under "What an export omits".
-CARRIED = (
-    "queues", "counts", "tasks", "briefs", "task_deps", "task_inputs", "park_schemas", "task_keys",
-    "unique_keys", "missing_inputs", "task_edits", "results", "jobs", "notes", "questions", "progress",
-    "instructions", "limits", "limit_states", "schedules", "records", "record_heads", "nouns", "reflexes",
-    "removed_tasks", "removed_keys", "removed_costs", "feeds", "feed_items", "buckets", "objects",
-    "object_heads", "blobs", "chunks", "transcripts", "steps", "step_blobs", "shared_limits",
-    "task_waits", "group_members", "task_messages", "budgets", "task_labels", "budget_rules",
-    "removed_label_costs", "queue_settings", "removed_owners", "erased_versions", "sent_tasks",
-)  # fmt: skip
-REBUILT = (
-    "statistics", "statistics_changes", "statistics_cursor", "statistics_marks",
-    "migrations", "meta", "lanes", "task_groups", "lock_requests", "receipt_nodes", "retention_progress",
-    "instructions_shown", "import_links", "uploads", "node_roles", "shared_turns", "workers", "permits",
-    "joined_agents",
-    "places", "inbox", "key_uses", "ui_sessions", "ui_changes",
-)  # fmt: skip
-OMITTED = {
-    "events": ["events"],
-    "keys": ["keys", "approvals"],
-    "leases": ["leases"],
-    "retention_periods": ["retention_terms"],
-    "signing_keys": ["receipt_log"],
-    "open_alerts": ["alerts", "alert_tasks", "alert_messages"],
-    "workspaces": [
-        "workspaces", "roles", "agents", "requirements", "claims", "claim_requests", "usage_events", "topics",
-        "topic_messages",
-    ],
-}  # fmt: skip
+CARRIED = tuple(table.name for table in TABLES if isinstance(table.export, Exported))
 
 _COUNTED = {"uncounted", "counted_queue", "counted_usd", "counted_tokens"}  # a copy counts its jobs again
 _LOCAL = {"revision", "result", "job", "note", "question", "edit"}  # row numbers, which differ between stores
@@ -184,7 +159,7 @@ class Scenario:
 
     def _tasks(self) -> None:
         store = self.store
-        spec = dict(title="A title", traceparent=TRACE, priority=5, uses=["api"], alone=["path:src/a"])
+        spec = dict(title="A title", traceparent=TRACE, uses=["api"], alone=["path:src/a"], **sample_facts())
         lease = self.lease(
             "rich", "work", **spec, unique_key="once", unique_seconds=0.000_249, labels={"a": "b"}
         )

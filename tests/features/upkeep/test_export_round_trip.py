@@ -21,11 +21,9 @@ from tessera.core.canonical_json import LEVELS_MAX
 from tessera.core.errors import IdempotencyConflict
 from tessera.features.upkeep import import_finish, import_lines
 from tessera.features.upkeep.models import ExportEntries
-from tessera.features.upkeep.rows import NotExported
-from tessera.storage.transfer_tables import tables
 from tessera.testing import DEATH, World, serving
 from tessera.testing_postgres import database
-from tests.features.upkeep.export_scenario import CARRIED, DAY, OMITTED, REBUILT, Scenario, tables_of
+from tests.features.upkeep.export_scenario import DAY, Scenario, tables_of
 from tests.support import raw_sql
 from tests.support.long_runs import LONG
 from tests.system.cloudflare.databases import Databases
@@ -81,13 +79,6 @@ def new_url(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable
 def body(lines: Iterator[dict[str, Any]] | Lines) -> Lines:
     """Return an export without its first and last line, which describe the store."""
     return list(lines)[1:-1]
-
-
-def test_every_table_is_carried_rebuilt_or_reported() -> None:
-    """Every new table must be classified, and each omitted one is reported to the user."""
-    omitted = [table for group in OMITTED.values() for table in group]
-    assert sorted([*CARRIED, *REBUILT, *omitted]) == sorted(table.name for table in tables())
-    assert (*OMITTED, "feeds", "buckets", "objects", "blobs", "transcripts") == NotExported.__struct_fields__
 
 
 @pytest.mark.costly

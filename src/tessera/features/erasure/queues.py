@@ -10,9 +10,8 @@ Why: docs/decisions/files-and-search.md#a-removed-queue-leaves-a-placeholder
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
@@ -39,22 +38,6 @@ from tessera.features.erasure.rows import (
 from tessera.features.queue.rows import QueueRow
 from tessera.storage.operations import Operation, ReadStep, VerbStep
 from tessera.storage.port import Transaction
-
-# For each field of `QueueContents`, the statement that deletes its rows.
-_CLEAR: Final = {
-    "notes": "clear_notes",
-    "instructions": "clear_instructions",
-    "instructions_shown": "clear_instructions_shown",
-    "limits": "clear_limits",
-    "limit_states": "clear_limit_states",
-    "task_groups": "clear_task_groups",
-    "settings": "clear_settings",
-    "unique_keys": "clear_unique_keys",
-    "budgets": "clear_budgets",
-    "workers": "clear_workers",
-    "agents": "clear_agents",
-    "retention_periods": "clear_retention_periods",
-}
 
 
 def remove_queue(request: RemoveQueue, log: object = None) -> Operation[RemovedQueue]:
@@ -100,7 +83,7 @@ def _remove_page(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
     runtime.reach("remove_queue.read")
 
     for kind in large or contents:
-        tx.write(_CLEAR[kind], queue=queue.queue, name=queue.name, limit=REMOVED_ROWS_PAGE)
+        tx.write(f"clear_{kind}", queue=queue.queue, name=queue.name, limit=REMOVED_ROWS_PAGE)
     if not large:
         _retire(tx, caller, queue)
     runtime.reach("remove_queue.written")
@@ -123,8 +106,8 @@ def _dead_ends(tx: Transaction, queue: QueueRow) -> list[str]:
 
 
 def _contents(tx: Transaction, queue: QueueRow) -> dict[str, int]:
-    counts = asdict(tx.one("queue_contents", queue=queue.queue, name=queue.name))
-    return {kind: number for kind, number in counts.items() if number}
+    """Count the rows that the tables declare as the queue's (see `tables/declarations.py`)."""
+    return {row.name: row.number for row in tx.all("queue_contents", queue=queue.queue, name=queue.name)}
 
 
 def _removable(tx: Transaction, caller: Caller, name: str) -> QueueRow | None:

@@ -57,23 +57,6 @@ class QueueBlockers(Row, frozen=True):
     inbox: int
 
 
-class QueueContents(Row, frozen=True):
-    """The number of rows that belong to a queue."""
-
-    notes: int
-    instructions: int
-    instructions_shown: int
-    limits: int
-    limit_states: int
-    task_groups: int
-    settings: int
-    unique_keys: int
-    budgets: int
-    workers: int
-    agents: int
-    retention_periods: int
-
-
 class Dependent(Row, frozen=True):
     """A parent or dependent of the task with the row id `serial`."""
 

@@ -18,17 +18,11 @@ class Link(Row, frozen=True):
 
 
 class SavedState(Row, frozen=True):
-    """How many checkpoints, answers and recorded steps a task has saved for its next attempt.
-
-    `inputs` counts the answers that the task received while it was waiting for input. `has_steps` is only a
-    flag.
-    """
+    """How many answers a task received while it was waiting for input, and whether it has recorded steps."""
 
     serial: int
     inputs: int
-    checkpoints: int
     has_steps: int
-    step_blobs: int
 
 
 class LastOutput(Row, frozen=True):

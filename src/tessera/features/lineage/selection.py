@@ -25,9 +25,8 @@ from tessera.features.lineage.links import Links, Prerequisite, waiters_of
 from tessera.features.queue.creating import unique_tasks
 from tessera.features.queue.finishing.endings import PARENT_ENDED
 from tessera.features.queue.leasing import handover
-from tessera.features.queue.limits import turns
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.state import briefs, tasks, titles
+from tessera.features.queue.state import briefs, new_tasks, tasks, titles
 from tessera.features.queue.state.transitions import NewTask
 from tessera.features.queue.waits import suspensions
 from tessera.storage.port import Transaction
@@ -343,28 +342,13 @@ class Selection:
             self._keys.load({serial: row.queue for row in sources for serial in lineages.serials(row.serial)})
 
     def _successor(self, source: TaskRow, brief: briefs.Brief) -> NewTask:
-        now = self._tx.now
-        new = NewTask(
-            task_id=self._runtime.new_id("t_"),
-            queue=source.queue,
-            kind=source.kind,
-            effect=source.effect,
-            priority=source.priority,
-            brief=brief.text,
-            sha256=briefs.digest(brief.text),
-            now=now,
-            requeued_from=source.serial,
-            requirement=source.requirement,
-            traceparent=brief.traceparent,
-            title=titles.of_task(self._titles.get(source.serial), brief.text),
-            uses=turns.uses_in(self._tx, tasks.queue_of(self._tx, source), source.uses, source.labels),
-            budget=source.budget,
-            labels=source.labels,
-        )
+        task_id = self._runtime.new_id("t_")
+        title = self._titles.get(source.serial)
+        new = new_tasks.copy_of(self._tx, source, brief, title, task_id=task_id, requeued_from=source.serial)
         if source.state != CANCELLED:
             return new
         not_before, cancel_at = (
-            at if at is not None and at > now else None for at in (source.not_before, source.cancel_at)
+            at if at is not None and at > new.now else None for at in (source.not_before, source.cancel_at)
         )
         # The successor is not suspended, so nothing would end such a delay early.
         return replace(

@@ -52,24 +52,25 @@ select r.serial, r.output from json_each(:serials) j cross join results r on r.s
 where r.state = 4 and substr(r.output, 1, length(:start)) = :start;
 
 -- name: inherit_checkpoints
--- Give each successor in `task_ids` (a JSON array) its predecessor's checkpoint.
+-- Copy checkpoints to successors. `rows` is a JSON array of [successor's id, source's serial].
 insert into progress (serial, fencing_token, checkpoint, saved_at)
 select t.serial, p.fencing_token, p.checkpoint, p.saved_at
-from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join progress p on p.serial = t.requeued_from;
+from json_rows(:rows) j cross join progress p on p.serial = cast(j.value ->> 1 as bigint)
+  cross join tasks t on t.task_id = j.value ->> 0
+where p.checkpoint is not null;
 
 -- name: inherit_inputs
--- Give each successor in `task_ids` (a JSON array) its predecessor's resume inputs.
+-- Copy resume inputs to successors. `rows` is a JSON array of [successor's id, source's serial].
 insert into task_inputs (serial, park, input, key_id, resumed_at)
 select t.serial, i.park, i.input, i.key_id, i.resumed_at
-from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join task_inputs i on i.serial = t.requeued_from;
+from json_rows(:rows) j cross join task_inputs i on i.serial = cast(j.value ->> 1 as bigint)
+  cross join tasks t on t.task_id = j.value ->> 0;
 
 -- name: saved_state_of
 -- row: SavedState
--- Count the resume inputs, checkpoints and step blobs of each task in `serials` (a JSON array), and see if it has steps.
+-- Count the resume inputs of each task in `serials` (a JSON array), and see if it has steps.
 select j.value::bigint as serial, (select count(*) from task_inputs i where i.serial = j.value::bigint) as inputs,
-  (select count(*) from progress p where p.serial = j.value::bigint and p.checkpoint is not null) as checkpoints,
-  (select count(*) from steps s where s.serial = j.value::bigint and s.number = 1) as has_steps,
-  (select count(*) from step_blobs b where b.serial = j.value::bigint and b.is_used = 1) as step_blobs
+  (select count(*) from steps s where s.serial = j.value::bigint and s.number = 1) as has_steps
 from json_each(:serials) j;
 
 -- name: place_successors
@@ -100,16 +101,18 @@ update tasks set revision = revision + 1,
 where task_id in texts(:task_ids);
 
 -- name: inherit_waits
--- Record that the successors in `task_ids` (a JSON array) use `update_waits`.
+-- Record that successors use `update_waits` if their sources do. `rows` is a JSON array of [successor's id, source's serial].
 insert into task_waits (serial, needs_cleanup)
-select t.serial, 0 from json_each(:task_ids) j cross join tasks t on t.task_id = j.value;
+select t.serial, 0
+from json_rows(:rows) j cross join task_waits w on w.serial = cast(j.value ->> 1 as bigint)
+  cross join tasks t on t.task_id = j.value ->> 0;
 
 -- name: inherit_questions
--- Move the questions of `update_waits` to the successors in `task_ids` (a JSON array), which keeps their ids valid.
+-- Move the questions of `update_waits` to successors, which keeps their ids valid. `rows` is a JSON array of
+-- [successor's id, source's serial].
 update questions set (serial, queue) = (
   select t.serial, t.queue from tasks t where t.requeued_from = questions.serial order by t.serial desc limit 1)
-where wait_key is not null
-  and serial in (select t.requeued_from from json_each(:task_ids) j cross join tasks t on t.task_id = j.value);
+where wait_key is not null and serial in (select value ->> 1 from json_each(:rows));
 
 -- name: follow_members
 -- Keep children in their groups when they or their parents are requeued. `rows` is a JSON array of [parent's id, serial
@@ -127,10 +130,10 @@ on conflict (serial, origin) do update set child = excluded.child, is_pending = 
 select s.serial as value from json_each(:serials) j cross join steps s on s.serial = j.value and s.key = :key;
 
 -- name: inherit_messages
--- Move the messages of their predecessors to the successors in `task_ids` (a JSON array). A stop ends.
+-- Move messages to successors. A stop ends. `rows` is a JSON array of [successor's id, source's serial].
 update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial),
   is_received = case when mailbox = 'tessera.stop' then 1 else is_received end
-where serial in (select t.requeued_from from json_each(:task_ids) j cross join tasks t on t.task_id = j.value);
+where serial in (select value ->> 1 from json_each(:rows));
 
 -- name: retry_plans
 -- row: LastOutput

@@ -67,12 +67,13 @@ delete from task_deps d using json_array_elements(cast(:links as json)) j (value
 where d.dependency = (j.value ->> 0)::bigint and d.dependent = (j.value ->> 1)::bigint;
 
 -- name: inherit_questions
--- Move the questions of `update_waits` to the successors in `task_ids` (a JSON array), which keeps their ids valid.
+-- Move the questions of `update_waits` to successors, which keeps their ids valid. `rows` is a JSON array of
+-- [successor's id, source's serial].
 update questions set serial = n.serial, queue = n.queue
 from (
-  select q.question, t.serial, t.queue from json_array_elements_text(cast(:task_ids as json)) j (value)
-  join tasks t on t.task_id = j.value
-    join questions q on q.serial = t.requeued_from and q.wait_key is not null
+  select q.question, t.serial, t.queue from json_rows(:rows) j
+    join questions q on q.serial = cast(j.value ->> 1 as bigint) and q.wait_key is not null
+    join tasks t on t.task_id = j.value ->> 0
 ) n where questions.question = n.question;
 
 -- name: with_step
@@ -82,11 +83,10 @@ select s.serial as value from unnest(array(select json_array_elements_text(cast(
   join lateral (select * from steps where serial = j.value and key = :key offset 0) s on true;
 
 -- name: inherit_messages
--- Move the messages of their predecessors to the successors in `task_ids` (a JSON array). A stop ends.
+-- Move messages to successors. A stop ends. `rows` is a JSON array of [successor's id, source's serial].
 update task_messages set serial = (select max(t.serial) from tasks t where t.requeued_from = task_messages.serial),
   is_received = case when mailbox = 'tessera.stop' then 1 else is_received end
-where serial = any (array(
-  select t.requeued_from from json_array_elements_text(cast(:task_ids as json)) j (value) join tasks t on t.task_id = j.value));
+where serial = any (array(select cast(j.value ->> 1 as bigint) from json_rows(:rows) j));
 
 -- name: retry_plans
 -- row: LastOutput

@@ -25,6 +25,8 @@ from tessera.features.queue.finishing.cancel import plan_cancellation, write_can
 from tessera.features.queue.state import tasks, transitions
 from tessera.features.queue.state.transitions import NewTask
 from tessera.features.queue.waits import suspensions
+from tessera.features.tables.declarations import TABLES
+from tessera.features.tables.parts import Inherited
 from tessera.features.transcripts.appender import Appender
 from tessera.storage.port import Transaction
 
@@ -66,17 +68,20 @@ class Succession:
             tx.all("saved_state_of", serials=json_text([*continued])) if continued else []
         )
         self._inputs = {continued[item.serial]: item.inputs for item in saved if item.inputs}
-        self._with_checkpoint = [continued[item.serial] for item in saved if item.checkpoints]
-        self._with_steps = [
-            (continued[item.serial], self._links.with_history(self._links.rows[item.serial]).serial)
-            for item in saved
-            if item.has_steps
-        ]
+        # The pairs of a successor's id and the serial of its source, for each `Inherited.source`.
+        self._sources = {
+            "previous": [(item.new.task_id, item.source.serial) for item in selected],
+            "continued": [(task_id, serial) for serial, task_id in continued.items()],
+            "history": [
+                (task_id, self._links.with_history(self._links.rows[serial]).serial)
+                for serial, task_id in continued.items()
+            ],
+        }
         self._withdrawals = [
             step for item in selected if item.plan for step in withdrawals(item.new.task_id, item.plan)
         ]
-        self._with_step_blobs = [(continued[item.serial], item.serial) for item in saved if item.step_blobs]
-        heirs = {*dict(self._with_steps), *(link.waiter_id for link in self._new_links if link.is_child)}
+        heirs = {continued[item.serial] for item in saved if item.has_steps}
+        heirs.update(link.waiter_id for link in self._new_links if link.is_child)
         restarted = [item.source for item in selected if item.new.task_id not in heirs]
         restarted += [
             link.task
@@ -117,23 +122,11 @@ class Succession:
             for item in selected
         }
         tasks.add_all(tx, self._new, "requeued", key_id, data)
-        tx.save_any(
-            "inherit_messages", [SimpleNamespace(task_ids=json_text([new.task_id for new in self._new]))]
-        )
-        if self._with_checkpoint:
-            tx.write("inherit_checkpoints", task_ids=json_text(self._with_checkpoint))
-        if self._inputs:
-            tx.write("inherit_inputs", task_ids=json_text([*self._inputs]))
-        if self._with_steps:
-            tx.write("inherit_steps", rows=json_text(self._with_steps))
+        for table in TABLES:
+            if isinstance(table.retry, Inherited) and (pairs := self._sources[table.retry.source]):
+                tx.save_any(table.retry.statement, [SimpleNamespace(rows=json_text(pairs))])
         if self._withdrawals:
             tx.save_all("insert_withdrawal", self._withdrawals)
-        if self._with_step_blobs:
-            tx.write("inherit_step_blobs", rows=json_text(self._with_step_blobs))
-        if self._with_waits:
-            heirs = SimpleNamespace(task_ids=json_text([*self._with_waits]))
-            tx.save("inherit_waits", heirs)
-            tx.save_any("inherit_questions", [heirs])
         for first in range(0, len(self._members), CHILDREN_PER_UPDATE_MAX):  # D1 limits a parameter's size
             members = json_text(self._members[first : first + CHILDREN_PER_UPDATE_MAX])
             tx.save_any("follow_members", [SimpleNamespace(rows=members)])

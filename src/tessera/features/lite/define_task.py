@@ -17,8 +17,7 @@ from tessera.features.lite.models import LiteTaskSpec
 from tessera.features.queue.creating import requirements
 from tessera.features.queue.models import Details, Enqueued, EnqueuedBefore
 from tessera.features.queue.rows import NamedTask, QueueRow
-from tessera.features.queue.state import briefs, removed_tasks, tasks, titles
-from tessera.features.queue.state.transitions import NewTask
+from tessera.features.queue.state import new_tasks, removed_tasks, task_facts, tasks
 from tessera.storage.port import Transaction
 
 READ = EFFECT_RANK["read"]
@@ -51,16 +50,15 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
         requirements.capabilities_text(request.required_capabilities),
     )
     numbers, missing = requirements.numbered(tx, [requirement_key])
-    task = NewTask(
+    task = new_tasks.build(
+        tx,
+        queue,
+        task_facts.stored(request),
+        brief,
+        title=None,
         task_id=request.task_id or runtime.new_id("task_"),
-        queue=queue.queue,
         kind=LITE,
         effect=READ,
-        priority=request.priority,
-        brief=brief,
-        sha256=briefs.digest(brief),
-        title=titles.of_brief(brief),
-        now=tx.now,
         depends_on=tuple(depends_on),
         pending_deps=sum(state not in ENDED for state in depends_on.values()),
         requirement=numbers[requirement_key],

@@ -1,7 +1,7 @@
 """Read and store the settings of queues, which `DefineQueue` declares.
 
-The settings that `QueueRow` has are columns. That table can gain no more, so all others share one JSON object
-per queue, which omits those that have their default value. A new setting therefore needs no SQL.
+The settings that `QueueRow` has are columns. All others share one JSON object per queue, which omits those
+that have their default value. A new setting therefore needs no SQL.
 """
 
 from __future__ import annotations

@@ -81,7 +81,17 @@ class HealthRow(CountsRow, frozen=True):
         return self.ready - self.suspended
 
 
-class TaskRow(Row, frozen=True):
+class TaskFacts(Row, frozen=True):
+    """The columns of `tasks` that store a field of `TaskSpec` as it is, under the same name.
+
+    `TaskView` and `TaskEntry` have that field too, and nothing else has to name it: children, retries,
+    reruns, exports and imports copy every fact. A fact is an `int`, `float` or `str`, without a default here.
+    """
+
+    priority: int
+
+
+class TaskRow(TaskFacts, frozen=True):
     """A task's database row, including its lease if it has one."""
 
     serial: int
@@ -90,7 +100,6 @@ class TaskRow(Row, frozen=True):
     queue: int
     lane: int
     state: int
-    priority: int
     created_at: int
     updated_at: int
     due: int | None

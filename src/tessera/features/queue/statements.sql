@@ -464,12 +464,12 @@ select serial, sha256 from briefs where serial in (select value from json_each(:
 -- name: insert_task
 -- Insert a task. Its fencing tokens start above the store's epoch, and so above every token from before a restore.
 -- The serial is automatic, unless the newest task was erased.
-insert into tasks (serial, task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
+insert into tasks (serial, task_id, queue, lane, state, {TaskFacts}, created_at, updated_at, due, not_before, parent, depth,
                    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
                    budget, labels, fencing_token)
 values ((select value + 1 from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
         :task_id, :queue, (select lane from lanes where queue = :queue and kind = :kind and effect = :effect),
-        :state, :priority, :now, :now, :due, :not_before, :parent, :depth, :dependencies, :pending_deps,
+        :state, {:TaskFacts}, :now, :now, :due, :not_before, :parent, :depth, :dependencies, :pending_deps,
         :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget, :labels,
         coalesce((select value from meta where name = 'epoch'), 0));
 
@@ -997,10 +997,6 @@ on conflict (serial) do nothing;
 -- name: replace_sent_tasks
 -- Replace requeued tasks on their senders' lists with their successors in `task_ids` (a JSON array).
 update sent_tasks set serial = t.serial from tasks t where t.task_id in texts(:task_ids) and sent_tasks.serial = t.requeued_from + 0;
-
--- name: remove_sent_tasks
--- Take the tasks in `serials` (a JSON array) off their senders' lists.
-delete from sent_tasks where serial in integers(:serials);
 
 -- name: sent_among
 -- row: SentRow

@@ -13,11 +13,11 @@ from given_rows j where tasks.serial = :serial and tasks.revision = :revision - 
 -- Insert ready or waiting tasks, numbered in the order given. Their fencing tokens start above the store's
 -- epoch.
 -- The serial is automatic, unless the newest task was erased.
-insert into tasks (serial, task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
+insert into tasks (serial, task_id, queue, lane, state, {TaskFacts}, created_at, updated_at, due, not_before, parent, depth,
                    dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
                    budget, labels, fencing_token)
 select (select value + 1 + j.key from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
-  :task_id, :queue, l.lane, :state, :priority, :now, :now, :due, :not_before, :parent, :depth,
+  :task_id, :queue, l.lane, :state, {:TaskFacts}, :now, :now, :due, :not_before, :parent, :depth,
   :dependencies, :pending_deps, :wait_reason, :requeued_from, :requirement, :cancel_at, :uses, :budget, :labels,
   coalesce((select value from meta where name = 'epoch'), 0)
 from given_rows j cross join lanes l on l.queue = :queue and l.kind = :kind and l.effect = :effect

@@ -25,18 +25,18 @@ select 1 / (count(*) = cardinality(:serial::bigint[]))::int as all_of_them from 
 -- Insert a task. Its fencing tokens start above the store's epoch, and so above every token from before a restore.
 -- Serials are assigned in the order given.
 with changed as (
-  insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, parent, depth,
+  insert into tasks (task_id, queue, lane, state, {TaskFacts}, created_at, updated_at, due, not_before, parent, depth,
                      dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses,
                      budget, labels, fencing_token)
-  select v.task_id, v.queue, l.lane, v.state, v.priority, coalesce(server_now, v.now), coalesce(server_now, v.now),
+  select v.task_id, v.queue, l.lane, v.state, {v.TaskFacts}, coalesce(server_now, v.now), coalesce(server_now, v.now),
     v.due, v.not_before, v.parent, v.depth,
     v.dependencies, v.pending_deps, v.wait_reason, v.requeued_from, v.requirement, v.cancel_at, v.uses, v.budget, v.labels,
     coalesce((select value from meta where name = 'epoch'), 0)
   from unnest(:task_id::text[], :queue::bigint[], :kind::text[], :effect::smallint[], :state::smallint[],
-    :priority::integer[], :now::bigint[], :due::bigint[], :not_before::bigint[], :parent::bigint[], :depth::bigint[],
+    {:TaskFacts[]}, :now::bigint[], :due::bigint[], :not_before::bigint[], :parent::bigint[], :depth::bigint[],
     :dependencies::bigint[], :pending_deps::bigint[], :wait_reason::smallint[], :requeued_from::bigint[],
     :requirement::bigint[], :cancel_at::bigint[], :uses::text[], :budget::text[], :labels::text[])
-    with ordinality v (task_id, queue, kind, effect, state, priority, now, due, not_before, parent, depth,
+    with ordinality v (task_id, queue, kind, effect, state, {TaskFacts}, now, due, not_before, parent, depth,
     dependencies, pending_deps, wait_reason, requeued_from, requirement, cancel_at, uses, budget, labels, place)
     join lanes l on l.queue = v.queue and l.kind = v.kind collate "C" and l.effect = v.effect
   order by v.place

@@ -79,35 +79,6 @@ class KeptResult(Row, frozen=True):
     is_empty: int  # 1 if its output was already removed, so its receipt is in the tree
 
 
-class TaskRowCounts(Row, frozen=True):
-    """The number of rows that a set of tasks has in each table."""
-
-    briefs: int
-    results: int
-    task_inputs: int
-    park_schemas: int
-    jobs: int
-    notes: int
-    questions: int
-    progress: int
-    alert_tasks: int
-    unique_keys: int
-    task_edits: int
-    task_keys: int
-    missing_inputs: int
-    transcripts: int
-    steps: int
-    step_blobs: int
-    task_waits: int
-    group_members: int
-    task_messages: int
-    task_labels: int
-    sent_tasks: int
-    budgets: int
-    dependents: int
-    dependencies: int
-
-
 class StepCount(Row, frozen=True):
     """The number of steps that a task has recorded."""
 

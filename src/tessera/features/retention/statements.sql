@@ -97,108 +97,11 @@ select r.result, r.serial, r.idempotency_key, r.fencing_token, r.state, r.sha256
   case when r.output = '' then 1 else 0 end as is_empty
 from json_each(:serials) j cross join results r on r.serial = j.value::bigint order by r.result;
 
--- name: belongings_of_tasks
--- row: TaskRowCounts
--- The number of rows in each table that belong to the given tasks (a JSON array of serials).
-select (select count(*) from json_each(:serials) j cross join briefs b on b.serial = j.value) as briefs,
-  (select count(*) from json_each(:serials) j cross join results b on b.serial = j.value) as results,
-  (select count(*) from json_each(:serials) j cross join task_inputs b on b.serial = j.value) as task_inputs,
-  (select count(*) from json_each(:serials) j cross join park_schemas b on b.serial = j.value) as park_schemas,
-  (select count(*) from json_each(:serials) j cross join jobs b on b.serial = j.value) as jobs,
-  (select count(*) from json_each(:serials) j cross join notes b on b.serial = j.value) as notes,
-  (select count(*) from json_each(:serials) j cross join questions b on b.serial = j.value) as questions,
-  (select count(*) from json_each(:serials) j cross join progress b on b.serial = j.value) as progress,
-  (select count(*) from json_each(:serials) j cross join alert_tasks b on b.serial = j.value) as alert_tasks,
-  (select count(*) from json_each(:serials) j cross join unique_keys b on b.serial = j.value) as unique_keys,
-  (select count(*) from json_each(:serials) j cross join task_edits b on b.serial = j.value) as task_edits,
-  (select count(*) from json_each(:serials) j cross join task_keys b on b.serial = j.value) as task_keys,
-  (select count(*) from json_each(:serials) j cross join missing_inputs b on b.serial = j.value) as missing_inputs,
-  (select count(*) from json_each(:serials) j where exists (select 1 from transcripts b where b.serial = j.value))
-    as transcripts,
-  (select count(*) from json_each(:serials) j cross join steps b on b.serial = j.value and b.number = 1) as steps,
-  (select count(*) from json_each(:serials) j cross join step_blobs b on b.serial = j.value) as step_blobs,
-  (select count(*) from json_each(:serials) j cross join task_waits b on b.serial = j.value) as task_waits,
-  (select count(*) from group_members b where b.serial in (select value from json_each(:serials))
-   or b.child in (select value from json_each(:serials))) as group_members,
-  (select count(*) from json_each(:serials) j cross join task_messages b on b.serial = j.value) as task_messages,
-  (select count(*) from task_labels b
-   where b.serial in (select value from json_each(:serials))) as task_labels,
-  (select count(*) from sent_tasks b where b.serial in integers(:serials)) as sent_tasks,
-  (select count(*) from json_each(:serials) j cross join tasks b on b.serial = j.value
-   where b.budget is not null or exists (select 1 from budgets n where n.name = b.task_id)) as budgets,
-  (select count(*) from json_each(:serials) j cross join task_deps b on b.dependency = j.value) as dependents,
-  (select count(*) from json_each(:serials) j cross join task_deps b on b.dependent = j.value
-   where b.dependency not in (select value from json_each(:serials))) as dependencies;
-
--- name: remove_briefs
--- Delete the briefs of the given tasks (a JSON array of serials).
-delete from briefs where serial in integers(:serials);
-
--- name: remove_results
--- Delete the results of the given tasks (a JSON array of serials).
-delete from results where serial in integers(:serials);
-
--- name: remove_task_inputs
--- Delete the inputs of the given tasks (a JSON array of serials).
-delete from task_inputs where serial in integers(:serials);
-
--- name: remove_park_schemas
--- Delete the park schemas of the given tasks (a JSON array of serials).
-delete from park_schemas where serial in integers(:serials);
-
--- name: remove_jobs
--- Delete the model jobs of the given tasks (a JSON array of serials).
-delete from jobs where serial in integers(:serials);
-
--- name: remove_notes
--- Delete the notes of the given tasks (a JSON array of serials).
-delete from notes where serial in integers(:serials);
-
--- name: remove_questions
--- Delete the questions of the given tasks (a JSON array of serials).
-delete from questions where serial in integers(:serials);
-
--- name: remove_progress
--- Delete the progress and checkpoints of the given tasks (a JSON array of serials).
-delete from progress where serial in integers(:serials);
-
--- name: remove_alert_tasks
--- Delete the alert links of the given tasks (a JSON array of serials).
-delete from alert_tasks where serial in integers(:serials);
-
--- name: remove_unique_keys
--- Release the unique keys held by the given tasks (a JSON array of serials).
-delete from unique_keys where serial in integers(:serials);
-
--- name: remove_task_edits
--- Delete the edits of the given tasks (a JSON array of serials).
-delete from task_edits where serial in integers(:serials);
-
--- name: remove_task_labels
--- Delete the given tasks (a JSON array of serials) from the index of labels.
-delete from task_labels where serial in integers(:serials);
-
--- name: remove_task_keys
--- Delete the unique keys that the given tasks (a JSON array of serials) were enqueued with.
-delete from task_keys where serial in integers(:serials);
-
--- name: remove_missing_inputs
--- Delete the missing-input markers of the given tasks (a JSON array of serials).
-delete from missing_inputs where serial in integers(:serials);
-
 -- name: step_counts
 -- row: StepCount
 -- The number of steps of each of the given tasks (a JSON array of serials).
 select j.value::bigint as serial, coalesce((select max(number) from steps s where s.serial = j.value::bigint), 0) as steps
 from json_each(:serials) j;
-
--- name: remove_steps
--- Delete the steps of the given tasks (a JSON array of serials).
-delete from steps where serial in integers(:serials);
-
--- name: remove_step_blobs
--- Delete the step blobs of the given tasks (a JSON array of serials), but not their chunks.
-delete from step_blobs where serial in integers(:serials);
 
 -- name: uploads_of_removed
 -- row: Text
@@ -207,14 +110,6 @@ select distinct b.upload as value from json_each(:serials) j cross join step_blo
 where b.is_used = 1 and b.upload is not null and not exists (
   select 1 from step_blobs o where o.upload = b.upload and not (o.serial in integers(:serials)))
 order by 1;
-
--- name: remove_dependents
--- Delete other tasks' dependencies on the given tasks (a JSON array of serials).
-delete from task_deps where dependency in integers(:serials);
-
--- name: remove_dependencies
--- Delete the dependencies of the given tasks (a JSON array of serials).
-delete from task_deps where dependent in integers(:serials);
 
 -- name: neighbours_of_removed
 -- row: Neighbour
@@ -449,29 +344,12 @@ select coalesce(max(serial), 0) as value from transcripts;
 -- The given tasks (a JSON array of serials) that have a transcript, oldest first.
 select j.value from json_each(:serials) j where exists (select 1 from transcripts b where b.serial = j.value) order by 1;
 
--- name: remove_transcripts
--- Delete the transcripts of the given tasks (a JSON array of serials).
-delete from transcripts where serial in integers(:serials);
-
 -- name: count_old_transcripts
 -- row: ExpiredCount
 -- The number of a queue's tasks that have a transcript and finished up to :until, and the earliest finish time.
 select count(*) as number, min(t.updated_at) as oldest_at
 from lanes a cross join json_each('[3,4,5]') s cross join tasks t on t.lane = a.lane and t.state = s.value
 where a.queue = :queue and t.updated_at <= :until and exists (select 1 from transcripts b where b.serial = t.serial);
-
--- name: remove_task_waits
--- Delete the suspension records of the given tasks (a JSON array of serials).
-delete from task_waits where serial in integers(:serials);
-
--- name: remove_group_members
--- Delete the group memberships in which the given tasks (a JSON array of serials) are parents or children.
-delete from group_members where serial in integers(:serials)
-  or child in integers(:serials);
-
--- name: remove_task_messages
--- Delete the messages of the given tasks (a JSON array of serials).
-delete from task_messages where serial in integers(:serials);
 
 -- name: remove_budgets
 -- Delete the budgets that only the given tasks (a JSON array of serials) count against. `rtrim` shortens a path by one id.

@@ -1,13 +1,14 @@
 """Delete finished tasks with their rows, but keep their ids, receipts and costs.
 
-Retention and erasure both use this. See docs/decisions/retention.md#what-is-removed-with-a-task
+Retention and erasure both use this. Each table declares its rows in `tables/declarations.py`.
+
+Why: docs/decisions/retention.md#what-is-removed-with-a-task
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from types import SimpleNamespace
-from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.states import ENDED
@@ -15,23 +16,9 @@ from tessera.features.alerts import removed_tasks as alerts
 from tessera.features.queue.state import removed_tasks
 from tessera.features.queue.state.lineages import Lineages
 from tessera.features.retention.receipt_log import ReceiptWriter
-from tessera.features.retention.rows import CostRow, EndedTask, KeptResult, Neighbour, TaskRowCounts
+from tessera.features.retention.rows import CostRow, EndedTask, KeptResult, Neighbour
 from tessera.features.statistics import rollup
 from tessera.storage.port import Transaction
-
-# The tables to clear when tasks are removed, each with its statement. Referenced tables come last.
-_TASK_TABLES: Final = {
-    "briefs": "remove_briefs", "task_inputs": "remove_task_inputs", "park_schemas": "remove_park_schemas",
-    "jobs": "remove_jobs", "notes": "remove_notes", "questions": "remove_questions",
-    "progress": "remove_progress", "alert_tasks": "remove_alert_tasks", "unique_keys": "remove_unique_keys",
-    "task_edits": "remove_task_edits", "task_keys": "remove_task_keys",
-    "missing_inputs": "remove_missing_inputs", "transcripts": "remove_transcripts",
-    "steps": "remove_steps", "step_blobs": "remove_step_blobs",
-    "task_waits": "remove_task_waits", "group_members": "remove_group_members",
-    "task_messages": "remove_task_messages", "task_labels": "remove_task_labels",
-    "sent_tasks": "remove_sent_tasks",
-    "results": "remove_results", "dependents": "remove_dependents", "dependencies": "remove_dependencies",
-}  # fmt: skip
 
 
 def is_uncounted(tx: Transaction, tasks: Sequence[EndedTask]) -> bool:
@@ -45,16 +32,19 @@ class TaskDeletion:
     def __init__(self, tx: Transaction, tasks: Sequence[EndedTask], lineages: Lineages) -> None:
         serials = serials_of(tasks)
         task_ids = {task.task_id for task in tasks}
-        counts: TaskRowCounts = tx.one("belongings_of_tasks", serials=serials)
+        self._with_rows = [row.name for row in tx.all("rows_of_tasks", serials=serials)]
         self.receipts = ReceiptWriter(tx)
         self._neighbours: list[Neighbour] = tx.all("neighbours_of_removed", serials=serials)
         self._tasks = tasks
         self._lineages = lineages
-        self._row_counts = counts
         self._emptied = _save_receipts(self.receipts, tasks, tx.all("results_to_remove", serials=serials))
-        self._costs: list[CostRow] = tx.all("costs_to_keep", serials=serials) if counts.jobs else []
-        self._uploads = tx.all("uploads_of_removed", serials=serials) if counts.step_blobs else []
-        self._alerts = alerts.of_tasks(tx, serials, task_ids) if counts.alert_tasks else []
+        self._costs: list[CostRow] = (
+            tx.all("costs_to_keep", serials=serials) if "jobs" in self._with_rows else []
+        )
+        self._uploads = (
+            tx.all("uploads_of_removed", serials=serials) if "step_blobs" in self._with_rows else []
+        )
+        self._alerts = alerts.of_tasks(tx, serials, task_ids) if "alert_tasks" in self._with_rows else []
 
     def write(self, tx: Transaction, *, may_be_newest: bool = False) -> None:
         """Delete the tasks. Set `may_be_newest` if they can include the store's last task or result."""
@@ -68,13 +58,10 @@ class TaskDeletion:
         for cost in self._costs:
             tx.save(cost.statement, cost)
         alerts.remove_quotes(tx, self._alerts)
-        if self._row_counts.step_blobs:
+        if "step_blobs" in self._with_rows:
             self._expire_blobs(tx, serials)
-        for table, statement in _TASK_TABLES.items():
-            if getattr(self._row_counts, table):
-                tx.write(statement, serials=serials)
-        if self._row_counts.budgets:
-            tx.save_any("remove_budgets", [SimpleNamespace(serials=serials)])
+        for name in [*self._with_rows, "budgets"]:
+            tx.save_any(f"remove_{name}", [SimpleNamespace(serials=serials)])
         _unlink(tx, self._neighbours, self._lineages, {task.serial for task in self._tasks})
         tx.save_all("remove_task", self._tasks)
         for task in self._tasks:

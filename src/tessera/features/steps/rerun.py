@@ -23,7 +23,7 @@ from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits import budgets, resources
 from tessera.features.queue.models import Enqueued, TaskSpec
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.state import briefs, tasks
+from tessera.features.queue.state import briefs, task_facts, tasks
 from tessera.features.steps import stored_steps
 from tessera.features.steps.models import NewStep, Rerun
 from tessera.features.steps.rows import StepRow
@@ -89,7 +89,6 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         kind=task.kind,
         brief=Raw(brief.text.encode()),
         effect_class=EFFECT_CLASSES[task.effect],
-        priority=task.priority,
         task_id=new_id,
         depends_on=tasks.dependency_ids(tx, task),
         title=handover.stored_titles(tx, [task.serial]).get(task.serial),
@@ -100,6 +99,7 @@ def _spec(tx: Transaction, task: TaskRow, new_id: str | None) -> TaskSpec:
         labels=label_text.decode(task.labels),
         sender=label_text.value_of(task.labels, SENDER),
         recipient=label_text.value_of(task.labels, RECIPIENT),
+        **task_facts.given(task),
     )
 
 

@@ -1,8 +1,8 @@
 """The entry types of the export format. Each line of an export file is one entry.
 
 Readers reject unknown fields and entry types, so any change to the format must increment `FORMAT`. Give every
-new field a default, so that older files can still be read. A new queue setting needs neither: it is exported
-only if it is set, and a release that lacks it rejects it by name.
+new field a default, so that older files can still be read. A new queue setting or field of `TaskFacts` needs
+no new format: it is exported only if it is set, and a release that lacks it rejects it by name.
 
 Format 1 covers only tasks, notes and records. Fields added in format 2 default to `UNSET`, which omits them
 from the file.

@@ -167,9 +167,9 @@ class _Reader:
             yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
 
     def _count_omissions(self) -> None:
-        counts = asdict(self._tx.one("not_exported", now=self._tx.now))
+        counts = self._tx.all("not_exported", now=self._tx.now)
         hidden = () if "store" in self._caller.scopes else _NEED_STORE_SCOPE
-        self.not_exported = {name: number for name, number in counts.items() if number and name not in hidden}
+        self.not_exported = {row.name: row.number for row in counts if row.name not in hidden}
         if self._request.queues is None and (number := self.not_exported.pop("workspaces", 0)):
             self.left_out["workspaces"] = (
                 f"an export cannot carry them ({number:,}): export the other queues by name, or use "

@@ -20,8 +20,10 @@ from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits import resources
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.state import briefs, removed_tasks, stored_results, tasks, titles
+from tessera.features.queue.state import briefs, removed_tasks, stored_results, task_facts, tasks, titles
 from tessera.features.queue.waits import suspensions
+from tessera.features.tables.declarations import TABLES
+from tessera.features.tables.parts import Exported
 from tessera.features.upkeep.entries import (
     ADDRESSES_FORMAT,
     LATER_PARTS,
@@ -82,18 +84,13 @@ class TaskPage:
         self._titles = handover.stored_titles(tx, [row.serial for row in rows])
         self._details = {part.serial: part for part in tx.all("exported_details", serials=serials)}
         self._links = _by_task(tx.all("exported_links", serials=serials, queues=json_text(list(queues))))
-        self._results = _by_task(tx.all("exported_results", serials=serials))
-        self._inputs = _by_task(tx.all("exported_inputs", serials=serials))
-        self._questions = _by_task(tx.all("exported_questions", serials=serials))
-        self._notes = _by_task(tx.all("exported_notes", serials=serials))
-        self._jobs = _by_task(tx.all("exported_jobs", serials=serials))
-        self._edits = _by_task(tx.all("exported_edits", serials=serials) if format > 1 else ())
+        self._rows = {
+            table.name: _by_task(tx.all(part.query, serials=serials) if format >= part.since else ())
+            for table in TABLES
+            if isinstance(part := table.export, Exported) and part.query
+        }
         self._waits = suspensions.of_tasks(tx, (row.serial for row in rows))
-        sent = tx.all("sent_among", serials=serials) if format >= ADDRESSES_FORMAT else ()
-        self._unread_by = {part.serial: part.sender for part in sent}
-        emptied = [
-            row.task_id for row in rows if any(not part.output for part in self._results.get(row.serial, ()))
-        ]
+        emptied = [row.task_id for row in rows if any(not part.output for part in self._of(row, "results"))]
         self._leaves = removed_tasks.of_tasks(tx, emptied)
 
     def entries(self, row: TaskRow) -> list[Entry]:
@@ -131,7 +128,6 @@ class TaskPage:
             queue=self._queues[row.queue],
             kind=row.kind,
             effect_class=EFFECT_CLASSES[row.effect],
-            priority=row.priority,
             state=STATES[row.state],
             brief=NULL if brief is None else raw(brief.text),
             created_at=rfc3339(row.created_at),
@@ -158,11 +154,12 @@ class TaskPage:
             uses=resources.named(row.uses, resources.TOGETHER),
             alone=resources.named(row.uses, resources.ALONE),
             labels=label_text.decode(row.labels) or UNSET,
-            unread_by=self._unread_by.get(row.serial, UNSET),
+            unread_by=next((part.sender for part in self._of(row, "sent_tasks")), UNSET),
             unique_key=details.unique_key if has_key else None,
             unique_seconds=details.after_end / SECOND_US
             if has_key and details.after_end is not None
             else None,
+            **task_facts.given(row),
         )
 
     def _with_format_2_fields(self, task: TaskEntry, row: TaskRow) -> TaskEntry:
@@ -183,19 +180,23 @@ class TaskPage:
             missing_inputs=bool(details.missing_inputs) or UNSET,
         )
 
+    def _of(self, row: TaskRow, table: str) -> Sequence[Any]:
+        """Return a task's rows in a table that declares a query for exports."""
+        return self._rows[table].get(row.serial, ())
+
     def _linked(self, row: TaskRow, role: int) -> list[str]:
         return [link.task_id for link in self._links.get(row.serial, ()) if link.role == role]
 
     def _parts(self, row: TaskRow) -> Iterator[Entry]:
         task_id = row.task_id
         queue = self._queues[row.queue]
-        for part in self._results.get(row.serial, ()):
+        for part in self._of(row, "results"):
             result = self._result(task_id, part)
             if result is not None:
                 yield result
-        for part in self._inputs.get(row.serial, ()):
+        for part in self._of(row, "task_inputs"):
             yield InputEntry(task_id, part.park, raw(part.input), part.key_id, rfc3339(part.resumed_at))
-        for part in self._questions.get(row.serial, ()):
+        for part in self._of(row, "questions"):
             has_meanings = self._format >= MEANINGS_FORMAT
             yield QuestionEntry(
                 task_id,
@@ -218,9 +219,9 @@ class TaskPage:
                 msgspec.json.decode(part.subject) if has_meanings and part.subject else UNSET,
                 part.closed_as if has_meanings and part.closed_as else UNSET,
             )
-        for part in self._notes.get(row.serial, ()):
+        for part in self._of(row, "notes"):
             yield note_entry(part, queue, task_id, self._format)
-        for part in self._jobs.get(row.serial, ()):
+        for part in self._of(row, "jobs"):
             yield JobEntry(
                 task_id,
                 part.job_id,
@@ -234,7 +235,7 @@ class TaskPage:
                 rfc3339(part.updated_at),
                 part.worker if part.worker and self._format > 1 else UNSET,
             )
-        for number, part in enumerate(self._edits.get(row.serial, ()), 1):
+        for number, part in enumerate(self._of(row, "task_edits"), 1):
             yield EditEntry(
                 task_id,
                 number,

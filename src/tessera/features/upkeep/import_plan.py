@@ -21,21 +21,10 @@ from tessera.features.queue.rows import QueueRow
 from tessera.features.queue.state import label_index, removed_tasks, tasks
 from tessera.features.retention.sweeps import START
 from tessera.features.statistics.rows import UncountedChange
+from tessera.features.tables.declarations import TABLES
 from tessera.storage.port import Transaction
 
 HELD: Final = 2  # added to a queue's `paused` until the import into it has finished
-
-# Each statement comes after those whose rows it refers to.
-_STATEMENTS: Final = (
-    "import_task", "insert_brief", "import_relatives", "import_link", "defer_link", "drop_deferred_link",
-    "import_task_key", "hold_unique_key", "import_progress", "import_park_schema", "import_result",
-    "import_input", "import_question", "import_note", "import_job", "import_edit", "insert_record",
-    "insert_record_head", "move_record_head", "put_retention_progress", "keep_removed_cost",
-    "insert_instructions", "save_schedule", "import_feed", "add_feed_item", "set_meta", "add_bucket",
-    "describe_bucket", "import_object", "import_object_head", "import_bucket_totals",
-    "import_transcript_entry", "import_step", "import_waits", "add_statistics_change", "insert_named_budget",
-    "save_budget_rule", "keep_removed_label_cost", "add_owner", "save_erased_version",
-)  # fmt: skip
 
 
 class LeftOut(Exception):
@@ -76,7 +65,7 @@ class Plan:
         self.conflicts = set(conflicts)
         self.passed_over: dict[str, str] = {}
         self._queues = {queue.name: queue for queue in tasks.visible_queues(tx, caller, with_removed=True)}
-        self._rows: dict[str, list[Any]] = {name: [] for name in _STATEMENTS}
+        self._rows: dict[str, list[Any]] = {name: [] for table in TABLES for name in table.imported_by}
         self._relatives: dict[str, Relatives] = {}
         self._incomplete: dict[str, int] = {}
         self._removed: dict[tuple[str, str], int] = {}
@@ -115,7 +104,7 @@ class Plan:
         """Add one row to the plan, to be written later by the SQL statement named `statement`.
 
         The fields of `source` and the keyword arguments become the statement's parameters. Keyword arguments
-        take precedence.
+        take precedence. A table must declare the statement in `imported_by`.
         """
         fields = {} if source is None else asdict(source)
         self._rows[statement].append(SimpleNamespace(**fields | values))

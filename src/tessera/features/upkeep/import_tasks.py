@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import asdict
 
 from tessera.core.limits import CHECKPOINT_BYTES_MAX, SECOND_US
@@ -36,8 +35,8 @@ from tessera.features.queue.creating import unique_tasks
 from tessera.features.queue.finishing import failures
 from tessera.features.queue.limits import resources, task_groups, turns
 from tessera.features.queue.parking import schema_text
-from tessera.features.queue.rows import KeyHolder, QueueRow, TaskRow
-from tessera.features.queue.state import briefs, removed_tasks, sent_lists, tasks, titles
+from tessera.features.queue.rows import KeyHolder, QueueRow, TaskFacts, TaskRow
+from tessera.features.queue.state import briefs, removed_tasks, sent_lists, task_facts, tasks, titles
 from tessera.features.queue.waits import suspensions
 from tessera.features.statistics.rows import UncountedChange
 from tessera.features.upkeep.entries import Entry, RecordEntry, TaskEntry, TaskProgress, references
@@ -51,7 +50,7 @@ OUTDATED: Final = (
 )
 
 
-class ImportedTask(Struct, frozen=True):
+class ImportedTask(TaskFacts, frozen=True):
     """The row of a task that is about to be imported."""
 
     task_id: str
@@ -60,7 +59,6 @@ class ImportedTask(Struct, frozen=True):
     kind: str
     effect: int
     state: int
-    priority: int
     created_at: int
     updated_at: int
     due: int | None
@@ -245,7 +243,6 @@ class Tasks:
             effect=effect,
             state=state,
             lane=self._tx.one("lane_of", queue=queue.queue, kind=entry.kind, effect=effect).value,
-            priority=entry.priority,
             created_at=instant(entry.created_at, "created_at"),
             updated_at=instant(entry.updated_at, "updated_at"),
             not_before=not_before,
@@ -263,6 +260,7 @@ class Tasks:
             cancel_reason=entry.cancel_reason,
             uses=turns.uses_in(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
             labels=labels,
+            **task_facts.stored(entry),
         )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:

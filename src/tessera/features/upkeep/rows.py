@@ -288,23 +288,6 @@ class ExportedPause(Row, frozen=True):
     reason: str | None
 
 
-class NotExported(Row, frozen=True):
-    """Counts of the data that an export of selected queues omits."""
-
-    events: int
-    keys: int
-    leases: int
-    retention_periods: int
-    signing_keys: int
-    open_alerts: int
-    workspaces: int
-    feeds: int
-    buckets: int
-    objects: int
-    blobs: int
-    transcripts: int
-
-
 class StoredPart(Row, frozen=True):
     """A result, note or other piece of task data that already exists in an import's destination.
 

@@ -513,11 +513,11 @@ update queues set paused = paused - 2 where queue = :queue and paused >= 2;
 -- Insert a task without its relatives. Its next fencing token exceeds that of every lease it had in either
 -- store.
 -- The serial is automatic, unless the newest task was erased.
-insert into tasks (serial, task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
+insert into tasks (serial, task_id, queue, lane, state, {TaskFacts}, created_at, updated_at, due, not_before, fencing_token, attempts,
                    failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
                    labels)
 values ((select value + 1 from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
-        :task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
+        :task_id, :queue, :lane, :state, {:TaskFacts}, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
         :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
         :labels);
 
@@ -638,20 +638,6 @@ select max(day) as value from (
 select queue, kind, resource, paused_until, reason from limit_states
 where queue in (select value::bigint from json_each(:queues)) and paused_until > :now
 order by queue, resource, kind;
-
--- name: not_exported
--- row: NotExported
--- Counts of the data that an export of selected queues omits. Built-in buckets, which have no creation time,
--- exist in every store and are not counted.
-select (select count(*) from events) as events,
-  (select count(*) from keys where revoked_at is null and expires_at > :now) as keys,
-  (select count(*) from leases) as leases, (select count(*) from retention_terms) as retention_periods,
-  (select count(*) from receipt_log) as signing_keys,
-  (select count(*) from alerts where closed_at is null) as open_alerts,
-  (select count(*) from workspaces) as workspaces, (select count(*) from feeds) as feeds,
-  (select count(*) from buckets where created_at is not null) as buckets,
-  (select count(*) from object_heads) as objects, (select count(*) from blobs where stands_alone = 1) as blobs,
-  (select count(*) from transcripts where number = 1) as transcripts;
 
 -- name: stored_parts_named
 -- row: StoredPart

@@ -20,6 +20,7 @@ from tessera.core.limits import D1_JSON_BYTES_MAX
 from tessera.core.rows import OptionalText, Row, Text
 from tessera.storage import catalogue, dialects, hints
 from tessera.storage.catalogue import Statement
+from tessera.storage.row_fields import field_types
 
 SAFE_INTEGER_MAX: Final = 2**53 - 1  # the largest integer that is safe in a double
 _BYTES = (bytes, bytearray, memoryview)
@@ -166,7 +167,7 @@ class Prepared:
         if statement.row is not None:
             self._row = statement.row
             fields = statement.row.__struct_fields__
-            kinds = _kinds(statement.row)
+            kinds = field_types(statement.row)
             self._fields = [
                 (position, decoder)
                 for position, field in enumerate(fields)
@@ -285,20 +286,6 @@ def first_page(query: str, values: Sequence[object], size: str) -> list[BoundSta
         bind_values(f"select count(*) as rows from ({query})", values),
         bind_values(f"select * from ({query}) limit ({fitting})", values),
     ]
-
-
-def _kinds(row: type[Row]) -> dict[str, type]:
-    """Return the types of a row class's fields, keyed by field name and ignoring `| None`.
-
-    This parses the annotation strings instead of evaluating them, because a field name may shadow a type.
-    """
-    words = {
-        name: word
-        for kind in reversed(row.__mro__)
-        for name, word in getattr(kind, "__annotations__", {}).items()
-    }
-    named: dict[str, type] = {"int": int, "str": str, "bytes": bytes, "float": float}
-    return {field: named[words[field].partition(" ")[0]] for field in row.__struct_fields__}
 
 
 def _decoder(kind: type) -> Callable[[Any], Any] | None:

@@ -20,7 +20,7 @@ from tessera.core.text import label_text
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.creating import unique_tasks
-from tessera.features.queue.limits import resources, task_groups, turns
+from tessera.features.queue.limits import resources, task_groups
 from tessera.features.queue.models import (
     Enqueued,
     EnqueuedBatch,
@@ -31,7 +31,7 @@ from tessera.features.queue.models import (
     TaskSpec,
 )
 from tessera.features.queue.rows import KeyHolder, NamedTask, QueueRow
-from tessera.features.queue.state import briefs, removed_tasks, tasks, titles
+from tessera.features.queue.state import briefs, new_tasks, removed_tasks, task_facts, tasks, titles
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -277,26 +277,25 @@ def _planned(
     depends_on, pending_deps = _dependencies(caller, spec, known) if spec.depends_on else ((), 0)
     uses = resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None
     labels = label_text.encode(labels_of(spec)) if spec.labels or spec.sender or spec.recipient else None
-    task = NewTask(
+    task = new_tasks.build(
+        tx,
+        queue,
+        task_facts.stored(spec),
+        brief,
+        spec.title,
+        uses,
+        labels,
         task_id=spec.task_id or runtime.new_id("t_"),
-        queue=queue.queue,
         kind=spec.kind,
         effect=EFFECT_RANK[spec.effect_class],
-        priority=spec.priority,
-        brief=brief,
-        sha256=briefs.digest(brief),
-        title=titles.of_task(spec.title, brief),
-        now=tx.now,
         depends_on=depends_on,
         pending_deps=pending_deps,
         not_before=tx.now + int(spec.delay_seconds * SECOND_US) if spec.delay_seconds else None,
         traceparent=spec.traceparent and well_formed(spec.traceparent),
         cancel_at=_cancel_at(tx.now, spec) if spec.cancel_after_seconds else None,
-        uses=turns.uses_in(tx, queue, uses, labels),
         budget=runtime.new_id("b_") if spec.budget_usd or spec.budget_tokens else None,
         budget_usd=spec.budget_usd,
         budget_tokens=spec.budget_tokens,
-        labels=labels,
     )
     if spec.unique_key is None:
         return task

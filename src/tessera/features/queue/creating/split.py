@@ -19,10 +19,18 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.creating import requirements
 from tessera.features.queue.leasing import leases
-from tessera.features.queue.limits import resources, task_groups, turns
+from tessera.features.queue.limits import resources, task_groups
 from tessera.features.queue.models import Child, Children, FanOut, Split
 from tessera.features.queue.rows import QueueRow, TaskRow
-from tessera.features.queue.state import brief_details, briefs, removed_tasks, tasks, titles, transitions
+from tessera.features.queue.state import (
+    brief_details,
+    briefs,
+    new_tasks,
+    removed_tasks,
+    task_facts,
+    tasks,
+    transitions,
+)
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -166,24 +174,23 @@ def _child(
         raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after)) if child.after else ()
     labels = _labels(parent, child) if child.labels or parent.labels else None
-    return NewTask(
+    return new_tasks.build(
+        tx,
+        queue,
+        task_facts.stored(child, defaults=task_facts.stored(parent)),
+        brief,
+        child.title,
+        _uses(parent, child),
+        labels,
         task_id=task_ids[index],
-        queue=queue.queue,
         kind=kind,
         effect=effect,
-        priority=parent.priority if child.priority is None else child.priority,
-        brief=brief,
-        sha256=briefs.digest(brief),
-        now=tx.now,
         depends_on=depends_on,
         pending_deps=len(depends_on),
         parent=parent.serial,
         depth=parent.depth + 1,
-        title=titles.of_task(child.title, brief),
         traceparent=trace,
-        uses=turns.uses_in(tx, queue, _uses(parent, child), labels),
         budget=parent.budget,
-        labels=labels,
     )
 
 

@@ -29,11 +29,11 @@ _PREFIX: Final = f"{INSIDE} "  # no name of a user's resource starts with a spac
 def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | None) -> str | None:
     """Return the `uses` column of a task that enters `queue`, with the tenant and recipient in its labels.
 
-    Tasks without the queue's label count as one tenant.
+    Tasks without the queue's label count as one tenant. A workspace's tasks have no labels, so no turns.
     """
     if not (queue.limited or uses or labels):
         return None
-    key = queue_settings.get(tx, queue, "turns_by") if queue.limited else None
+    key = queue_settings.get(tx, queue, "turns_by") if queue.limited and not queue.workspace_id else None
     recipient = label_text.value_of(labels, RECIPIENT) if labels else None
     entries = [entry for entry in _entries(uses) if not entry.startswith((_PREFIX, recipients.ENTRY_PREFIX))]
     if recipient is not None:

@@ -32,6 +32,7 @@ from tessera.features.queue.state import (
     lineages,
     removed_tasks,
     sent_lists,
+    task_facts,
 )
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
@@ -372,7 +373,6 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
         queue=queue_of(tx, task).name,
         kind=task.kind,
         effect_class=EFFECT_CLASSES[task.effect],
-        priority=task.priority,
         state=states.STATES[task.state],
         wait_reason=None if task.wait_reason is None else states.WAIT_REASONS[task.wait_reason],
         brief=NULL if brief is None else Raw(brief.text.encode()),
@@ -400,6 +400,7 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
         requeued_from=id_of(tx, task.requeued_from),
         cancel_at=UNSET if task.cancel_at is None else rfc3339(task.cancel_at),
         labels=label_text.decode(task.labels) if task.labels else UNSET,
+        **task_facts.given(task),
     )
 
 

@@ -5,23 +5,21 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
 from tessera.core.states import CANCELLED, CHILDREN, DEAD, DEPENDENCIES, DONE, INPUT, LEASED, READY, WAITING
-from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.features.queue.rows import QueueRow, TaskFacts, TaskRow
 from tessera.features.queue.state import lease_deadlines, retry_delay
 
 
-class NewTask(Struct, frozen=True):
-    """The values needed to insert a task."""
+class NewTask(TaskFacts, frozen=True):
+    """The values needed to insert a task. `new_tasks.py` builds it."""
 
     task_id: str
     queue: int
     kind: str
     effect: int
-    priority: int
     brief: str
     sha256: str  # hash of the brief
     title: str

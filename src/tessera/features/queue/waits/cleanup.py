@@ -22,7 +22,7 @@ from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import DEAD, LEASED
 from tessera.core.text import label_text
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.state import briefs, removed_tasks, tasks
+from tessera.features.queue.state import briefs, new_tasks, removed_tasks, tasks
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -75,21 +75,15 @@ def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, 
     stopped_at = tx.now + tasks.queue_of(tx, row).heartbeat_seconds * SECOND_US
     labels = label_text.decode(row.labels)
     labels.pop(task_addresses.SENDER, None)  # the sender does not wait for a clean-up
-    return NewTask(
+    return new_tasks.copy_of(
+        tx,
+        row,
+        brief,
+        f"Clean up: {title}"[:TITLE_CHARS_MAX],
         task_id=task_id,
-        queue=row.queue,
-        kind=row.kind,
-        effect=row.effect,
-        priority=row.priority,
-        brief=brief.text,
-        sha256=briefs.digest(brief.text),
-        title=f"Clean up: {title}"[:TITLE_CHARS_MAX],
-        now=tx.now,
         not_before=stopped_at if row.state == LEASED else None,
-        requirement=row.requirement,
-        uses=row.uses,
         labels=label_text.encode(labels),
-        traceparent=brief.traceparent,
+        budget=None,
     )
 
 

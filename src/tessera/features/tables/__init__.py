@@ -1,0 +1,1 @@
+"""What happens to each table in erasure, retention, an export, an import and a retry."""
