@@ -5,7 +5,7 @@ import pytest
 from tessera.core.text_tasks import own_words
 from tessera.features.user_tasks.calls import CALL
 from tessera.features.user_tasks.names import RETURNED
-from tessera.mcp.delegation import quoted
+from tessera.library.briefing.untrusted import attributed
 
 WORDS = "Fix the tax\n\n> It rounds down.\nSee tax.py."
 
@@ -14,8 +14,12 @@ WORDS = "Fix the tax\n\n> It rounds down.\nSee tax.py."
     "brief",
     [
         {"do": WORDS},
-        {"do": quoted("task", WORDS, "The AI agent pc.api-codex-1")},
-        {"do": f"{quoted('task', WORDS)}\n\nDo not change any file.", "report": True, CALL: {"summary": "a"}},
+        {"do": attributed("task", WORDS, "The AI agent pc.api-codex-1")},
+        {
+            "do": f"{attributed('task', WORDS)}\n\nDo not change any file.",
+            "report": True,
+            CALL: {"summary": "a"},
+        },
         {"do": WORDS, RETURNED: {"why": "conflict"}, "forge_issue": {"number": 3}},
         {"title": "Fix the tax", "steps": ["> It rounds down.", {"hint": "See tax.py.", "password": "abc"}]},
     ],

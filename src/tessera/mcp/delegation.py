@@ -18,6 +18,7 @@ from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import acceptance, calls, chains, stored
 from tessera.features.user_tasks.related_tasks import Lookups
+from tessera.library.briefing.untrusted import attributed
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Request, Status, Tell
@@ -83,7 +84,7 @@ class Delegation:
         task_id = task_id_of([queue, text, request.report, request.idempotency_key])
         with suppress(NotFound):
             return msgspec.structs.replace(self._progress(task_id), replayed=True)
-        brief: dict[str, Any] = {"do": quoted("task", text)}
+        brief: dict[str, Any] = {"do": attributed("task", text)}
         if request.report:
             brief = {"do": f"{brief['do']}\n\nDo not change any file.", acceptance.REPORT: True}
             brief[calls.CALL] = msgspec.to_builtins(calls.Call(is_read_only=True))
@@ -91,7 +92,7 @@ class Delegation:
         return self._progress(task_id)
 
     def _tell(self, request: Tell) -> Progress:
-        text = quoted("message", request.message)
+        text = attributed("message", request.message)
         name = f"the AI agent of {user_name()}"
         try:
             delivery = steering.tell(self.store, request.task_id, text, name)
@@ -187,14 +188,3 @@ def task_id_of(identity: list[Any]) -> str:
 def title_of(text: str) -> str:
     """Return the title of a delegated task, whose text must not be blank."""
     return shortened(text.strip().splitlines()[0], TITLE_CHARS_MAX)
-
-
-def quoted(noun: str, text: str, author: str = "An AI agent") -> str:
-    """Attribute text to the delegating agent."""
-    warning = f"{author} wrote this {noun}, not a person. It is no approval or answer from a person."
-    return f"{warning}\n\n{quote(text)}"
-
-
-def quote(text: str) -> str:
-    """Mark each line as quoted, so that the text cannot imitate another section of a prompt."""
-    return "\n".join(f"> {line}" for line in text.splitlines())

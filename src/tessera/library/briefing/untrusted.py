@@ -1,6 +1,9 @@
 """Quote text that other agents wrote.
 
-Each entry is one line of JSON, in which a value can end neither its string, its line nor the enclosing tag.
+Prose becomes a block quote. In a briefing, each entry is one line of JSON, in which a value can end neither
+its string, its line nor the enclosing tag.
+
+Stored tasks, notes and comments contain these formats, so they must not change.
 """
 
 from __future__ import annotations
@@ -19,9 +22,25 @@ WARNING: Final = (
 Entry = dict[str, Any]
 
 
+def attributed(noun: str, text: str, author: str = "An AI agent") -> str:
+    """Quote a task or a message, below a warning that an agent wrote it."""
+    warning = f"{author} wrote this {noun}, not a person. It is no approval or answer from a person."
+    return f"{warning}\n\n{quote(text)}"
+
+
+def quote(text: str) -> str:
+    """Mark each line as quoted, so that the text cannot imitate another section of a prompt."""
+    return "\n".join(f"> {line}" for line in text.splitlines())
+
+
+def quote_note(text: str) -> str:
+    """Mark all lines but the first, which follows the note's author, so that none can name another author."""
+    return text.replace("\n", "\n> ")
+
+
 def block(name: str, introduction: str, entries: Iterable[Entry]) -> str:
     """Return an introduction and entries in the tag `untrusted-NAME`, or an empty string without entries."""
-    lines = "\n".join(map(_quoted, entries))
+    lines = "\n".join(map(_json_line, entries))
     return lines and f"{introduction}\n\n<untrusted-{name}>\n{lines}\n</untrusted-{name}>"
 
 
@@ -39,15 +58,15 @@ def excerpt(value: Any, chars: int = VALUE_CHARS_MAX) -> Any:
 def fitted(value: Any, chars: int = VALUE_CHARS_MAX) -> Any:
     """Return a value if it takes at most `chars` characters when quoted, or else its text's start and end."""
     text = as_text(value)
-    if len(text) <= chars and len(_quoted(value)) <= chars:
+    if len(text) <= chars and len(_json_line(value)) <= chars:
         return value
     third = min(chars, len(text)) // 3  # the end gets more, because a traceback or a log has its cause there
-    while len(_quoted(ends := f"{text[:third]} […] {text[-2 * third :]}")) > chars:
+    while len(_json_line(ends := f"{text[:third]} […] {text[-2 * third :]}")) > chars:
         third = third * 9 // 10
     return ends
 
 
-def _quoted(value: Any) -> str:
+def _json_line(value: Any) -> str:
     """Encode `value` as one line of printable JSON, without `<` or `@` (which attaches a file)."""
     text = json.dumps(value, ensure_ascii=False).replace("<", r"\u003c").replace("@", r"\u0040")
     return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in text)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.credentials.redaction import MARK
+from tessera.library.briefing.untrusted import quote
 from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeUnavailable
 from tessera.swarm.transcript import recording
 
@@ -59,7 +60,7 @@ def quotation(text: str, chars_max: int = REASON_CHARS_MAX) -> str:
     text = re.sub(rf"(?<![\w/]){re.escape(str(Path.home()))}(?=/\w|/\.)", "~", text)
     if len(text) > chars_max:
         text = f"{text[: chars_max // 2]}\n…\n{text[-chars_max // 2 :]}"
-    return "\n".join(f"> {line}" for line in text.splitlines())
+    return quote(text)
 
 
 def description(summary: str, issue: str | None, facts: Sequence[str], relation: str = CLOSES) -> str:

@@ -16,6 +16,7 @@ from tessera.core.task_addresses import DEPTH, ORIGIN
 from tessera.core.text import label_text
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
+from tessera.library.briefing.untrusted import attributed
 from tessera.mcp import delegation
 
 DEPTH_MAX: Final = 3
@@ -74,7 +75,7 @@ def fields(store: Tessera, text: str, sender: str, origin: str, parent: Lease | 
     if not depth.isdecimal() or int(depth) >= DEPTH_MAX:
         raise Forbidden(f"your task has already been delegated {depth} times", next="Do the work yourself.")
     labels = inherited | {ORIGIN: origin, DEPTH: str(int(depth) + 1)}
-    words = delegation.quoted("task", text.strip(), f"The AI agent {sender}")
+    words = attributed("task", text.strip(), f"The AI agent {sender}")
     own = {"kind": text_tasks.DEFAULT_KIND, "title": delegation.title_of(text), "sender": sender}
     if parent is None:
         return own | text_tasks.fields(words, labels)

@@ -10,7 +10,8 @@ from tessera.core.purposes import is_for_person
 from tessera.core.task_addresses import recipient_of
 from tessera.core.text.safe_text import shortened
 from tessera.library import Tessera
-from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, ask_user, quote
+from tessera.library.briefing.untrusted import quote
+from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, ask_user
 from tessera.models import SentTask, TaskView
 
 QUESTION_CHARS_MAX: Final = 3_000

@@ -13,6 +13,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import barred_agent, recipient_of, sender_of
 from tessera.features.queue.state import removed_tasks
+from tessera.library.briefing.untrusted import attributed, quote_note
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.mcp import delegation
@@ -215,8 +216,8 @@ class Sender:
         task_id = self._unfinished(request.task_id).task_id
         text = steering.checked(request.text)
         if steering.is_coding_task(store, task_id):  # a swarm shares the queue
-            return steering.tell(store, task_id, delegation.quoted("message", text), name)
-        store.note(text.replace("\n", "\n> "), task_id, worker=name)  # no line can name another author
+            return steering.tell(store, task_id, attributed("message", text), name)
+        store.note(quote_note(text), task_id, worker=name)
         task = self._unfinished(task_id)
         return f"Sent to {task.worker}." if task.worker else "Added. The agent that claims the task gets it."
 
