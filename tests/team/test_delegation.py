@@ -264,12 +264,27 @@ def test_the_next_holder_gets_what_a_dead_one_delegated(cluster, store, machine)
     assert "done by pc.api-codex-1" in store.result("t", 0)
 
 
-def test_cancelling_a_task_cancels_its_parts(cluster, store, machine):
-    part = delegate(holder(cluster, machine))
+@pytest.mark.parametrize("case", ["held", "released", "parked", "held, on a service of 0.7"])
+def test_a_sender_hears_once_that_the_parts_of_a_task_were_cancelled(
+    cluster, store, machine, monkeypatch, case
+):
+    agent = holder(cluster, machine, reads)
+    delegate(agent)
+    delegate(agent, "Check vat.py")
+    match case:
+        case "released":
+            agent.call("release", **agent.lease, reason="No time.")
+        case "parked":
+            agent.call("park", **agent.lease, reason="Which year?")
+        case "held, on a service of 0.7":
+            monkeypatch.setattr("tessera.features.queue.finishing.cancel._parts_of", lambda *_: [])
     store.cancel("t", "Not needed.")
-    cluster.sleep(5)
+    agent.status = "idle"
+    cluster.sleep(150)
 
-    assert (store.task(part).state, store.sent_tasks().tasks) == ("cancelled", [])
+    (report,) = agent.reports
+    assert report.count("was cancelled:\n> It was part of t, which was cancelled") == 2
+    assert store.sent_tasks().tasks == []
 
 
 def test_two_holders_that_delegate_to_each_other_both_finish(cluster, store, machine):

@@ -5,6 +5,7 @@ The keys contain a colon, which a user's own keys cannot.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Mapping
 from typing import Final
 
@@ -15,6 +16,7 @@ RECIPIENT: Final = "tessera:to"  # an agent's name, or a program such as `codex`
 ORIGIN: Final = "tessera:origin"  # a digest of the task or conversation that a task was delegated from
 DEPTH: Final = "tessera:depth"  # how many delegations led to a task; children inherit only this label
 KEYS: Final = (SENDER, RECIPIENT, ORIGIN, DEPTH)
+PART_CANCELLED: Final = "It was part of {}, which was cancelled"  # the reason, given the origin's task id
 
 
 def sender_of(labels: object) -> str | None:
@@ -25,6 +27,11 @@ def sender_of(labels: object) -> str | None:
 def recipient_of(labels: object) -> str | None:
     """Return the recipient of a task with these labels, which may be None or unset."""
     return labels.get(RECIPIENT) if isinstance(labels, Mapping) else None
+
+
+def origin_of(name: str) -> str:
+    """Return the `ORIGIN` of the tasks that were delegated from the task or conversation with this id."""
+    return hashlib.sha256(name.encode()).hexdigest()[:16]
 
 
 def barred_agent(labels: object, sender: str | None) -> str | None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tessera.features.queue.models import Empty, EnqueuedBatch, TaskBatch, TaskSpec
-from tessera.features.queue.rows import Descendant, NamedTask, ResultRow, TaskRow
+from tessera.features.queue.rows import Descendant, NamedTask, Part, ResultRow, TaskRow
 from tessera.storage.hints import Hints, Planner
 from tessera.storage.lock_order import Kind, Lock, Locks
 
@@ -82,6 +82,7 @@ D1 = Hints(
         ResultRow: ("result",),
         NamedTask: ("serial", "state"),
         Descendant: ("serial", "state", "fencing_token", "dependents"),
+        Part: ("serial", "state", "fencing_token", "dependents"),
     },
     # `save_task` checks candidates when it writes them. The other results only had to be true when read.
     may_change=_CANDIDATES

@@ -15,6 +15,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import PRIORITY_MAX
 from tessera.core.names import EFFECT_RANK
 from tessera.core.rows import Text
+from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.features.access import grants
 from tessera.features.queue.claiming import similar_claims
 from tessera.features.queue.claiming.submit_and_claim import BehindWaitingClaims, without_claim
@@ -121,6 +122,10 @@ def _named_reads(operation: str, request: object) -> Iterator[Read]:
         for name, columns in (("queue_numbered", "queue"), *_TASK_READS.get(operation, ())):
             values = (ColumnOf(task, column.strip("[]"), column[0] == "[") for column in columns.split())
             yield from (task, Read(name, tuple(values)))
+        if operation == "cancel":
+            yield Read(
+                "unfinished_parts", (json_text([origin_of(task_id)]), ORIGIN, ColumnOf(task, "serial"))
+            )
 
 
 def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:

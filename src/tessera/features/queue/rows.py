@@ -218,6 +218,12 @@ class Descendant(Row, frozen=True):
     labels: str | None
 
 
+class Part(Descendant, frozen=True):
+    """An unfinished task that was delegated from `origin`, or an unfinished descendant of such a task."""
+
+    origin: str
+
+
 class Inherited(Row, frozen=True):
     """The serials of a scheduled task, and of a dependency that it takes over from a cancelled task."""
 

@@ -674,6 +674,22 @@ select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.depende
 from family f left join leases h on h.serial = f.serial
 order by f.generation, f.serial;
 
+-- name: unfinished_parts
+-- row: Part
+-- List the unfinished tasks after the serial `after` that were delegated from `origins` (a JSON array), and their unfinished
+-- descendants. `key` is the label's. A clean-up task keeps that label, but no sender waits for it.
+with recursive family as (
+  select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, t.dependents, t.children, t.labels, j.value as origin
+  from json_each(:origins) j cross join task_labels x on x.label = :key || '=' || j.value and x.serial > :after
+    cross join sent_tasks s on s.serial = x.serial cross join tasks t on t.serial = x.serial and +t.state < 3
+  union all
+  select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, t.dependents, t.children, t.labels, f.origin
+  from family f cross join tasks t on t.parent = f.serial and t.state < 3 where f.children > 0
+)
+select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.dependents, h.worker, f.labels, f.origin
+from family f left join leases h on h.serial = f.serial
+order by f.serial;
+
 -- name: cancel_tasks
 -- Cancel the unfinished tasks in `serials` (a JSON array).
 update tasks set state = 5, due = null, wait_reason = null, park_reason = null, parked_by = null,

@@ -525,6 +525,24 @@ select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.depende
 from family f left join leases h on h.serial = f.serial
 order by f.generation, f.serial;
 
+-- name: unfinished_parts
+-- row: Part
+-- List the unfinished tasks after the serial `after` that were delegated from `origins` (a JSON array), and their unfinished
+-- descendants. `key` is the label's. A clean-up task keeps that label, but no sender waits for it.
+with recursive family as (
+  select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, t.dependents, t.children, t.labels, j.value as origin
+  from json_each(:origins) j
+    join lateral (select serial from task_labels where label = :key::text || '=' || j.value collate "C" offset 0) x on x.serial > :after
+    join lateral (select serial from sent_tasks where serial = x.serial offset 0) s on true
+    join lateral (select * from tasks where serial = s.serial offset 0) t on t.state < 3
+  union all
+  select t.serial, t.task_id, t.queue, t.state, t.fencing_token, t.uses, t.dependents, t.children, t.labels, f.origin
+  from family f join lateral (select * from tasks where parent = f.serial offset 0) t on t.state < 3 where f.children > 0
+)
+select f.serial, f.task_id, f.queue, f.state, f.fencing_token, f.uses, f.dependents, h.worker, f.labels, f.origin
+from family f left join leases h on h.serial = f.serial
+order by f.serial;
+
 -- name: steps_keyed
 -- row: Text
 -- List the keys in `keys` (a JSON array) that a task has recorded.

@@ -153,11 +153,10 @@ class Plan(Struct, frozen=True):
             tx.save_all("save_schedule", [outcome.row for outcome in self.outcomes])
         if self.cancelled is not None:
             successors = {outcome.replaced: outcome.row.last_task_id for outcome in self.outcomes}
-            # Each root has its own reason. Shared changes are written last.
-            for root in self.cancelled.roots:
-                alone = replace(self.cancelled, roots=[root], waiters=[], running={})
-                write_cancellation(tx, alone, f"replaced by {successors[root.serial]}", caller.key_id)
-            write_cancellation(tx, replace(self.cancelled, roots=[]), "", caller.key_id)
+            reasons = {
+                root.task_id: f"replaced by {successors[root.serial]}" for root in self.cancelled.roots
+            }
+            write_cancellation(tx, replace(self.cancelled, reasons=reasons), "", caller.key_id)
         enqueue.add(tx, caller, self.new)
         for outcome in self.outcomes:
             if outcome.skipped:

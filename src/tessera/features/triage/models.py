@@ -324,7 +324,7 @@ class CancelledTasks(Answer, frozen=True):
     change_id: str
     cancelled: list[str]
     descendants: int
-    """The number of unfinished subtasks that were also cancelled."""
+    """The number of unfinished subtasks and delegated parts that were also cancelled."""
     passed_over: dict[str, str]
 
 

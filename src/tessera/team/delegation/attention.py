@@ -7,10 +7,9 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import ORIGIN
+from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.core.times.timestamps import instant_us
 from tessera.models import SentTask
-from tessera.team.delegation.new_tasks import origin_of
 
 STALLED_SECONDS: Final = 600
 RESTART_SECONDS: Final = 120  # for which a missing recipient may just be restarting

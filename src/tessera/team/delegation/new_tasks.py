@@ -5,14 +5,13 @@ A task's *origin* is what waits for it: the task that its sender holds, or else 
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Mapping
 from typing import Any, Final
 
 from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import DEPTH, ORIGIN
+from tessera.core.task_addresses import DEPTH, ORIGIN, origin_of
 from tessera.core.text import label_text
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
@@ -22,11 +21,6 @@ from tessera.mcp import delegation
 DEPTH_MAX: Final = 3
 PER_TASK_MAX: Final = 20
 PER_CONVERSATION_MAX: Final = 200
-
-
-def origin_of(name: str) -> str:
-    """Return the label of the tasks that were delegated from the task or conversation with this id."""
-    return hashlib.sha256(name.encode()).hexdigest()[:16]
 
 
 def delegated_from(store: Tessera, origin: str) -> list[str]:

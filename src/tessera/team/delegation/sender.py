@@ -11,7 +11,7 @@ from typing import Any, Final
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import barred_agent, recipient_of, sender_of
+from tessera.core.task_addresses import PART_CANCELLED, barred_agent, origin_of, recipient_of, sender_of
 from tessera.features.queue.state import removed_tasks
 from tessera.library.briefing.untrusted import attributed, quote_note
 from tessera.library.user_tasks import steering
@@ -20,7 +20,6 @@ from tessera.mcp import delegation
 from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
 from tessera.models import Lease, SentTask, TaskView
 from tessera.team.delegation import attention, new_tasks, reports
-from tessera.team.delegation.new_tasks import origin_of
 from tessera.team.delegation.sent_list import SentList
 from tessera.team.notices import BETWEEN_TURNS, Notice
 from tessera.team.sessions.joined_session import JoinedSession
@@ -100,13 +99,15 @@ class Sender:
         return bool(task_ids)
 
     def cancel_parts(self, task_id: str) -> None:
-        """Cancel what was delegated for a task that has been cancelled."""
-        parts = attention.by_waiter(list(self._list.tasks.values()), [task_id]).get(task_id, [])
-        canceller = Canceller(self._session.store(), f"It was part of {task_id}, which was cancelled")
-        for part in parts:
+        """Cancel what is left of the parts of a task that was cancelled while the agent held it.
+
+        Version 0.7 leaves all of them. Later ones leave a part that was added during the cancellation, and a
+        swarm's later rounds and landings.
+        """
+        canceller = Canceller(self._session.store(), PART_CANCELLED.format(task_id))
+        for part in attention.by_waiter(list(self._list.tasks.values()), [task_id]).get(task_id, []):
             with suppress(InvalidState):  # it has ended
                 canceller.cancel(part.task_id)
-        self._list.mark_read([part.task_id for part in parts])
 
     def _delegate(self, request: Delegate, held: Held) -> str:
         session = self._session

@@ -12,9 +12,8 @@ from pathlib import Path
 import msgspec
 
 from tessera.core.errors import Forbidden, NotFound
-from tessera.core.task_addresses import ORIGIN
+from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.models import SentTask
-from tessera.team.delegation.new_tasks import origin_of
 from tessera.team.leases import lease_tokens
 from tessera.team.sessions.joined_session import JoinedSession
 

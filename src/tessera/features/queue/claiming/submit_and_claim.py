@@ -93,7 +93,7 @@ def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
     """
     keys = {request.idempotency_key for _, request in claims} - {None}
     may_wake = any(each.wakes is not False or each.task.state != WAITING for each in submits.endings.waiters)
-    return bool(may_wake or submits.endings.orphans) or any(
+    return bool(may_wake or submits.endings.family) or any(
         planned.failure is not None or planned.before.claim_key in keys for planned in submits.ended
     )
 
@@ -120,7 +120,7 @@ def _lease_afterwards(
         *(waiter.task for waiter in written.endings.waiters),
     ]
     # Changing a task that uses resources locks their rows, which a claim must lock last.
-    exclusive = bool(written.endings.orphans) or any(task.uses is not None for task in changed)
+    exclusive = bool(written.endings.family) or any(task.uses is not None for task in changed)
     claimed = tx.follow_up(partial(_lease, tx, runtime, claims, schedules), exclusive=exclusive)
     return claimed or [None] * len(claims)
 

@@ -1,17 +1,21 @@
-"""The `cancel` operation, which ends a task and its unfinished descendants."""
+"""The `cancel` operation, which ends a task, its unfinished descendants and their delegated parts.
+
+Why: docs/decisions/team.md#the-store-cancels-delegated-parts
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
 from tessera.core.limits import REASON_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATE_WORDS
+from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of
 from tessera.core.text import text_sizes
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
@@ -25,28 +29,31 @@ from tessera.features.queue.state import label_index, tasks, transitions
 from tessera.features.queue.waits import cleanup
 from tessera.storage.port import Transaction
 
+Cause = tuple[str, str]  # the id of the task whose ending cancels others, and the reason that they get
+
 
 class Cancellation(Struct, frozen=True):
     """A planned cancellation.
 
-    The tasks in `roots` and their unfinished descendants will be cancelled. `waiters` are other tasks, which
-    will stop waiting for the cancelled ones.
+    The tasks in `family` will be cancelled. `waiters` are other tasks, which will stop waiting for them.
     """
 
-    roots: list[TaskRow]
-    under: dict[int, list[Descendant]]  # descendants by the root's serial
-    family: dict[int, TaskRow | Descendant]  # roots and descendants by serial
-    waiters: list[Waiter]
-    running: dict[int, int]  # number of running model jobs by task serial
+    waiters: list[Waiter] = []
+    roots: list[TaskRow] = []
+    under: dict[int, list[Descendant]] = {}  # descendants by the root's serial
+    branches: dict[Cause, list[Descendant]] = {}  # delegated parts, and the descendants of ended tasks
+    family: dict[int, TaskRow | Descendant] = {}  # all of these by serial
+    running: dict[int, int] = {}  # number of running model jobs by task serial
     cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
-    reasons: dict[str, str] = {}  # by id, for roots that have their own
+    reasons: dict[str, str] = {}  # by id, for roots that have their own; their descendants share it
 
 
 def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
     """Cancel an unfinished task and its unfinished descendants in one transaction.
 
-    Tasks that depend on a cancelled task treat it as finished. Running model jobs (LLM calls) are asked to
-    stop. A cancelled durable task gets a clean-up task, which runs its `finally` blocks.
+    The unfinished parts that agents have delegated for any of these tasks are cancelled too. Tasks that
+    depend on a cancelled task treat it as finished. Running model jobs (LLM calls) are asked to stop. A
+    cancelled durable task gets a clean-up task, which runs its `finally` blocks.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     task = tasks.writable_task(tx, caller, request.task_id)
@@ -64,7 +71,7 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
 
 
 def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
-    """Plan the cancellation of unfinished tasks and their descendants.
+    """Plan the cancellation of unfinished tasks, their descendants and their delegated parts.
 
     If `rows` contains both a task and its descendant, only the ancestor goes into the plan's `roots`. The
     descendant is cancelled along with it.
@@ -75,45 +82,92 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     below = {task.serial for descendants in under.values() for task in descendants}
     roots = [row for row in rows if row.serial not in below]
     family: dict[int, TaskRow | Descendant] = {
-        task.serial: task for row in roots for task in under[row.serial]
+        task.serial: task for row in roots for task in (row, *under[row.serial])
     }
-    # Skip needless lookups: a descendant's parent is cancelled too, and a task that was never leased has no
-    # model jobs.
+    branches = add_branches(tx, family, _parts_of(tx, family.values()), {})
+    # Skip needless lookups: a descendant's parent is cancelled too, a part has none, and a task that was
+    # never leased has no model jobs.
     named = [row.serial for row in roots]
-    awaited = sorted([*named, *(task.serial for task in family.values() if task.dependents)])
-    ever_leased = sorted([*named, *(task.serial for task in family.values() if task.fencing_token)])
-    family |= {row.serial: row for row in roots}
+    awaited = sorted({*named, *(task.serial for task in family.values() if task.dependents)})
+    ever_leased = sorted({*named, *(task.serial for task in family.values() if task.fencing_token)})
     waiters = [task for task in dependencies.awaiting(tx, awaited) if task.task.serial not in family]
     if waiters and any(row.pending_deps for row in roots):
         waiters = dependencies.keeping_turns(tx, waiters, named)
     return Cancellation(
-        roots, under, family, waiters, cancelled_jobs.running(tx, ever_leased), cleanup.plan(tx, family)
+        waiters,
+        roots,
+        under,
+        branches,
+        family,
+        cancelled_jobs.running(tx, ever_leased),
+        cleanup.plan(tx, family),
     )
+
+
+def add_branches(
+    tx: Transaction,
+    family: dict[int, TaskRow | Descendant],
+    found: list[tuple[Cause, Descendant]],
+    changed: Mapping[int, TaskRow],
+) -> dict[Cause, list[Descendant]]:
+    """Add the tasks in `found` to `family`, then their parts, and so on. Return the added tasks by cause.
+
+    `changed` has the rows that the caller saves before the cancellation, which may end some of the tasks.
+    """
+    branches: dict[Cause, list[Descendant]] = {}
+    while found:
+        added = []
+        for cause, task in found:
+            state = changed.get(task.serial, task).state
+            if state not in ENDED and task.serial not in family:
+                added.append(structs.replace(task, state=state))
+                family[task.serial] = added[-1]
+                branches.setdefault(cause, []).append(added[-1])
+        found = _parts_of(tx, added)
+    return branches
+
+
+def _parts_of(tx: Transaction, cancelled: Collection[TaskRow | Descendant]) -> list[tuple[Cause, Descendant]]:
+    """Return the unfinished tasks that were delegated for `cancelled`, and their unfinished descendants."""
+    causes = {
+        origin_of(task.task_id): (task.task_id, PART_CANCELLED.format(task.task_id))
+        for task in cancelled
+        if task.fencing_token  # only a holder delegates
+    }
+    if not causes:
+        return []
+    # A part is newer than its task. A forged label therefore cannot reach a parent that cancels its children.
+    oldest = min(task.serial for task in cancelled)
+    rows = tx.all("unfinished_parts", origins=json_text([*causes]), key=ORIGIN, after=oldest)
+    return [(causes[row.origin], row) for row in rows]
 
 
 def write_cancellation(
     tx: Transaction, planned: Cancellation, reason: str, key_id: str | None, **data: object
 ) -> None:
     """Cancel the tasks in `planned`, and unblock the tasks that were waiting for them."""
+    reasons: dict[int, str] = {}  # by serial
     for row in planned.roots:
-        cancelled = transitions.cancelled(row, tx.now, planned.reasons.get(row.task_id, reason))
-        tasks.move(tx, row, cancelled, "cancelled", key_id, **data)
+        own_reason = planned.reasons.get(row.task_id, reason)
+        tasks.move(tx, row, transitions.cancelled(row, tx.now, own_reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
-            cancel_under(tx, key_id, planned.under[row.serial], reason, root=row.task_id)
-    serials = [row.serial for row in planned.roots]
-    serials += [task.serial for row in planned.roots for task in planned.under[row.serial]]
+            _cancel_under(tx, key_id, planned.under[row.serial], own_reason, root=row.task_id)
+        reasons |= {task.serial: own_reason for task in (row, *planned.under[row.serial])}
+    for (task_id, own_reason), branch in planned.branches.items():
+        _cancel_under(tx, key_id, branch, own_reason, root=task_id)
+        reasons |= {task.serial: own_reason for task in branch}
     cleanup.write(
-        tx, [planned.cleanups[each] for each in serials if each in planned.cleanups], reason, key_id
+        tx, [planned.cleanups[each] for each in reasons if each in planned.cleanups], reasons, key_id
     )
     cancelled_jobs.request_stop(tx, planned.running, planned.family, key_id)
     budget_questions.pass_on(tx, planned.family.values())
     dependencies.release(tx, planned.waiters)
 
 
-def cancel_under(
+def _cancel_under(
     tx: Transaction, key_id: str | None, under: list[Descendant], reason: str, root: str
 ) -> None:
-    """Cancel descendant tasks with bulk SQL statements, and record one event for each task."""
+    """Cancel descendants or parts with bulk SQL statements, and record one event for each task."""
     tx.write("cancel_tasks", serials=json_text([task.serial for task in under]), reason=reason, now=tx.now)
     label_index.save(tx, under, CANCELLED)
     if leased := [task.serial for task in under if task.state == LEASED]:

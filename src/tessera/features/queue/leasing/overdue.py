@@ -13,7 +13,6 @@ from functools import partial
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import NEVER_US, OVERDUE_BATCH_MAX
-from tessera.core.names import LAPSED
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, LEASED, READY, WAITING
 from tessera.features.queue.finishing import cancel, endings, failures
@@ -118,7 +117,7 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
     cleanups = cleanup.after_crashes(tx, [item.after for item in lapsed])
     running = cancelled_jobs.running(tx, [item.before.serial for item in lapsed])
     # The rows of these relatives are about to change, so their timers fire in the next pass.
-    relatives = {*(item.task.serial for item in ended.waiters), *ended.orphans}
+    relatives = {*(item.task.serial for item in ended.waiters), *ended.family}
     timed = [task for task in due if task.due is not None and task.serial not in relatives]
     startable = [task for task in timed if task.state == READY]
     parked = [task for task in timed if task.state == WAITING]
@@ -145,6 +144,6 @@ def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
         tx.write("insert_input", input=TIMED_OUT, **answer)
         tasks.move(tx, task, transitions.started(task, tx.now), "park_expired", None, park=task.parks)
     endings.write(tx, ended)
-    cleanup.write(tx, cleanups, LAPSED, None)
+    cleanup.write(tx, cleanups, {}, None)
     runtime.reach("settle.written")
     return len(held) + len(startable) + len(parked)

@@ -9,7 +9,7 @@ Why: docs/decisions/waits.md#clean-up-is-a-separate-task
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Final
 
@@ -58,8 +58,10 @@ def after_crashes(tx: Transaction, lapsed: Sequence[TaskRow]) -> list[Cleanup]:
     return [(dead[serial], replace(new, not_before=None)) for serial, (_, new) in plan(tx, dead).items()]
 
 
-def write(tx: Transaction, planned: Sequence[Cleanup], reason: str, key_id: str | None) -> None:
-    """Insert clean-up tasks with their steps."""
+def write(
+    tx: Transaction, planned: Sequence[Cleanup], reasons: Mapping[int, str], key_id: str | None
+) -> None:
+    """Insert clean-up tasks with their steps. `reasons` has each cancelled task's reason, by serial."""
     if not planned:
         return
     data = {new.task_id: json_text({"cleanup_of": row.task_id}) for row, new in planned}
@@ -67,7 +69,7 @@ def write(tx: Transaction, planned: Sequence[Cleanup], reason: str, key_id: str 
     copies = SimpleNamespace(rows=json_text([(new.task_id, row.serial) for row, new in planned]))
     tx.save("inherit_steps", copies)
     tx.save_any("inherit_step_blobs", [copies])
-    tx.save_all("insert_cancelled_step", [_last_step(row, new, reason) for row, new in planned])
+    tx.save_all("insert_cancelled_step", [_last_step(row, new, reasons) for row, new in planned])
 
 
 def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, title: str) -> NewTask:
@@ -87,8 +89,10 @@ def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, 
     )
 
 
-def _last_step(row: TaskRow, new: NewTask, reason: str) -> SimpleNamespace:
-    ending = {"reason": row.last_error, "crashed": True} if row.state == DEAD else {"reason": reason}
+def _last_step(row: TaskRow, new: NewTask, reasons: Mapping[int, str]) -> SimpleNamespace:
+    ending = (
+        {"reason": row.last_error, "crashed": True} if row.state == DEAD else {"reason": reasons[row.serial]}
+    )
     output = json_text({"task_id": row.task_id, **ending})
     documents = b"[]", _DETAIL.encode(), output.encode()
     return SimpleNamespace(
