@@ -5,12 +5,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Annotated, Any, Final
 
-import msgspec
-from msgspec import Meta, Raw
+from msgspec import Meta
 
 from tessera.core.models import After, Model, Name, Reason
+from tessera.mcp.declarations import Declaration, by_name, hints, listing
 from tessera.mcp.protocol import Server
 from tessera.mcp.tool_schemas import input_schema
 
@@ -56,21 +57,6 @@ class Cancel(Model, frozen=True):
     reason: Reason = ""
 
 
-Request = Delegate | Status | Tell | Cancel
-REQUESTS: Final[dict[str, type[Request]]] = {
-    "delegate": Delegate,
-    "status": Status,
-    "tell": Tell,
-    "cancel": Cancel,
-}
-_DESCRIPTIONS: Final = {
-    "delegate": "Delegate a task to a background coding agent. It works in its own git worktree, and its "
-    "changes are checked and merged. Repeating a call returns the same task.",
-    "status": "Wait until a delegated task finishes or needs the user. Return its status, the agent's "
-    "answer, the changed files, the merged commit or pull request, and what it waits for.",
-    "tell": "Send a message to the agent that works on a delegated task. A message approves nothing.",
-    "cancel": "Cancel a delegated task, or withdraw its branch from the merge queue. Merged work stays.",
-}
 _FIELDS: Final = {
     "task": "A title line, then complete instructions. The agent sees only committed files, and nothing of "
     "this conversation.",
@@ -81,22 +67,50 @@ _FIELDS: Final = {
 }
 
 
-def server() -> Server:
-    """Return the MCP server that offers the delegation tools."""
-    return Server(
-        "tessera", "Tessera", _INSTRUCTIONS, lambda: Raw(msgspec.json.encode(list(map(_listed, REQUESTS))))
+def _tool(name: str, request: type[Model], function: Callable[..., Any], description: str) -> Declaration:
+    return Declaration(
+        name=name,
+        description=description,
+        request=request,
+        function=function,
+        takes=input_schema(request, _FIELDS, frozenset()),
+        annotations=hints(
+            reads=request is Status, destructive=request is Cancel, repeatable=request is not Tell
+        ),
     )
 
 
-def _listed(name: str) -> dict[str, Any]:
-    return {
-        "name": name,
-        "description": _DESCRIPTIONS[name],
-        "inputSchema": input_schema(REQUESTS[name], _FIELDS, frozenset()),
-        "annotations": {
-            "readOnlyHint": name == "status",
-            "destructiveHint": name == "cancel",
-            "idempotentHint": name != "tell",
-            "openWorldHint": False,
-        },
-    }
+# Each function takes a `Delegation` and the request, and returns the task's progress without waiting.
+TOOLS: Final = by_name(
+    _tool(
+        "delegate",
+        Delegate,
+        lambda swarm, request: swarm.delegate(request),
+        "Delegate a task to a background coding agent. It works in its own git worktree, and its changes are "
+        "checked and merged. Repeating a call returns the same task.",
+    ),
+    _tool(
+        "status",
+        Status,
+        lambda swarm, request: swarm.progress(request.task_id, request.answer_offset),
+        "Wait until a delegated task finishes or needs the user. Return its status, the agent's answer, the "
+        "changed files, the merged commit or pull request, and what it waits for.",
+    ),
+    _tool(
+        "tell",
+        Tell,
+        lambda swarm, request: swarm.tell(request),
+        "Send a message to the agent that works on a delegated task. A message approves nothing.",
+    ),
+    _tool(
+        "cancel",
+        Cancel,
+        lambda swarm, request: swarm.cancel(request),
+        "Cancel a delegated task, or withdraw its branch from the merge queue. Merged work stays.",
+    ),
+)
+
+
+def server() -> Server:
+    """Return the MCP server that offers the delegation tools."""
+    return Server("tessera", "Tessera", _INSTRUCTIONS, lambda: listing(TOOLS))

@@ -21,7 +21,7 @@ from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.library.briefing.untrusted import attributed
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
-from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Request, Status, Tell
+from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Tell
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -62,19 +62,8 @@ class Delegation:
     queues: Sequence[str]
     is_running: bool
 
-    def run(self, request: Request) -> Progress:
-        """Carry out a tool call without waiting, and return the task's progress."""
-        match request:
-            case Delegate():
-                return self._delegate(request)
-            case Tell():
-                return self._tell(request)
-            case Cancel():
-                return self._cancel(request)
-            case Status():
-                return self._progress(request.task_id, request.answer_offset)
-
-    def _delegate(self, request: Delegate) -> Progress:
+    def delegate(self, request: Delegate) -> Progress:
+        """Enqueue a task, unless an identical call has done so."""
         queue = request.queue or self.queues[0]
         text = request.task.strip()
         if queue not in self.queues:
@@ -83,15 +72,16 @@ class Delegation:
             raise InvalidRequest("task: the text is empty; describe what the agent should do")
         task_id = task_id_of([queue, text, request.report, request.idempotency_key])
         with suppress(NotFound):
-            return msgspec.structs.replace(self._progress(task_id), replayed=True)
+            return msgspec.structs.replace(self.progress(task_id), replayed=True)
         brief: dict[str, Any] = {"do": attributed("task", text)}
         if request.report:
             brief = {"do": f"{brief['do']}\n\nDo not change any file.", acceptance.REPORT: True}
             brief[calls.CALL] = msgspec.to_builtins(calls.Call(is_read_only=True))
         self.store.enqueue(queue=queue, kind="task", brief=brief, task_id=task_id, title=title_of(text))
-        return self._progress(task_id)
+        return self.progress(task_id)
 
-    def _tell(self, request: Tell) -> Progress:
+    def tell(self, request: Tell) -> Progress:
+        """Send a message to the agent of a task."""
         text = attributed("message", request.message)
         name = f"the AI agent of {user_name()}"
         try:
@@ -101,17 +91,19 @@ class Delegation:
                 "no agent will read the message, because none works on the task any more",
                 next="Call `status`. If more work is needed, delegate a new task.",
             ) from None
-        return msgspec.structs.replace(self._progress(request.task_id), delivery=delivery)
+        return msgspec.structs.replace(self.progress(request.task_id), delivery=delivery)
 
-    def _cancel(self, request: Cancel) -> Progress:
+    def cancel(self, request: Cancel) -> Progress:
+        """Cancel a task, unless it is too late."""
         chain = self._chain(request.task_id)
         if chain.status in _UNFINISHED:
             canceller = Canceller(self.store, request.reason or "Cancelled by the delegating agent")
             with suppress(InvalidState):  # it is too late, as the result shows
                 canceller.cancel(chain.last.task_id)
-        return self._progress(request.task_id)
+        return self.progress(request.task_id)
 
-    def _progress(self, task_id: str, offset: int = 0) -> Progress:
+    def progress(self, task_id: str, offset: int = 0) -> Progress:
+        """Return what has become of a task, with its answer from the character `offset`."""
         chain = self._chain(task_id)
         progress = Progress(task_id, chain.status.value, chain.status not in _UNFINISHED)
         progress.reason = shortened(chain.reason or chain.last.cancel_reason or "", TEXT_CHARS_MAX)

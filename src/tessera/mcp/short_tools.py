@@ -7,7 +7,7 @@ MCP clients truncate a long result: the LLM sees only the first few kilobytes, o
 The `claim` tool therefore puts essential fields, such as the task id, first. The LLM fetches large fields
 separately, in chunks, with the `read` tool.
 
-To add a tool, add a row to `ROWS`.
+To add a tool, add it to `TOOLS`.
 
 Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 """
@@ -25,6 +25,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType, structs
 from tessera import models
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.mcp import tool_results
+from tessera.mcp.declarations import Declaration, by_name
 from tessera.mcp.protocol import Result
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, catalog, internal, problem, tool_of
 from tessera.mcp.tool_schemas import input_schema, output_schema, shortened
@@ -33,6 +34,7 @@ from tessera.surface import SURFACE
 LEASE_BYTES_MAX: Final = 8_000  # for all parts together; Codex shows 12,000 characters of a result
 CHUNK_BYTES: Final = 8_000  # default chunk size of the `read` tool
 UPDATE_BYTES_MAX: Final = 2_000  # limit on the notes and answers in a heartbeat result
+_WRITES: Final = {"destructiveHint": False, "openWorldHint": False}
 
 
 class Outcome(Struct, frozen=True, omit_defaults=True):
@@ -148,58 +150,78 @@ class Names(Struct, frozen=True, omit_defaults=True):
     next: str | None = None
 
 
-class Row(Struct, frozen=True):
-    """The definition of one token-saving MCP tool: its operation, arguments and result format."""
+def short_tool(
+    operation: str,
+    description: str,
+    takes: Mapping[str, str],
+    gives: type[Struct] | None,
+    present: Callable[[Any], Struct | dict[str, Any] | str],
+    *,
+    name: str = "",
+    required: tuple[str, ...] = (),
+    fill_in: Callable[[dict[str, Any]], dict[str, Any]] = dict,
+    enrich: Callable[[Any, dict[str, Any], Execute], Awaitable[Any]] | None = None,
+) -> Tool:
+    """Declare a tool whose description, schemas and result are shortened to save tokens.
 
-    operation: str
-    description: str
-    takes: Mapping[str, str]  # the offered arguments, each with an optional description
-    gives: type[Struct] | None  # None for a text result
-    present: Callable[[Any], Struct | dict[str, Any] | str]
-    name: str = ""  # defaults to the operation's name
-    required: tuple[str, ...] = ()  # arguments that the tool requires but the operation does not
-    fill_in: Callable[[dict[str, Any]], dict[str, Any]] = dict  # adds arguments that the model can omit
-    # Adds the results of further queries to the response.
-    enrich: Callable[[Any, dict[str, Any], Execute], Awaitable[Any]] | None = None
+    Args:
+        operation: The operation that it runs.
+        description: What the model reads about it.
+        takes: The offered arguments, each with an optional description.
+        gives: The result's model, or None for text.
+        present: Turns the response into the result.
+        name: Default: the operation's name.
+        required: Arguments that the tool requires but the operation does not.
+        fill_in: Adds arguments that the model can omit.
+        enrich: Adds the results of further queries to the response.
+    """
 
-
-class ShortTool(Tool, frozen=True):
-    """An MCP tool whose description, schema and result are shortened to save tokens."""
-
-    short: Row
-
-    def ask(self, arguments: dict[str, Any]) -> tuple[models.Model, bytes]:
-        """Fill in default arguments, then return the validated request and its JSON encoding."""
-        return super().ask(self.short.fill_in(arguments))
-
-    async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
-        """Run the tool's operation, and return a shortened result or error for the LLM."""
+    async def run(tool: Tool, arguments: dict[str, Any], execute: Execute) -> Result:
         try:
-            response = await execute(self, arguments)
-            if self.short.enrich is not None:
-                response = await self.short.enrich(response, arguments, execute)
+            response = await execute(tool, arguments)
+            if enrich is not None:
+                response = await enrich(response, arguments, execute)
         except TesseraError as error:
             return error_result(error)
-        shown = self.short.present(response)
+        shown = present(response)
         return Result(shown) if isinstance(shown, str) else tool_results.structured_only(_encode(shown))
 
-    def listed(self) -> dict[str, Any]:
-        """Return the tool's entry in `tools/list`."""
-        hints = {"readOnlyHint": True} if self.reads else {"destructiveHint": False, "openWorldHint": False}
-        entry = {"name": self.name, "description": self.description, "annotations": hints}
-        gives = {} if self.short.gives is None else {"outputSchema": self.gives}
-        return {**entry, "inputSchema": self.takes, **gives}
+    row = SURFACE[operation]
+    return Tool(
+        row=row,
+        name=name or operation,
+        description=description,
+        request=row.request,
+        function=run,
+        takes=shortened(input_schema(row.request, takes, frozenset(required)), takes.keys()),
+        gives={} if gives is None else shortened(output_schema(gives)),
+        annotations={"readOnlyHint": True} if row.reads else _WRITES,
+        is_short=True,
+        fill_in=fill_in,
+    )
 
 
-class StructuredOnlyTool(Tool, frozen=True):
-    """An MCP tool that saves tokens by returning structured content without a text copy."""
+def own_tool(
+    name: str, request: type[models.Model], function: Callable[..., Any], description: str, /, **texts: str
+) -> Declaration:
+    """Declare a short tool that the MCP server itself carries out. `texts` describe its arguments."""
+    return Declaration(
+        name=name,
+        description=description,
+        request=request,
+        function=function,
+        takes=shortened(input_schema(request, texts, frozenset()), request.__struct_fields__),
+        annotations=_WRITES,
+        is_short=True,
+    )
 
-    async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
-        """Run the tool's operation, and return its response as structured content, or its error as text."""
-        try:
-            return tool_results.structured_only(self.encode(await execute(self, arguments), short=True))
-        except TesseraError as error:
-            return error_result(error)
+
+async def _run_without_text(tool: Tool, arguments: dict[str, Any], execute: Execute) -> Result:
+    """Run a regular tool, and save tokens by returning structured content without a text copy."""
+    try:
+        return tool_results.structured_only(tool.encode(await execute(tool, arguments), short=True))
+    except TesseraError as error:
+        return error_result(error)
 
 
 def error_result(error: TesseraError) -> Result:
@@ -407,13 +429,19 @@ def _format_chunk(chunk: models.LeaseText) -> str:
 
 
 _LEASE: Final = {"task_id": "", "fencing_token": ""}
+HEARTBEAT: Final = {
+    **_LEASE,
+    "progress": "one-line status",
+    "fraction": "done, 0 to 1",
+    "checkpoint": "any JSON for the next attempt to resume from",
+}
 _SHOWN_BEFORE: Final = "You received these instructions before. To see them again, read part instructions."
-ROWS: Final = (
-    Row(
+TOOLS: Final = by_name(
+    short_tool(
         "queues", "List queues.", {"after": "the previous page's next"}, Names,
         lambda response: Names([queue.name for queue in response.queues], response.next),
     ),
-    Row(
+    short_tool(
         "claim",
         "Lease the next task in a queue. Do what its brief asks, then submit, split or park. children and "
         "dependencies hold earlier tasks' results; notes, questions and checkpoint come from other workers. "
@@ -426,57 +454,53 @@ ROWS: Final = (
         Claimed, _claimed, required=("queue",), enrich=with_backlog,
         fill_in=lambda arguments: {**arguments, "handover": True},
     ),
-    Row(
+    short_tool(
         "claim_next",
         "Like claim, for a workspace's (lite) queue; returns a proof. Finish before lease_expires_at. Stop "
         "if status is no_tasks, or rejected and not retryable.",
         {"queue_id": "", "agent_id": "agt_...", "idempotency_key": "new for each claim", "lease_seconds": ""},
         LiteStatus, _lite_claimed,
     ),
-    Row(
+    short_tool(
         "read_lease", "Read a lease part listed in to_read, in chunks.",
         {**_LEASE, "part": "", "first": "byte offset", "length": ""}, None, _format_chunk, name="read",
         fill_in=lambda arguments: {"length": CHUNK_BYTES, **arguments},
     ),
-    Row(
+    short_tool(
         "heartbeat",
         "Extend the lease, at least every heartbeat_seconds. Returns new notes and answers.",
-        {
-            **_LEASE, "progress": "one-line status", "fraction": "done, 0 to 1",
-            "checkpoint": "any JSON for the next attempt to resume from",
-            "renew": "if expires_at stops rising; returns a new fencing_token",
-        },
+        {**HEARTBEAT, "renew": "if expires_at stops rising; returns a new fencing_token"},
         HeartbeatResult, lambda extended: extended, enrich=with_updates,
     ),
-    Row(
+    short_tool(
         "note", "Add a note for others to a task or a queue.",
         {"text": "", "task_id": "", "queue": "", "worker": ""}, None, lambda note: "Noted.",
     ),
-    Row(
+    short_tool(
         "ask", "Ask a person and keep working. heartbeat returns the answer.",
         {**_LEASE, "question": "", "answer_schema": ""}, QuestionId,
         lambda question: QuestionId(question.question_id),
     ),
-    Row(
+    short_tool(
         "answer", "Answer a question from overview.", {"question_id": "", "answer": "any JSON"}, None,
         lambda _: "Answered.",
     ),
-    Row(
+    short_tool(
         "overview", "List tasks with state, worker, progress, questions, notes.",
         {"queue": "", "state": "", "after": ""}, None, _lines,
     ),
-    Row(
+    short_tool(
         "submit",
         "End the lease with the task's output. On failure set ok false and error; it is retried.",
         {**_LEASE, "output": "any JSON", "ok": "", "error": "", "idempotency_key": ""}, Receipt,
         lambda receipt: Receipt(receipt.state, receipt.sha256, receipt.replayed), fill_in=_with_key,
     ),
-    Row(
+    short_tool(
         "release", "End the lease and return the task to its queue, without a failure.",
         {**_LEASE, "pause_seconds": "after a rate limit"}, State,
         lambda task: State(task.state),
     ),
-    Row(
+    short_tool(
         "split", "End the lease and create subtasks. The task resumes with their outputs.",
         {
             **_LEASE, "children": "", "children.brief": "an object", "children.kind": "",
@@ -484,12 +508,12 @@ ROWS: Final = (
         },
         models.Children, lambda response: response,
     ),
-    Row(
+    short_tool(
         "park", "End the lease with a question to a person. The task resumes with the answer.",
         {**_LEASE, "reason": "the question", "input_schema": "JSON Schema of the answer"}, State,
         lambda task: State(task.state),
     ),
-    Row(
+    short_tool(
         "resume", "Answer the question of a task that another agent parked.",
         {"task_id": "", "input": "any JSON"}, State, lambda task: State(task.state),
     ),
@@ -505,28 +529,5 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
     With `wide`, also include the tools that exist only in a regular version, such as `enqueue` and
     `put_record`.
     """
-    tools = {tool.name: tool for tool in map(short_tool, ROWS)}
-    more = [tool_of(SURFACE[name], short=True) for name in catalog(wide) if name not in tools]
-    return {**tools, **{tool.name: StructuredOnlyTool(**structs.asdict(tool)) for tool in more}}
-
-
-def short_tool(row: Row) -> ShortTool:
-    """Build the tool that a row defines."""
-    operation = SURFACE[row.operation]
-    takes = input_schema(
-        operation.request, {name: text for name, text in row.takes.items() if text}, frozenset(row.required)
-    )
-    gives = {} if row.gives is None else shortened(output_schema(row.gives))
-    return ShortTool(
-        operation,
-        row.name or row.operation,
-        "",
-        row.description,
-        shortened(takes, row.takes.keys()),
-        gives,
-        operation.reads,
-        operation.reads or row.operation in ("heartbeat", "submit"),
-        False,
-        frozenset(),
-        row,
-    )
+    more = (tool_of(SURFACE[name], short=True) for name in catalog(wide) if name not in TOOLS)
+    return TOOLS | {tool.name: structs.replace(tool, function=_run_without_text) for tool in more}

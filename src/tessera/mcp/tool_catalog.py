@@ -10,7 +10,7 @@ from functools import cache, partial
 from typing import Any, Final, get_args
 
 import msgspec
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, UnsetType
 
 from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
@@ -22,10 +22,11 @@ from tessera.features.lite.models import ClaimAnswer
 from tessera.features.queue.models import Claim, Empty, Lease
 from tessera.features.queue.reading import waitable
 from tessera.mcp import tool_results, tool_texts
+from tessera.mcp.declarations import Declaration, hints
 from tessera.mcp.protocol import Result
 from tessera.mcp.redacted_errors import redact_errors
 from tessera.mcp.released_fields import as_released, hidden_fields
-from tessera.mcp.tool_schemas import Schema, input_schema, output_schema, tagged_output_schema
+from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema
 from tessera.surface import SURFACE, Row
 
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
@@ -48,26 +49,20 @@ class WillBeWoken(Empty, frozen=True):
 Execute = Callable[["Tool", dict[str, Any]], Awaitable[Any]]
 
 
-class Tool(Struct, frozen=True):
-    """An operation exposed as an MCP tool."""
+class Tool(Declaration, frozen=True, kw_only=True):
+    """An operation exposed as an MCP tool. Its `function` takes the tool, the arguments and an `Execute`."""
 
     row: Row
-    name: str
-    title: str
-    description: str
-    takes: Schema
-    gives: Schema
-    reads: bool
-    repeatable: bool
-    destructive: bool
-    hidden: frozenset[str]  # request fields that the tool does not offer
+    hidden: frozenset[str] = frozenset()  # request fields that the tool does not offer
+    fill_in: Callable[[dict[str, Any]], dict[str, Any]] = dict  # turns the model's arguments into a request's
 
     def ask(self, arguments: dict[str, Any]) -> tuple[Model, bytes]:
-        """Validate arguments and return the request and its JSON encoding.
+        """Complete and validate arguments, and return the request and its JSON encoding.
 
         Raise `InvalidRequest` for unknown or invalid arguments. The error message names the arguments but
         never includes their values.
         """
+        arguments = self.fill_in(arguments)
         if newer := self.hidden.union(RESERVED_FIELDS.get(self.row.name, ())) & arguments.keys():
             raise InvalidRequest(f"Unknown field '{min(newer)}'")
         document = request_json(self.row.name, old_markers.declared(self.row.name, arguments))
@@ -75,33 +70,7 @@ class Tool(Struct, frozen=True):
             wait = arguments.get(name)
             if isinstance(wait, int | float) and wait > TOOL_WAIT_SECONDS_MAX:
                 raise InvalidRequest(f"{name}: an MCP call can wait at most {TOOL_WAIT_SECONDS_MAX} seconds")
-        return decode(document, self.row.request), document
-
-    async def run(self, arguments: dict[str, Any], execute: Execute) -> Result:
-        """Call the tool and return its result. If the operation fails, return the error as text.
-
-        An error would not match the tool's output schema, so it is not sent as `structuredContent`.
-        """
-        try:
-            return tool_results.structured_and_text(self.encode(await execute(self, arguments)))
-        except TesseraError as error:
-            return Result(problem(error).decode(), is_error=True)
-
-    def listed(self) -> dict[str, Any]:
-        """Return the tool's entry in `tools/list`."""
-        return {
-            "name": self.name,
-            "title": self.title,
-            "description": self.description,
-            "inputSchema": self.takes,
-            "outputSchema": self.gives,
-            "annotations": {
-                "readOnlyHint": self.reads,
-                "destructiveHint": self.destructive,
-                "idempotentHint": self.repeatable,
-                "openWorldHint": False,
-            },
-        }
+        return decode(document, self.request), document
 
     def encode(self, response: Any, *, short: bool = False) -> bytes:
         """Encode a response as the JSON that the HTTP API would return. If `short`, errors are redacted.
@@ -109,12 +78,23 @@ class Tool(Struct, frozen=True):
         The response to a claim is wrapped in `ClaimResult`, whose `lease` is null if no task was claimed.
         Fields that are newer than the tool, in a regular or a `short` tool set, are omitted.
         """
-        if issubclass(self.row.request, Claim):
+        if issubclass(self.request, Claim):
             is_empty = isinstance(response, Empty)
             response = ClaimResult(None, response.retry_after_seconds) if is_empty else ClaimResult(response)
         if short:
             response = redact_errors(response)
         return _encode(as_released(response, short=short))
+
+
+async def _run(tool: Tool, arguments: dict[str, Any], execute: Execute) -> Result:
+    """Call a tool and return its result. If the operation fails, return the error as text.
+
+    An error would not match the tool's output schema, so it is not sent as `structuredContent`.
+    """
+    try:
+        return tool_results.structured_and_text(tool.encode(await execute(tool, arguments)))
+    except TesseraError as error:
+        return Result(problem(error).decode(), is_error=True)
 
 
 def problem(error: TesseraError) -> bytes:
@@ -145,7 +125,8 @@ def catalog(wide: bool) -> dict[str, Tool]:
 @cache
 def internal(operation: str) -> Tool:
     """Return an unlisted tool, with which the server runs an operation on the agent's behalf."""
-    return Tool(SURFACE[operation], operation, "", "", {}, {}, False, False, False, frozenset())
+    row = SURFACE[operation]
+    return Tool(row=row, name=operation, description="", request=row.request, function=_run, takes={})
 
 
 def tool_of(row: Row, *, short: bool = False) -> Tool:
@@ -159,16 +140,18 @@ def tool_of(row: Row, *, short: bool = False) -> Tool:
         if wait in takes["properties"]:
             takes["properties"][wait]["maximum"] = TOOL_WAIT_SECONDS_MAX
     return Tool(
-        row,
-        name,
-        tool_texts.TITLES[name],
-        tool_texts.DESCRIPTIONS[name],
-        takes,
-        tagged_output_schema(get_args(ClaimAnswer), hidden)
+        row=row,
+        name=name,
+        title=tool_texts.TITLES[name],
+        description=tool_texts.DESCRIPTIONS[name],
+        request=row.request,
+        function=_run,
+        takes=takes,
+        gives=tagged_output_schema(get_args(ClaimAnswer), hidden)
         if name == "claim_next"
         else output_schema(response, hidden),
-        row.reads,
-        row.reads or name in _REPEATABLE,
-        name in _DESTRUCTIVE,
-        hidden(row.request),
+        annotations=hints(
+            reads=row.reads, destructive=name in _DESTRUCTIVE, repeatable=row.reads or name in _REPEATABLE
+        ),
+        hidden=hidden(row.request),
     )

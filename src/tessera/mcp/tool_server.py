@@ -10,7 +10,8 @@ import msgspec
 from msgspec import Raw
 
 from tessera.mcp import held_tools, tool_texts
-from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result, Server
+from tessera.mcp.declarations import find
+from tessera.mcp.protocol import Result, Server
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Execute, Tool
@@ -66,15 +67,13 @@ async def call_among(
     offered: dict[str, Tool], name: str, arguments: dict[str, Any], execute: Execute, *, held: bool = False
 ) -> Result:
     """Call one of the `offered` tools. Raise `Fault` if none has this name."""
-    tool = None if held and name in held_tools.HIDDEN_TOOLS else offered.get(name)
-    if tool is None:
-        raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
+    tool = find({} if held and name in held_tools.HIDDEN_TOOLS else offered, name)
 
     async def execute_held(tool: Tool, arguments: dict[str, Any]) -> Any:
         held_tools.check(tool.row.name, arguments)
         return await execute(tool, arguments)
 
-    return await tool.run(arguments, execute_held if held else execute)
+    return await tool.function(tool, arguments, execute_held if held else execute)
 
 
 def list_file(form: Form) -> Path:

@@ -12,8 +12,9 @@ from typing import Any, Final
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.loggers import get_logger
-from tessera.core.models import Model, decode
+from tessera.core.models import decode
 from tessera.core.runtime import Runtime
+from tessera.mcp.declarations import Declaration
 from tessera.mcp.protocol import Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
@@ -29,7 +30,7 @@ from tessera.team.leases.own_leases import OwnLeases
 from tessera.team.notices import BETWEEN_TURNS, IN_TURN, Announcer, Notice
 from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
-from tessera.team.tools import decisions, delegation_tools, identity, peer_tools, search_tool, tool_sets
+from tessera.team.tools import decisions, delegation_tools, identity, tool_sets
 
 log = get_logger("tessera.mcp")
 NEWS_SECONDS_MAX: Final = 3  # for which a tool's result may wait for the store's news
@@ -90,14 +91,14 @@ class Teammate:
             arguments = identity.with_identity(name, arguments, session.name, session.member.queues)
             return await self._store_tools.call(name, arguments)
         try:
-            request = decode(strict_json(arguments), tool[0])
+            request = decode(strict_json(arguments), tool.request)
             if isinstance(request, delegation_tools.Request):
-                return Result(await self._send(request))
-            return await asyncio.to_thread(_run_blocking_tool, session, request)
+                return Result(await self._send(tool, request))
+            return await asyncio.to_thread(tool.function, session, request)
         except TesseraError as error:
             return error_result(error)
 
-    async def _send(self, request: delegation_tools.Request) -> str:
+    async def _send(self, tool: Declaration, request: delegation_tools.Request) -> str:
         await self._follow_leases()
         if isinstance(request, delegation_tools.Delegate) and self._leases.lost:
             _, loss = self._leases.lost.popitem()
@@ -109,7 +110,7 @@ class Teammate:
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._until_needed(), request.seconds)
         async with self._sending:
-            return await asyncio.to_thread(self._sender.run, request, self._held())
+            return await asyncio.to_thread(self._sender.run, tool, request, self._held())
 
     async def _until_needed(self) -> None:
         while self._sender.waiters(self._held()) and not await self._notices():
@@ -163,17 +164,6 @@ class Teammate:
 
     def _held(self) -> Held:
         return {task_id: kept.held.lease for task_id, kept in self._agent.leases.items()}
-
-
-def _run_blocking_tool(session: JoinedSession, request: Model) -> Result:
-    match request:
-        case search_tool.Search():
-            return Result(search_tool.run(session.store(), request))
-        case peer_tools.SendMail():
-            return Result(session.mailbox.send(request))
-        case peer_tools.ReadMail():
-            return session.mailbox.read(request)
-    return session.roster.peers(session.member)
 
 
 async def _repeat(step: Callable[[], Awaitable[None]]) -> None:

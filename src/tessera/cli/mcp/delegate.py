@@ -21,7 +21,8 @@ from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.models import decode
 from tessera.mcp import delegate_tools, stdio
-from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result
+from tessera.mcp.declarations import Declaration, find
+from tessera.mcp.protocol import Result
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -61,14 +62,13 @@ class Session(ExitStack):
         """Call a tool and return its result or error. Raise `Fault` if the tool is unknown."""
         from tessera.mcp.tool_catalog import problem
 
-        if name not in delegate_tools.REQUESTS:
-            raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
+        tool = find(delegate_tools.TOOLS, name)
         clock = asyncio.get_running_loop().time
         try:
-            request: Any = decode(strict_json(arguments), delegate_tools.REQUESTS[name])
+            request: Any = decode(strict_json(arguments), tool.request)
             until = clock() + (request.wait_seconds if name == "status" else 0)
             while True:
-                progress = await asyncio.to_thread(self._run, request)
+                progress = await asyncio.to_thread(self._run, tool, request)
                 if progress.finished or progress.user_action or clock() >= until:
                     return Result(msgspec.json.encode(progress).decode())
                 await asyncio.sleep(min(POLL_SECONDS, until - clock()))
@@ -106,14 +106,14 @@ class Session(ExitStack):
         self._queues = queues
         return self._restricted
 
-    def _run(self, request: delegate_tools.Request) -> Progress:
+    def _run(self, tool: Declaration, request: Any) -> Progress:
         from tessera.mcp.delegation import Delegation
 
         if is_agents_process():  # it could otherwise multiply its budget
             raise Forbidden("a swarm's agent cannot use these tools", next="Do the work, or use `split`.")
         with self._lock:
             store = self.store()
-            return Delegation(store, self._queues, self._is_running(store)).run(request)
+            return tool.function(Delegation(store, self._queues, self._is_running(store)), request)
 
     def _open(self) -> Tessera:
         from tessera.app import open

@@ -17,6 +17,7 @@ from tessera.library.briefing.untrusted import attributed, quote_note
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.mcp import delegation
+from tessera.mcp.declarations import Declaration
 from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
 from tessera.models import Lease, SentTask, TaskView
 from tessera.team.delegation import attention, new_tasks, reports
@@ -72,23 +73,13 @@ class Sender:
             late = [task for task in late if agents.absence(*_route(task))]
         self._stranded = {task.task_id for task in late}
 
-    def run(self, request: Request, held: Held) -> str:
+    def run(self, tool: Declaration, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
         try:
             self.refresh()
         except NotFound as error:
             raise NotFound(f"cannot delegate: {error.detail}", next=_UPGRADE) from None
-        match request:
-            case Delegate():
-                return self._delegate(request, held)
-            case Status(task_id=task_id) if task_id:
-                return self._status_of(task_id, request.first, held)
-            case Status():
-                return self._status(held)
-            case Tell():
-                return self._tell(request)
-            case Cancel():
-                return self._cancel(request)
+        return tool.function(self, request, held)
 
     def take_over(self, task_id: str) -> bool:
         """Wait for what earlier attempts at a task have delegated. Return False if there is nothing."""
@@ -109,7 +100,8 @@ class Sender:
             with suppress(InvalidState):  # it has ended
                 canceller.cancel(part.task_id)
 
-    def _delegate(self, request: Delegate, held: Held) -> str:
+    def delegate(self, request: Delegate, held: Held) -> str:
+        """Add a task, unless the agent still waits for an identical one."""
         session = self._session
         recipient = session.roster.resolve(request.to) if request.to else None
         if recipient == session.name:
@@ -166,7 +158,10 @@ class Sender:
                 break
         return task_id
 
-    def _status(self, held: Held) -> str:
+    def status(self, request: Status, held: Held) -> str:
+        """Describe the requested task, or else the most urgent ones."""
+        if request.task_id:
+            return self._status_of(request.task_id, request.first, held)
         if not self._list.tasks:
             return "You have no unfinished or unread delegated tasks."
         reasons = self._reasons(held)
@@ -211,7 +206,8 @@ class Sender:
             return f"{text}\nThat agent has exited. The task is retried when its lease expires."
         return text
 
-    def _tell(self, request: Tell) -> str:
+    def tell(self, request: Tell) -> str:
+        """Pass a correction to the agent of a task."""
         store = self._session.store()
         name = self._session.name
         task_id = self._unfinished(request.task_id).task_id
@@ -222,7 +218,8 @@ class Sender:
         task = self._unfinished(task_id)
         return f"Sent to {task.worker}." if task.worker else "Added. The agent that claims the task gets it."
 
-    def _cancel(self, request: Cancel) -> str:
+    def cancel(self, request: Cancel) -> str:
+        """Cancel a task, which then needs no reading."""
         task_id = self._unfinished(request.task_id).task_id
         Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
         self._list.mark_read([task_id])

@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from tessera.core.models import After, KnownId, Model, Reason
 from tessera.mcp.delegate_tools import TASK_CHARS_MAX, WAIT_SECONDS_MAX
+from tessera.mcp.short_tools import own_tool
 
 
 class Delegate(Model, frozen=True):
@@ -47,24 +48,38 @@ class Cancel(Model, frozen=True):
 
 
 Request = Delegate | Status | Tell | Cancel
-# Each tool's request, description, and descriptions of arguments.
-TOOLS: Final[dict[str, tuple[type[Model], str, dict[str, str]]]] = {
-    "delegate": (
+# Each function takes the agent's `Sender`, the request and the tasks that the agent holds, and returns text.
+TOOLS: Final = (
+    own_tool(
+        "delegate",
         Delegate,
+        lambda sender, request, held: sender.delegate(request, held),
         "Give a task to another agent of your team (the others, Codex, Claude, opencode). Delegate every "
         "step now, then end your turn: you are woken when all have ended.",
-        {
-            "text": "a title line, then complete instructions; the agent cannot see this conversation",
-            "to": "a program such as codex, or a name from peers; default: anyone, even a later reviewer",
-            "after": "ids of tasks that must end first; the agent gets their results",
-            "part_of": "only if you hold several tasks: the one that this is for",
-        },
+        text="a title line, then complete instructions; the agent cannot see this conversation",
+        to="a program such as codex, or a name from peers; default: anyone, even a later reviewer",
+        after="ids of tasks that must end first; the agent gets their results",
+        part_of="only if you hold several tasks: the one that this is for",
     ),
-    "status": (
+    own_tool(
+        "status",
         Status,
+        lambda sender, request, held: sender.status(request, held),
         "Get the results, questions and progress of the tasks that you delegated.",
-        {"task_id": "only this one", "first": "to continue a long result", "wait_seconds": "only if told to"},
+        task_id="only this one",
+        first="to continue a long result",
+        wait_seconds="only if told to",
     ),
-    "tell": (Tell, "Correct a task that you delegated. Its agent hears it while it works.", {}),
-    "cancel": (Cancel, "Cancel a task that you delegated.", {}),
-}
+    own_tool(
+        "tell",
+        Tell,
+        lambda sender, request, _: sender.tell(request),
+        "Correct a task that you delegated. Its agent hears it while it works.",
+    ),
+    own_tool(
+        "cancel",
+        Cancel,
+        lambda sender, request, _: sender.cancel(request),
+        "Cancel a task that you delegated.",
+    ),
+)

@@ -15,7 +15,8 @@ from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.text.safe_text import shortened
 from tessera.mcp import short_tools
 from tessera.mcp.answer_authors import described
-from tessera.mcp.short_tools import Claimed, CompactLease, Row, ShortTool, short_catalog, short_tool
+from tessera.mcp.declarations import by_name
+from tessera.mcp.short_tools import TOOLS, Claimed, CompactLease, short_catalog, short_tool
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken
 from tessera.team.claims.titles import titles_of
 
@@ -33,13 +34,6 @@ class JoinedClaim(Struct, frozen=True, omit_defaults=True):
 
     lease: CompactLease | None
     next: str = ""
-
-
-class _Release(ShortTool, frozen=True):
-    """The `release` tool, whose `reason` goes into a note and not into the request."""
-
-    def ask(self, arguments: dict[str, Any]) -> tuple[models.Model, bytes]:
-        return super().ask({name: value for name, value in arguments.items() if name != "reason"})
 
 
 async def _claimed(response: Any, arguments: dict[str, Any], execute: Execute) -> JoinedClaim:
@@ -65,58 +59,52 @@ def _authors(questions: list[models.Question]) -> list[str]:
     ]
 
 
-_SHORT: Final = {row.operation: row for row in short_tools.ROWS}
+def _release() -> Tool:
+    """Return the `release` tool, whose `reason` goes into a note and not into the request."""
+    tool = TOOLS["release"].adapted(
+        description="Return a task that you cannot do, then claim the next. Others get it after a pause, and "
+        "finally the user. If you lack a permission, use ask instead.",
+        fill_in=lambda arguments: {name: value for name, value in arguments.items() if name != "reason"},
+    )
+    tool.takes["properties"]["reason"] = {"type": "string", "description": "why"}
+    return tool
+
+
 _RECORD: Final = {"key": "", "store": "default: your queue's name"}
-_ROWS: Final = (
-    structs.replace(
-        _SHORT["claim"],
-        description="Lease the next task. Do what its brief asks, then submit, split or park. children and "
-        "dependencies hold earlier tasks' results; notes, questions and checkpoint come from others. Get the "
-        "parts listed in to_read with read. If lease is null, do what next says.",
-        takes={"queue": "default: yours", "kinds": "only these", "wait_seconds": "only if next asks for it"},
-        gives=JoinedClaim, present=lambda claimed: claimed, required=(), enrich=_claimed,
+_JOINED: Final = by_name(
+    short_tool(
+        "claim",
+        "Lease the next task. Do what its brief asks, then submit, split or park. children and dependencies "
+        "hold earlier tasks' results; notes, questions and checkpoint come from others. Get the parts listed "
+        "in to_read with read. If lease is null, do what next says.",
+        {"queue": "default: yours", "kinds": "only these", "wait_seconds": "only if next asks for it"},
+        JoinedClaim, lambda claimed: claimed, fill_in=TOOLS["claim"].fill_in, enrich=_claimed,
     ),
-    structs.replace(
-        _SHORT["heartbeat"],
-        description="Report progress, and get new notes and answers. Your lease is kept while you work.",
-        takes={name: text for name, text in _SHORT["heartbeat"].takes.items() if name != "renew"},
+    short_tool(
+        "heartbeat", "Report progress, and get new notes and answers. Your lease is kept while you work.",
+        short_tools.HEARTBEAT, short_tools.HeartbeatResult, lambda extended: extended,
         enrich=partial(short_tools.with_updates, notes_on=_authors),
     ),
-    structs.replace(_SHORT["note"], takes={"text": "", "task_id": "", "queue": ""}),
-    structs.replace(
-        _SHORT["ask"],
+    TOOLS["note"].adapted(omitted=["worker"]),
+    TOOLS["ask"].adapted(
         description="Ask the user or your task's sender, then keep working or end your turn. The answer "
         "wakes you, and a note names its author.",
     ),
-    structs.replace(
-        _SHORT["release"],
-        description="Return a task that you cannot do, then claim the next. Others get it after a pause, and "
-        "finally the user. If you lack a permission, use ask instead.",
-    ),
-    *(_SHORT[name] for name in ("read_lease", "submit", "split", "park", "overview", "answer", "resume")),
-    Row(
+    _release(),
+    *(TOOLS[name] for name in ("read", "submit", "split", "park", "overview", "answer", "resume")),
+    short_tool(
         "get_record", "Read a shared JSON record.", _RECORD, None,
         lambda record: {"version": record.version, "value": record.value},
-    ),
-    Row(
+    ).adapted(optional=["store"]),
+    short_tool(
         "put_record", "Write a shared JSON record, unless another agent has changed it since you read it.",
         {**_RECORD, "value": "any JSON", "expected_version": "the version that you read; omit for a new key"},
         None, lambda record: {"version": record.version},
-    ),
+    ).adapted(optional=["store"]),
 )  # fmt: skip
 
 
 @cache
 def joined_catalog(wide: bool) -> dict[str, Tool]:
     """Return a joined agent's tools on the store, keyed by name. With `wide`, add all other tools."""
-    tools: dict[str, Tool] = {tool.name: tool for tool in map(_tool, _ROWS)}
-    return {**short_catalog(wide), **tools} if wide else tools
-
-
-def _tool(row: Row) -> ShortTool:
-    tool = short_tool(row)
-    takes = {**tool.takes, "required": [each for each in tool.takes["required"] if each != "store"]}
-    if row.operation != "release":
-        return structs.replace(tool, takes=takes)
-    takes["properties"] = {**takes["properties"], "reason": {"type": "string", "description": "why"}}
-    return _Release(**structs.asdict(tool) | {"takes": takes})
+    return short_catalog(wide) | _JOINED if wide else _JOINED

@@ -10,6 +10,8 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from tessera.core.models import Model
+from tessera.mcp.protocol import Result
+from tessera.mcp.short_tools import own_tool
 
 
 class ListPeers(Model, frozen=True):
@@ -31,13 +33,26 @@ class ReadMail(Model, frozen=True):
     first: Annotated[int, Meta(ge=0)] = 0
 
 
-# Each tool's request, description, and descriptions of arguments.
-TOOLS: Final[dict[str, tuple[type[Model], str, dict[str, str]]]] = {
-    "peers": (ListPeers, "List your own name and the other agents', with what they are doing.", {}),
-    "send_mail": (
-        SendMail,
-        "Send mail, which wakes its recipient.",
-        {"to": "a name from peers, operator (the user), or the filename of mail to reply to"},
+# Each function takes the agent's session and the request, and blocks.
+TOOLS: Final = (
+    own_tool(
+        "peers",
+        ListPeers,
+        lambda session, _: session.roster.peers(session.member),
+        "List your own name and the other agents', with what they are doing.",
     ),
-    "read_mail": (ReadMail, "Read your oldest unread mail.", {"filename": "to continue a long message"}),
-}
+    own_tool(
+        "send_mail",
+        SendMail,
+        lambda session, request: Result(session.mailbox.send(request)),
+        "Send mail, which wakes its recipient.",
+        to="a name from peers, operator (the user), or the filename of mail to reply to",
+    ),
+    own_tool(
+        "read_mail",
+        ReadMail,
+        lambda session, request: session.mailbox.read(request),
+        "Read your oldest unread mail.",
+        filename="to continue a long message",
+    ),
+)

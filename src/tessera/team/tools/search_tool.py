@@ -11,6 +11,8 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.models import After, Model
+from tessera.mcp.protocol import Result
+from tessera.mcp.short_tools import own_tool
 from tessera.team.tools import hit_texts
 
 if TYPE_CHECKING:
@@ -30,15 +32,14 @@ class Search(Model, frozen=True):
     after: str | None = None
 
 
-# The tool's request, description, and descriptions of arguments.
-TOOLS: Final[dict[str, tuple[type[Model], str, dict[str, str]]]] = {
-    "search": (
-        Search,
-        "Find solutions and failures in earlier results, notes, records and files. To read a hit, pass its "
-        "ref and first.",
-        {"query": "a question or error"},
-    )
-}
+TOOL: Final = own_tool(
+    "search",
+    Search,
+    lambda session, request: Result(run(session.store(), request)),
+    "Find solutions and failures in earlier results, notes, records and files. To read a hit, pass its ref "
+    "and first.",
+    query="a question or error",
+)
 
 
 def run(store: Tessera, request: Search) -> str:

@@ -10,30 +10,13 @@ from msgspec import Meta, Raw, Struct
 
 from tessera.core.documents.decoding_errors import expected
 from tessera.mcp import stdio
-from tessera.mcp.protocol import INVALID_PARAMS, Fault, Result, Server
+from tessera.mcp.declarations import Declaration, by_name, find, listing
+from tessera.mcp.protocol import Result, Server
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 
 _ID: Final = r"^m_[0-9a-f]{16}$"
 _NOTE_CHARS_MAX: Final = 512
-_TOOL: Final[dict[str, Any]] = {
-    "name": "wake_ack",
-    "description": "Acknowledge that you have read a wake. Returns whether it was already acknowledged.",
-    "inputSchema": {
-        "type": "object",
-        "properties": {
-            "message_id": {"type": "string", "pattern": _ID, "description": "The id in the wake's header."},
-            "note": {
-                "type": "string",
-                "default": "",
-                "maxLength": _NOTE_CHARS_MAX,
-                "description": "Optional note for the sender.",
-            },
-        },
-        "required": ["message_id"],
-    },
-    "outputSchema": {"type": "object", "additionalProperties": True},
-}
 
 
 class _Ack(Struct, frozen=True):
@@ -45,24 +28,20 @@ class _Ack(Struct, frozen=True):
 
 def serve(client: Client) -> None:
     """Run the MCP server that lets agents acknowledge wake-up prompts, until stdin is closed."""
-    server = Server(
-        "tessera-wake",
-        "Tessera wake",
-        "Acknowledge each [Tessera wake m_…] once.",
-        lambda: Raw(msgspec.json.encode([_TOOL])),
-    )
 
     async def call(name: str, arguments: dict[str, Any]) -> Result:
-        if name != _TOOL["name"]:
-            raise Fault(INVALID_PARAMS, "unknown tool: call tools/list to see the available tools")
+        tool = find(_TOOLS, name)
         try:
-            ack = msgspec.convert(arguments, _Ack)
+            request = msgspec.convert(arguments, tool.request)
         except msgspec.ValidationError as error:
-            why, field = expected(error, _Ack)
+            why, field = expected(error, tool.request)
             return Result(f"invalid_request: {field and field + ': '}{why}", is_error=True)
-        return await asyncio.to_thread(_acknowledge, client, ack)
+        return await asyncio.to_thread(tool.function, client, request)
 
-    asyncio.run(stdio.serve(server, call))
+    instructions = "Acknowledge each [Tessera wake m_…] once."
+    asyncio.run(
+        stdio.serve(Server("tessera-wake", "Tessera wake", instructions, lambda: listing(_TOOLS)), call)
+    )
 
 
 def _acknowledge(client: Client, ack: _Ack) -> Result:
@@ -73,3 +52,31 @@ def _acknowledge(client: Client, ack: _Ack) -> Result:
     result = {"message_id": ack.message_id, "state": response["state"], "already": response["already"]}
     text = msgspec.json.encode(result)
     return Result(text.decode(), Raw(text))
+
+
+_TOOLS: Final = by_name(
+    Declaration(
+        name="wake_ack",
+        description="Acknowledge that you have read a wake. Returns whether it was already acknowledged.",
+        request=_Ack,
+        function=_acknowledge,
+        takes={  # unlike a generated schema, it allows further arguments
+            "type": "object",
+            "properties": {
+                "message_id": {
+                    "type": "string",
+                    "pattern": _ID,
+                    "description": "The id in the wake's header.",
+                },
+                "note": {
+                    "type": "string",
+                    "default": "",
+                    "maxLength": _NOTE_CHARS_MAX,
+                    "description": "Optional note for the sender.",
+                },
+            },
+            "required": ["message_id"],
+        },
+        gives={"type": "object", "additionalProperties": True},
+    )
+)

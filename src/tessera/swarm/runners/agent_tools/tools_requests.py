@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, get_args
 
 import msgspec
 from msgspec import Raw, structs
@@ -14,6 +14,7 @@ from tessera.client import task_socket
 from tessera.core.errors import InvalidState, TesseraError, Unavailable
 from tessera.core.loggers import get_logger
 from tessera.mcp import held_tools, protocol, stdio, tool_server
+from tessera.mcp.declarations import Declaration, by_name, find, listing
 from tessera.mcp.protocol import INTERNAL_ERROR, Fault, Message, Result, Server
 from tessera.mcp.tool_schemas import shortened
 from tessera.swarm.git.command import GitError
@@ -43,8 +44,30 @@ _SEARCH_TOOLS: Final = {
     "search_nouns": "Search the documents in Tessera's store, which are not the repository's files.",
     "read_noun": "Read a stored document, whose ref is place/key. To continue, pass next as first.",
 }
-_NOT_OFFERED: Final = ("queue", "renew", "worker")
+_NOT_OFFERED: Final = ("checkpoint", "queue", "renew", "worker")  # the worker's business
 _OPTIONAL: Final = ("task_id", "fencing_token")  # conversations that began in earlier releases send them
+_REPORT: Final = Declaration(
+    name="report",
+    description="Report the outcome of your task. Call this last, then end your turn.",
+    request=reports.Report,
+    function=lambda requests, arguments: requests.report(arguments),
+    takes={
+        "type": "object",
+        "properties": {
+            "outcome": {"type": "string", "enum": get_args(reports.Outcome)},
+            "message": {
+                "type": "string",
+                "description": "Your summary or findings, your question, or why you gave up.",
+            },
+            "justification": {
+                "type": "string",
+                "description": "Only if the task requires removing or weakening a test, or changing the"
+                " check: why. A person reads it.",
+            },
+        },
+        "required": ["outcome", "message"],
+    },
+)
 log = get_logger("tessera.mcp")
 
 
@@ -61,7 +84,7 @@ class ToolRequests:
         self.context: Context | None = None
         self.on_report: Callable[[reports.Report], None] | None = None
         self.has_mcp_client = False
-        self._server = Server("tessera", "Tessera", _INSTRUCTIONS, _tool_list)
+        self._server = Server("tessera", "Tessera", _INSTRUCTIONS, lambda: listing(_tools()))
 
     async def respond(self, line: bytes) -> bytes | None:
         """Return the response to a message, or None for a notification."""
@@ -83,20 +106,21 @@ class ToolRequests:
 
     async def _call_tool(self, name: str, arguments: dict[str, Any]) -> Result:
         """Call an MCP tool. The result always has text, because Gemini CLI ignores structured content."""
-        if name == reports.TOOL["name"]:
-            return await asyncio.to_thread(self._report, arguments)
-        form = tool_server.form(wide=name in _SEARCH_TOOLS, short=True)
-        result = await tool_server.call(form, name, arguments, self._execute, held=True)
+        tool = find(_tools(), name)
+        if tool is _REPORT:
+            return await asyncio.to_thread(tool.function, self, arguments)
+        result = await tool.function(tool, arguments, self._execute)
         if result.text is None:
             return structs.replace(result, text=bytes(result.structured).decode())
         return result
 
-    def _report(self, arguments: dict[str, Any]) -> Result:
+    def report(self, arguments: dict[str, Any]) -> Result:
+        """Carry out a call of the `report` tool. This blocks."""
         on_report = self.on_report
         if on_report is None:
             return Result("You have no task that takes a report now.", is_error=True)
         try:
-            on_report(msgspec.convert(arguments, reports.Report))
+            on_report(msgspec.convert(arguments, _REPORT.request))
         except msgspec.ValidationError as error:
             return Result(f"The report is not valid: {error}. See the tool's schema.", is_error=True)
         except (TesseraError, GitError, OSError):  # the message may have the store's address
@@ -104,10 +128,7 @@ class ToolRequests:
         return Result("Recorded. End your turn now. If you do more work, report again.")
 
     async def _execute(self, tool: Tool, arguments: dict[str, Any]) -> Any:
-        from tessera.mcp.short_tools import ShortTool
-
-        request = tool.short.fill_in(arguments) if isinstance(tool, ShortTool) else arguments
-        return await asyncio.to_thread(self._run, tool.row.name, request)
+        return await asyncio.to_thread(self._run, tool.row.name, tool.fill_in(arguments))
 
     def _operation(self, message: Message) -> task_socket.SocketReply:
         try:
@@ -149,31 +170,25 @@ class ToolRequests:
 
 
 @cache
-def _tool_list() -> Raw:
-    """Return the MCP tool list for agents, as encoded JSON.
-
-    It uses the short tool descriptions, and omits the arguments that the worker fills in, such as `queue`.
-    """
-    tools = held_tools.offered(msgspec.json.decode(tool_server.list_file("short").read_bytes()))
-    for tool in tools:
-        schema = tool["inputSchema"]
-        tool["description"] = _DESCRIPTIONS.get(tool["name"], tool["description"])
-        schema["required"] = [name for name in schema["required"] if name not in _OPTIONAL]
-        for name in _NOT_OFFERED:
-            schema["properties"].pop(name, None)
-        if tool["name"] == "split":
-            del schema["properties"]["children"]["items"]["properties"]["kind"]
-    return Raw(msgspec.json.encode([*tools, *_search_tools(), reports.TOOL]))
-
-
-def _search_tools() -> list[dict[str, Any]]:
-    return [
-        {
-            "name": tool["name"],
-            "description": f"{_SEARCH_TOOLS[tool['name']]} {_UNTRUSTED}",
-            "inputSchema": shortened(tool["inputSchema"], tool["inputSchema"]["properties"]),
-            "annotations": tool["annotations"],
-        }
-        for tool in msgspec.json.decode(tool_server.list_file("short-all").read_bytes())
-        if tool["name"] in _SEARCH_TOOLS
-    ]
+def _tools() -> dict[str, Declaration]:
+    """Return an agent's tools: the short ones without what its worker does, some to search, and `report`."""
+    tools = {
+        name: tool.adapted(
+            description=_DESCRIPTIONS.get(name, tool.description), omitted=_NOT_OFFERED, optional=_OPTIONAL
+        )
+        for name, tool in tool_server.tools("short").items()
+        if name not in held_tools.HIDDEN_TOOLS
+    }
+    del tools["split"].takes["properties"]["children"]["items"]["properties"]["kind"]
+    searches = (
+        structs.replace(
+            tool,
+            title="",
+            description=f"{_SEARCH_TOOLS[name]} {_UNTRUSTED}",
+            takes=shortened(tool.takes, tool.takes["properties"]),
+            gives={},
+        )
+        for name, tool in tool_server.tools("short-all").items()
+        if name in _SEARCH_TOOLS
+    )
+    return by_name(*tools.values(), *searches, _REPORT)

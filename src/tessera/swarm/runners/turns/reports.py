@@ -3,32 +3,12 @@
 from __future__ import annotations
 
 import re
-from typing import Final, Literal, get_args
+from typing import Final, Literal
 
 from msgspec import Struct
 
 Outcome = Literal["done", "no_change", "need_input", "gave_up"]
 ACCEPT: Final = "accept"  # a person's answer that replaces a missing report
-TOOL: Final = {
-    "name": "report",
-    "description": "Report the outcome of your task. Call this last, then end your turn.",
-    "inputSchema": {
-        "type": "object",
-        "properties": {
-            "outcome": {"type": "string", "enum": get_args(Outcome)},
-            "message": {
-                "type": "string",
-                "description": "Your summary or findings, your question, or why you gave up.",
-            },
-            "justification": {
-                "type": "string",
-                "description": "Only if the task requires removing or weakening a test, or changing the"
-                " check: why. A person reads it.",
-            },
-        },
-        "required": ["outcome", "message"],
-    },
-}
 _LINE_START: Final = r"(?:^|\r)[ \t*`_#\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]*"  # Markdown and emoji
 # In order of precedence. Each pattern captures the report's message, and allows Markdown around the marker.
 _UNFINISHED: Final[dict[Outcome, str]] = {
