@@ -155,3 +155,29 @@ def test_others_go_before_an_agent_that_declined_without_being_woken(cluster, st
     cluster.sleep(45)
 
     assert ([each.worker for each in store.results("t")], decliner.prompts) == ([woken.holder.name], [])
+
+
+@pytest.mark.parametrize("news", ["mail", "note"])
+def test_a_wake_whose_response_is_lost_is_not_sent_twice(cluster, machine, news):
+    agent = holder(cluster, machine)
+    agent.status = "idle"
+    keys = []
+    agent.holder.wake = lambda key, text: keys.append(key) or len(keys) > 1
+    cause(news, cluster, machine)
+    cluster.sleep(20)
+
+    assert (len(keys), len(set(keys))) == (2, 1)
+
+
+def test_all_wakes_for_a_lease_are_withdrawn_when_it_ends(cluster, store, machine):
+    agent = holder(cluster, machine)
+    agent.status = "idle"
+    keys = set()
+    agent.holder.wake = lambda key, text: not keys.add(key)
+    agent.holder.withdraw = keys.remove
+    cause("note", cluster, machine)
+    cluster.sleep(70)
+    assert len(keys) == 2  # the note and a reminder
+    agent.call("release", **agent.lease, reason="No time.")
+
+    assert keys == set()

@@ -32,51 +32,51 @@ class Notice(NamedTuple):
 
 
 class _Sent(NamedTuple):
-    wake_key: str
-    wakes: int  # 0 after a prompt within a turn, which the agent may overlook
-    at_us: int
+    wake_key: str = ""
+    wakes: int = 0  # 0 after a prompt within a turn, which the agent may overlook
+    repeat_at_us: int = 0
 
 
 class Announcer:
-    """Prompts one agent for its notices."""
+    """Prompts one agent for notices. `announce` and `prompt` block, and only one may run at a time."""
 
     def __init__(self, holder: Holder, runtime: Runtime) -> None:
         self._holder = holder
         self._runtime = runtime
         self._sent: dict[str, _Sent] = {}  # by the notice's key
+        self._key_prefix = runtime.new_id("notice")
 
     def announce(self, notices: Sequence[Notice]) -> None:
-        """Prompt the agent for new notices, and withdraw the prompts of those that are over. This blocks."""
+        """Prompt the agent for these notices, and withdraw the prompts of all others."""
         for key in self._sent.keys() - {each.key for each in notices}:
             self._holder.withdraw(self._sent.pop(key).wake_key)
-        for notice in filter(self._is_due, notices):
-            activity = self._holder.activity(self._holder.conversation())
-            if activity in notice.prompts_when:
-                self._prompt(notice, activity)
+            self._key_prefix = self._runtime.new_id("notice")  # the same notice may arise again
+        for notice in notices:
+            self.prompt(notice)
+
+    def prompt(self, notice: Notice) -> bool:
+        """Send a prompt for a notice if one is due and suits the agent's activity. Return True if sent."""
+        earlier = self._sent.get(notice.key, _Sent())
+        now_us = self._runtime.elapsed_us()
+        if earlier.wakes > notice.reminders or now_us < earlier.repeat_at_us:
+            return False
+        activity = self._holder.activity(self._holder.conversation())
+        is_in_turn = activity in IN_TURN
+        if activity not in notice.prompts_when or (is_in_turn and earlier.wake_key):
+            return False
+        if earlier.wake_key:
+            self._holder.withdraw(earlier.wake_key)
+        wakes = earlier.wakes + (not is_in_turn)
+        wake_key = f"{self._key_prefix}:{hash(notice.key)}:{wakes}"  # the same after a lost response
+        send = self._holder.interrupt if is_in_turn else self._holder.wake
+        if is_sent := send(wake_key, notice.text):
+            seconds = REMINDER_SECONDS << (wakes - 1) if wakes else 0
+            self._sent[notice.key] = _Sent(wake_key, wakes, now_us + seconds * SECOND_US)
+        return is_sent
 
     def has_prompted(self, notice: Notice) -> bool:
         """Return True if the agent has been sent a prompt for a notice."""
         return notice.key in self._sent
-
-    def _is_due(self, notice: Notice) -> bool:
-        sent = self._sent.get(notice.key)
-        if sent is None or not sent.wakes:
-            return True
-        seconds = (self._runtime.elapsed_us() - sent.at_us) / SECOND_US
-        return sent.wakes <= notice.reminders and seconds >= REMINDER_SECONDS << (sent.wakes - 1)
-
-    def _prompt(self, notice: Notice, activity: Activity) -> None:
-        earlier = self._sent.get(notice.key)
-        is_in_turn = activity in IN_TURN
-        if earlier is not None:
-            if is_in_turn:
-                return
-            self._holder.withdraw(earlier.wake_key)
-        wakes = (earlier.wakes if earlier else 0) + (not is_in_turn)
-        wake_key = self._runtime.new_id("notice")
-        send = self._holder.interrupt if is_in_turn else self._holder.wake
-        if send(wake_key, notice.text):
-            self._sent[notice.key] = _Sent(wake_key, wakes, self._runtime.elapsed_us())
 
 
 def reaches_model(tool: str, result: Result) -> bool:

@@ -152,10 +152,7 @@ class AgentSession:
 
 async def _require_no_news(kept: Heartbeats) -> None:
     """Raise `InvalidState` if a coding agent would finish without having seen a note or an answer."""
-    if kept.news is None or not kept.conversation:
-        return
-    handover = await kept.handover()
-    if handover is not None and kept.news.unseen(handover):
+    if kept.conversation and await kept.read_news():
         raise InvalidState(
             "nothing was submitted, because the task has a note or an answer that you have not seen",
             next="Call heartbeat to read it, take it into account, then submit again.",

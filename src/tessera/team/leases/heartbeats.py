@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Collection
 from typing import Final
 
 from tessera.core.errors import RateLimited, StaleLease, TesseraError, Unavailable
@@ -20,6 +21,7 @@ from tessera.team.leases import declines, lease_policy
 from tessera.team.leases.held_lease import HeldLease
 from tessera.team.leases.lease_policy import Verdict, Work
 from tessera.team.leases.news import News
+from tessera.team.notices import BETWEEN_TURNS, Announcer, Notice
 from tessera.team.sessions.holder import Activity, Holder
 
 log = get_logger("tessera.mcp")
@@ -27,7 +29,7 @@ CHECK_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 5
 RENEWAL_SECONDS_MAX: Final = 30  # before the first hard deadline, so that the agent's own token lasts long
 
-NEWS: Final = (
+_NEWS: Final = (
     "Your Tessera task {task_id} has a new note or answer. Call heartbeat with task_id {task_id} and "
     "fencing_token {token} to read it, then continue the task."
 )
@@ -45,7 +47,7 @@ class Heartbeats:
         held: The lease.
         news: Its notes and answers, or None if the agent's tools cannot show any.
         conversation: The conversation that last used the lease.
-        announced: The ids of the notes and answers for which the agent was woken.
+        announcer: Wakes the idle agent for this lease.
         has_delegated: True while the task waits for others that the agent has delegated.
     """
 
@@ -62,8 +64,7 @@ class Heartbeats:
         self._task_id = held.lease.task_id
         self._work = Work(self._elapsed(), self._elapsed())
         self._question: Question | None = None
-        self.announced: set[str] = set()
-        self._wake_key: str | None = None
+        self.announcer = Announcer(holder, runtime)
         self._beat_at = self._wall()
         seconds = (instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)) / SECOND_US
         self._first_deadline = held.lease.hard_expires_at
@@ -102,8 +103,7 @@ class Heartbeats:
                     seconds = self._interval
         finally:
             self._holder.unfinished.discard(self._task_id)
-            if self._wake_key is not None:
-                await asyncio.to_thread(self._holder.withdraw, self._wake_key)
+            await asyncio.to_thread(self.announcer.announce, [])
 
     async def _step(self) -> bool:
         """Act on the agent's current activity. Return False if there is nothing more to do."""
@@ -112,7 +112,8 @@ class Heartbeats:
             await self._check_news(may_wake=activity != "ended")
         self._work = lease_policy.observed(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
         verdict = lease_policy.judge(self._work, activity, self._elapsed())
-        if verdict is Verdict.REMIND and await self._wake(f"reminder-{self._work.reminders}", _REMINDER):
+        reminder = Notice(f"reminder {self._work.reminders}", self._text(_REMINDER), BETWEEN_TURNS)
+        if verdict is Verdict.REMIND and await asyncio.to_thread(self.announcer.prompt, reminder):
             self._work = lease_policy.reminded(self._work, self._elapsed())
         if verdict is Verdict.RELEASE and self._holder.has_joined:
             await self._give_back(activity)
@@ -129,40 +130,33 @@ class Heartbeats:
         return await asyncio.to_thread(self._holder.activity, self.conversation)
 
     async def _check_news(self, *, may_wake: bool) -> None:
-        """Wake the agent for notes and answers that it has not seen, and find its open question."""
+        """Wake the agent for notes and answers that it has not seen, and report whether it waits."""
         if self.news is None:
             return
-        handover = await self.handover()
-        if handover is None:
-            return
-        self._question = self.news.open_question(handover)
+        notice = await self.read_news(BETWEEN_TURNS)
         if self._is_waiting:  # other tasks may wake it, or two agents could wait for each other
             self._holder.unfinished.discard(self._task_id)
         else:
             self._holder.unfinished.add(self._task_id)
-        unseen = [each for each in self.news.unseen(handover) if each not in self.announced]
-        if unseen and may_wake and await self._wake(unseen[-1], NEWS):
-            self.announced.update(unseen)
+        if notice and may_wake and await asyncio.to_thread(self.announcer.prompt, notice):
             self._work = lease_policy.informed(self._work, self._elapsed())
 
-    async def handover(self) -> Handover | None:
-        """Return the task's notes and questions, or None if the service is too old to have them."""
+    async def read_news(self, prompts_when: Collection[Activity] = ()) -> Notice | None:
+        """Find the agent's open question, and return a notice if it has not seen a note or an answer."""
+        if self.news is None:
+            return None
         try:
             handover: Handover = await self._execute(internal("handover"), {"task_id": self._task_id})
         except TesseraError as error:
             if is_passing(error):
                 raise
-            return None
-        return handover
+            return None  # the service is too old to have notes
+        self._question = self.news.open_question(handover)
+        unseen = self.news.unseen(handover)
+        return Notice(" ".join(unseen), self._text(_NEWS), prompts_when) if unseen else None
 
-    async def _wake(self, subject: str, template: str) -> bool:
-        token = self.held.chain.first
-        key = f"{self.held.lease.claimed_at}:{token}:{subject}"
-        text = template.format(task_id=self._task_id, token=token)
-        is_sent = await asyncio.to_thread(self._holder.wake, key, text)
-        if is_sent:
-            self._wake_key = key
-        return is_sent
+    def _text(self, template: str) -> str:
+        return template.format(task_id=self._task_id, token=self.held.chain.first)
 
     async def _give_back(self, activity: Activity) -> None:
         """End the lease. A task with an open question waits for the answer, and any other is declined."""

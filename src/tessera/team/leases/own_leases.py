@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import TesseraError
-from tessera.team.leases import heartbeats, losses
+from tessera.team.leases import losses
 from tessera.team.leases.agent_session import AgentSession
 from tessera.team.leases.heartbeats import Heartbeats
 from tessera.team.leases.lease_records import LeaseRecords, Record
@@ -115,8 +115,6 @@ class OwnLeases:
 async def _unseen_news(kept: Heartbeats) -> Notice | None:
     """Return a notice for a working agent. `Heartbeats` itself wakes an idle one."""
     with suppress(TesseraError):
-        handover = await kept.handover()
-        if handover and kept.news and (unseen := kept.news.unseen(handover)):
-            text = heartbeats.NEWS.format(task_id=kept.held.lease.task_id, token=kept.held.chain.first)
-            return Notice(" ".join(unseen), text, () if kept.announced.issuperset(unseen) else IN_TURN)
+        if notice := await kept.read_news(IN_TURN):
+            return notice._replace(prompts_when=()) if kept.announcer.has_prompted(notice) else notice
     return None
