@@ -134,6 +134,19 @@ def test_a_resumed_lead_gets_results_that_its_successor_has_read(cluster, machin
     assert again.prompts == []
 
 
+def test_an_agent_is_not_woken_for_the_results_of_a_name_that_it_has_just_lost(cluster, store, machine):
+    lead = machine.start(reads)
+    store.cancel(delegate(lead), "No.")
+    lead.kill()
+    successor = machine.start(reads)
+    cluster.sleep(20)
+    successor.holder.step = lambda: None  # its own thread is slow to notice
+    resumed = machine.start(reads, resumes=lead)
+    cluster.sleep(20)
+
+    assert (len(successor.prompts), len(resumed.prompts)) == (1, 1)
+
+
 @pytest.mark.parametrize("dies", [True, False])
 def test_the_sender_is_told_if_the_recipient_has_died_but_not_if_it_is_busy(coarse, cluster, machine, dies):
     lead = machine.start(reads)

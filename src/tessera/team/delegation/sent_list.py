@@ -45,6 +45,8 @@ class SentList:
         while page.next is not None:
             page = session.store().sent_tasks(name, after=page.next)
             found += page.tasks
+        if not session.is_still_named(name):  # a resumed conversation has taken back the name and its list
+            return
         self.tasks = {task.task_id: task for task in found}
         origin = origin_of(conversation)
         own = [

@@ -108,6 +108,11 @@ class JoinedSession(Conversation):
         """True if the wake service knew the session when it was last asked."""
         return self._endpoint is not None
 
+    def is_still_named(self, name: str) -> bool:
+        """Return True if the session has this name right now. `has_name` may be a poll behind."""
+        self._membership.report()
+        return self.has_name and self.name == name
+
     def is_woken_for(self, queues: Collection[str]) -> bool:
         return all(map(self.member.serves, queues or self._team.queues)) or super().is_woken_for(queues)
 
