@@ -1,11 +1,16 @@
 """Cancelling a task cancels the parts that were delegated for it."""
 
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
 import pytest
 
+import tessera
 from tessera.core.errors import StaleLease
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.features.queue.waits import cleanup
 from tests.features.queue.addresses.conftest import on_every_engine
+from tests.system.cloudflare.production import is_write, production
 
 CHILD = {"kind": "k", "brief": {}}
 
@@ -186,6 +191,45 @@ def test_a_schedule_that_replaces_its_task_cancels_the_parts(team):
     team.store.reap()
 
     assert (reasons(team, "part"), team.story("part")) == ([part_of(task_id)], ["enqueued", "cancelled"])
+
+
+@pytest.mark.parametrize("url", ["postgres"], indirect=True)
+def test_parts_may_be_submitted_during_the_cancellation(team, url):
+    def submit(store, lease):
+        with suppress(StaleLease):
+            store.submit(lease.task_id, 1, None, lease.task_id)
+
+    with tessera.open(url, runtime=team.world.runtime()) as other, ThreadPoolExecutor(4) as threads:
+        for _ in range(20):
+            task_id = team.leased().task_id
+            parts = [delegate(team, task_id, team.name()) for _ in range(3)]
+            team.enqueue(depends_on=parts, recipient="nobody")
+            calls = [threads.submit(submit, other, lease) for lease in team.store.claim_batch("q", "w", 3)]
+            team.store.cancel(task_id, "Not needed.")
+            assert [call.result() for call in calls] == [None] * 3
+
+    counts = team.counts()
+    assert (counts.ready, counts.done + counts.cancelled) == (20, 80)
+
+
+@pytest.mark.parametrize("url", ["d1"], indirect=True)
+def test_d1_reads_parts_ahead_and_notices_a_new_one(team, url):
+    for task_id in ("plain", "t"):
+        team.leased(task_id=task_id)
+
+    def add_part(body):
+        if is_write(body):
+            proxy.intercept = lambda _: None
+            delegate(team, "t", "part")
+
+    with production(url) as proxy, tessera.open(proxy.url, runtime=team.world.runtime()) as store:
+        proxy.requests = 0
+        store.cancel("plain", "Not needed.")
+        assert proxy.requests == 2
+        proxy.intercept = add_part
+        store.cancel("t", "Not needed.")
+
+    assert team.state("part") == "cancelled"
 
 
 @pytest.mark.parametrize(("leased", "queries"), [(0, 0), pytest.param(10_000, 1, marks=pytest.mark.costly)])

@@ -152,10 +152,12 @@ def write_cancellation(
         tasks.move(tx, row, transitions.cancelled(row, tx.now, own_reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
             _cancel_under(tx, key_id, planned.under[row.serial], own_reason, root=row.task_id)
-        reasons |= {task.serial: own_reason for task in (row, *planned.under[row.serial])}
+        reasons |= dict.fromkeys(
+            [row.serial, *(task.serial for task in planned.under[row.serial])], own_reason
+        )
     for (task_id, own_reason), branch in planned.branches.items():
         _cancel_under(tx, key_id, branch, own_reason, root=task_id)
-        reasons |= {task.serial: own_reason for task in branch}
+        reasons |= dict.fromkeys((task.serial for task in branch), own_reason)
     cleanup.write(
         tx, [planned.cleanups[each] for each in reasons if each in planned.cleanups], reasons, key_id
     )
