@@ -200,6 +200,8 @@ def test_agent_limits_queue_cannot_be_paused(store: Tessera, url: str, start_top
     """The `agent-limits` queue is listed only while it is paused, so that it can be resumed."""
     store.define_queue("agent-limits", paused=True)
     top = start_top(url)
+    top.until("> paused", "p resume agent-limits")
+    top.press("\x1b[B")
     top.until("> q", "p pause q")
     top.press("\x1b[B")
     top.until("> agent-limits", "p resume agent-limits")

@@ -20,6 +20,7 @@ import msgspec
 from tessera.core.states import state_word
 from tessera.core.text.safe_text import shortened, visible
 from tessera.core.text.terminal_text import escape_controls
+from tessera.core.times.timestamps import moment as moment
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
@@ -231,11 +232,6 @@ def compact(document: Any) -> str:
 def short(document: Any) -> str:
     """Format a document as one line of JSON, truncated if it is long."""
     return shortened(compact(document), LONG_TEXT)
-
-
-def moment(time: str) -> str:
-    """Format an RFC 3339 time in UTC with whole seconds."""
-    return f"{time[:19]}Z".replace("T", " ")
 
 
 def duration(seconds: float) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -10,13 +9,11 @@ from typing import Any
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.canonical_json import json_text
 from tessera.core.states import state_word
 from tessera.core.text.safe_text import visible
-from tessera.features.queue.parking.input_schema import is_absent, template
-from tessera.features.user_tasks import acceptance
-from tessera.features.user_tasks.reviews import questions as review_questions
+from tessera.features.queue.parking.input_schema import is_absent
 from tessera.features.user_tasks.reviews.verdicts import without_diff
+from tessera.library.attention import answer_command
 
 
 @view
@@ -48,22 +45,6 @@ def _question(answer: models.Question) -> Renderable:
         "next": None if answer.answered_at or answer.awaited is False else answer_command(answer),
     }
     return text_layout.Facts(answer.question_id, facts, "")
-
-
-def answer_command(question: models.Question) -> str:
-    """Return the command that answers a question, with a template for the answer."""
-    if task_id := review_questions.task_of(question.purpose, question.subject):
-        return review_questions.command_for(task_id)
-    if task_id := acceptance.task_of(question.purpose, question.subject):
-        return acceptance.command_for(task_id)
-    schema = None if question.answer_schema is None else json_text(question.answer_schema)
-    shape = template(schema)
-    answer = shlex.quote(shape)
-    remark = ""
-    if shape in ("true|false", '"allow"|"refuse"'):
-        answer, other = shape.replace('"', "").split("|")
-        remark = f"  # or {other}"
-    return f"tessera answer {question.question_id} {answer}{remark}"
 
 
 def _outcome(question: models.Question, show: Callable[[Any], str] = text_layout.compact) -> str | None:

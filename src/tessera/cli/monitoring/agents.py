@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from tessera.cli.mcp import config_files, project_files, set_up_record
 from tessera.cli.mcp.set_up_record import Installed
 from tessera.core.errors import TesseraError
 from tessera.core.locations import repository_store
 from tessera.core.runtime import real_runtime
+from tessera.library.agent_reasons import AgentReasons, Reason
 from tessera.team import known_agents
 from tessera.wake.gita.gita_registry import user_registry
 from tessera.wake.paths import state_directory
@@ -24,62 +25,31 @@ if TYPE_CHECKING:
     from tessera.models import AgentView
 
 
-class Reason(NamedTuple):
-    """Why tasks wait, and any command that fixes it."""
-
-    text: str
-    command: str = ""
-    needs_user: bool = True
-    is_certain: bool = True  # False if the user may intend to prompt the agent by hand
-
-    def __str__(self) -> str:
-        return f"{self.text}. Run: {self.command}" if self.command else self.text
-
-
-class Agents:
+class Agents(AgentReasons):
     """A snapshot of the agents that serve the store at `url`, and of its bridges on this machine."""
 
     def __init__(self, url: str, store: Callable[[], Tessera] | None = None) -> None:
         """Without `store`, only this machine's agents are listed."""
         self._store = store_id(url)
         presence = Presence(state_directory())
-        self.listed = known_agents.read(presence, self._store, store)
+        super().__init__(known_agents.read(presence, self._store, store))
         self._problems = {each.name: each.problem for each in presence.running(Member)}
         self._bridges = presence.running(RunningBridge, self._store)
         self._repository = repository_store.repository_of(Path.cwd())
 
     def problem_of(self, agent: AgentView) -> Reason | None:
         """Return what keeps a joined agent from working, or None."""
-        if agent.problem is None:
-            return None
-        text = f"{agent.name} {self.listed.remark(agent)}"
-        if self.listed.is_local(agent) and (problem := self._problems.get(agent.name)):
-            return Reason(text, problem.command, problem.needs_user)
-        return Reason(text, needs_user=agent.takes_tasks)
+        reason = super().problem_of(agent)
+        if reason and self.listed.is_local(agent) and (problem := self._problems.get(agent.name)):
+            return Reason(reason.text, problem.command, problem.needs_user)
+        return reason
 
-    def why_waiting(self, queue: str, *, has_workers: bool = False) -> Reason | None:
-        """Return why a claimable task would wait, or None if an agent will be woken or none is expected.
-
-        Set `has_workers` if some of the queue's tasks are running, so that a missing agent is no problem.
-        """
-        members = self.listed.takers(queue)
-        if any(each.problem is None and each.state != "busy" for each in members):
-            return None
-        if members:
-            busy = Reason(
-                f"its agents are busy: {', '.join(each.name for each in members)}", needs_user=False
-            )
-            return next(filter(None, map(self.problem_of, members)), busy)
-        if has_workers:
-            return None
+    def _why_no_taker(self, queue: str) -> Reason | None:
         if bridges := [each for each in self._bridges if any(r.queue in (None, queue) for r in each.routes)]:
             problems = [problem for bridge in bridges for problem in bridge.problems]
             return Reason(f"its bridge reports: {problems[0]}", "tessera wake doctor") if problems else None
-        if any(queue in each.queues for each in self.listed.running):
-            return Reason(f"no agent takes its tasks: {self.listed.absence(queue, None)}")
-        if installed := [each for each in self._installed if queue in each.queues]:
-            return self._not_started(installed[0])
-        return self._without_bridge(queue)
+        installed = (self._not_started(each) for each in self._installed if queue in each.queues)
+        return super()._why_no_taker(queue) or next(installed, None) or self._without_bridge(queue)
 
     def set_up_problems(self) -> Iterator[Reason]:
         """Yield the settings that lack their entry, as in a new worktree or a cleaned or moved repository."""

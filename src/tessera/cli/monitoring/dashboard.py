@@ -7,13 +7,13 @@ import shlex
 import sys
 from collections import Counter
 from collections.abc import Collection, Container, Iterator, Sequence
-from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct, structs
 
+from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.table_fitting import wrapped
 from tessera.cli.common.text_layout import (
@@ -22,31 +22,31 @@ from tessera.cli.common.text_layout import (
     Group,
     Renderable,
     Text,
-    duration,
     moment,
     view,
 )
-from tessera.cli.handover.views import answer_command
 from tessera.cli.monitoring import team_rows
+from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.own_names import OwnNames
-from tessera.cli.monitoring.rows import ROWS_MAX, Problem, Row, Section, short
-from tessera.cli.queues.limit_views import timed_pause
+from tessera.cli.monitoring.rows import ROWS_MAX, Row, Section
 from tessera.cli.queues.views import ADD_A_TASK
-from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import STATES, state_word
 from tessera.core.system.host_name import host_name
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible
 from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.features.triage.agent_list import AgentList
 from tessera.features.user_tasks.names import (
     LANDING_QUEUE_SUFFIX,
     POLLING_QUEUE_SUFFIX,
     helper_queues,
     with_landings,
 )
-from tessera.features.user_tasks.problems import idle_since
 from tessera.features.user_tasks.stored import Awaited, waiting_text
+from tessera.library import Tessera, attention
+from tessera.library.agent_reasons import AgentReasons
+from tessera.library.attention import Finding, Problem, age, short
 from tessera.swarm import blockers
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
@@ -61,13 +61,27 @@ from tessera.swarm.supervisor import processes as supervisor
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.report import Report, Run
 
-if TYPE_CHECKING:
-    from tessera import models
-    from tessera.library import Tessera
-
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
 COST_SECONDS: Final = 24 * 3_600
 _PULL_REQUESTS: Final = "Pull requests"
+# Problems are listed in this order. Questions and reviews are listed together.
+_ORDER: Final = (
+    *(
+        "killed",
+        "key",
+        "question",
+        "idle",
+        "blocked",
+        "session",
+        "dead",
+        "mail",
+        "unread",
+        "agent",
+        "stalled",
+    ),
+    *("worker", "doubt", "paused"),
+)
+_LABELS: Final = {"killed": "failed", "dead": "failed", "question": "asks", "session": "asks"}  # in `top`
 
 
 class Status(Struct, frozen=True):
@@ -131,25 +145,24 @@ def read_dashboard(
     queues = store.queues()
     now_us = instant_us(counts.as_of)
     costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
-    questions, blocked, has_more = _open_questions(store)
-    has_parked = any(blockers.kind_of(each) is blockers.Kind.DEPENDENCY for each in blocked)
-    blockages = (monitor or Monitor(store)).read() if has_parked else []
-    silent = [each for each in blocked if blockers.kind_of(each) is blockers.Kind.IDLE]
-    blocked = [
-        each
-        for each in blocked
-        if blockers.kind_of(each) not in (blockers.Kind.DEPENDENCY, blockers.Kind.IDLE)
-    ]
-    blocked_count = len(blocked) + sum(len(each.task_ids) for each in blockages)
+    questions, has_more = _open_questions(store)
+    kinds = Counter(map(blockers.kind_of, questions))
+    blockages = (monitor or Monitor(store)).read() if kinds[blockers.Kind.DEPENDENCY] else []
+    blocked_count = sum(len(each.task_ids) for each in blockages) + sum(
+        count
+        for kind, count in kinds.items()
+        if kind not in (None, blockers.Kind.DEPENDENCY, blockers.Kind.IDLE)
+    )
     failures = store.failures()
-    workers = store.workers()
+    workers = store.workers_page()
+    if workers.next is not None:
+        workers = structs.replace(workers, workers=store.workers())
     store_health = store.health()
     health = store_health.queues
     paused = frozenset(queue.name for queue in queues if queue.paused)
     unresolved = sum((Counter(group.queues) for group in failures), Counter[str]())
     stored = {name: structs.replace(each, dead=unresolved[name]) for name, each in counts.queues.items()}
     totals = {name: structs.replace(each.as_shown(), dead=unresolved[name]) for name, each in health.items()}
-    stalled = {name: each for name, each in totals.items() if each.stalled}
     suspended = {name: each.suspended for name, each in health.items() if each.suspended}
     swarms = {name: reported.of_queue(store, name) for name in with_landings(totals)}
     tasks = [task for own in swarms.values() for task in own]
@@ -157,36 +170,37 @@ def read_dashboard(
     advice = Advice(own_ids=names.ids if for_people else {})
     found = _report(store, root, swarms, advice) if with_report and swarms else None
     tallied = [name for name, own in swarms.items() if own and not (found and name in found.totals)]
-    team = team_rows.read(store, url, store_health, paused, workers) if url else team_rows.TeamRows()
-    unexplained = {name: each for name, each in stalled.items() if name not in team.explained}
-    busy = {worker.worker for worker in workers if worker.tasks}
+    agents = Agents(url, lambda: store) if url else AgentReasons(AgentList([]))
+    joined = list(team_rows.joined(agents.listed, workers.workers))
+    busy = {worker.worker for worker in workers.workers if worker.tasks}
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
 
-    problems = [
+    needs = attention.read(
+        store,
+        agents,
+        store_health,
+        paused,
+        # `blockages` trace failed dependencies to their causes.
+        questions=[each for each in questions if blockers.kind_of(each) is not blockers.Kind.DEPENDENCY],
+        failures=failures,
+        workers=workers,
+        dead_tasks=store.find_tasks(state="dead", unresolved=True, limit=ROWS_MAX).tasks if failures else (),
+        limit=ROWS_MAX,
+    )
+    findings = [
+        *(_with_title(store, each, swarms) for each in needs.problems),
+        *(_blocked_by_dependency(store, each) for each in blockages[:ROWS_MAX]),
         *_killed(root),
-        *islice(_expiring_keys(store), ROWS_MAX),
-        *_questions(store, questions[:ROWS_MAX], swarms, now_us),
-        *(_idle(each, now_us) for each in silent[:ROWS_MAX]),
-        *islice(_blocked(blocked, now_us), ROWS_MAX),
-        *(_blocked_by_dependency(store, each, now_us) for each in blockages[:ROWS_MAX]),
-        *_sessions(idle, waiting=True),
-        *islice(_failures(store, failures, now_us), ROWS_MAX),
-        *team.problems,
-        *islice(_stalled(unexplained), ROWS_MAX),
-        *islice(_doubts(store, now_us), ROWS_MAX),
+        *(_waiting_session(entry) for entry in idle if entry.waits_for),
+        *(team_rows.unread_mail() if url else ()),
     ]
-    joined = {agent.name for agent in team.agents}  # they respond, even if one of their leases expired
-    shown = [worker for worker in workers if worker.tasks or worker.worker not in joined]
+    findings.sort(key=lambda each: _ORDER.index("question" if each.type == "review" else each.type))
+    problems = [_problem_row(each, now_us) for each in findings]
     polling = {name + POLLING_QUEUE_SUFFIX for name in swarms}
-    at_work = (names.row(row) for row in _running(store, shown, now_us, polling))
-    running = [*islice(at_work, ROWS_MAX), *_sessions(idle, waiting=False)]
+    at_work = (names.row(row) for row in _running(store, workers.workers, now_us, polling))
+    running = [*islice(at_work, ROWS_MAX), *(_idle_session(entry) for entry in idle if not entry.waits_for)]
     if approvals.QUEUE in totals:
         running += _paused_accounts(store, now_us)
-    attention = [row.problem for row in problems if row.problem] + [
-        Problem("paused", f"queue {name} is paused", f"tessera queues resume {name}", name)
-        for name in sorted(paused)
-    ]
-    attention += _timed_pauses(store, totals)
     if root is not None:
         suffix = f"@{host_name(per_boot=True)}:{root}"  # of the names of this repository's workers
         problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
@@ -195,7 +209,7 @@ def read_dashboard(
         time=time,
         headline=f"{_figures(totals, swarms, tasks)}, "
         f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
-        f"{len(questions)}{'+' if has_more else ''} to answer, "
+        f"{kinds[None]}{'+' if has_more else ''} to answer, "
         f"{total_text(f'{amount_text(costs.total_usd)} USD', costs.unpriced)} in 24 h, {time}"
         + "".join(f"\n{name}: {task_status.tally(swarms[name])}" for name in tallied),
         sections=(
@@ -211,12 +225,12 @@ def read_dashboard(
                 running,
                 "No tasks are running.",
             ),
-            *team.sections,
+            *team_rows.sections(joined, needs.team),
             *_pull_requests(store, tasks, now_us),
             Section(
                 "Queues",
                 ("queue", "", "running", "queued", "waiting", "failed", "done", "USD in 24 h"),
-                _queues(totals, costs, paused, stalled, swarms)[:ROWS_MAX],
+                _queues(totals, costs, paused, swarms)[:ROWS_MAX],
                 f"No queues yet. {ADD_A_TASK}",
             ),
         ),
@@ -225,15 +239,15 @@ def read_dashboard(
         reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
         status=Status(
             counts.as_of,
-            [each for each in attention if each.type != "doubt"],
-            workers,
+            [each.as_problem() for each in findings if each.type != "doubt"],
+            workers.workers,
             stored,
             costs.total_usd,
             costs.unpriced,
             suspended,
-            team.agents,
+            joined,
             found,
-            [each for each in attention if each.type == "doubt"],
+            [each.as_problem() for each in findings if each.type == "doubt"],
         ),
     )
 
@@ -257,177 +271,82 @@ def _without_suffix(row: Row, suffix: str) -> Row:
     )
 
 
-def _killed(root: Path | None) -> Iterator[Row]:
-    if root is not None and supervisor.was_killed(root / CONTROL_DIRECTORY / supervisor.LOCK):
-        problem = Problem("killed", "`tessera up` was killed: run it again", "tessera up")
-        yield Row("killed", ("failed", problem.summary, "", "", ""), problem=problem)
-
-
-def _expiring_keys(store: Tessera) -> Iterator[Row]:
-    with suppress(NotFound):  # an older service
-        for key in store.expiring_keys().keys:
-            problem = Problem("key", key.summary, "tessera keys expiring")
-            yield Row(key.key_id, ("key", problem.summary, "", "", ""), problem=problem)
-
-
-def _open_questions(store: Tessera) -> tuple[list[models.Question], list[models.Question], bool]:
-    """Return the open questions as `(ordinary, blockers, has_more)`.
-
-    `ordinary` holds the questions that a person must answer. `blockers` holds notices that a task is blocked,
-    for example by a failed dependency; Tessera stores these notices as questions too. `has_more` is True if
-    some open questions were not read.
-    """
+def _open_questions(store: Tessera) -> tuple[list[models.Question], bool]:
+    """Return the open questions, including reports of blocked tasks, and whether some were not read."""
     page = store.questions(open=True, limit=ROWS_MAX)
-    found = page.questions
-    has_more = page.next is not None
-    if has_more and any(map(blockers.kind_of, found)):  # one problem can block many tasks
-        found = list(blockers.all_open_questions(store, None))
-        has_more = False
-    ordinary = [question for question in found if blockers.kind_of(question) is None]
-    return ordinary, list(filter(blockers.kind_of, found)), has_more
+    if page.next is not None and any(
+        map(blockers.kind_of, page.questions)
+    ):  # one problem can block many tasks
+        return list(blockers.all_open_questions(store, None)), False
+    return page.questions, page.next is not None
 
 
-def _blocked_by_dependency(store: Tessera, blockage: Blockage, now_us: int) -> Row:
-    """Return a dashboard row that reports a failed task and the tasks that it is blocking."""
+def _with_title(store: Tessera, problem: Finding, swarms: Container[str]) -> Finding:
+    """Add the title of the coding task that asks a question."""
+    if problem.type in ("question", "review") and problem.task_id and problem.queue in swarms:
+        return structs.replace(problem, title=read_title(store, problem.task_id))
+    return problem
+
+
+def _blocked_by_dependency(store: Tessera, blockage: Blockage) -> Finding:
+    """Describe a failed task and the tasks that it is blocking."""
     first = blockage.question
     command = f"tessera {shlex.join(blockage.fix)}"
     text = short(summarize(store, blockage))
-    return Row(
-        f"blocked {first.question_id}",
-        ("blocked", f"{text} ({command})", _age(first.asked_at, now_us), "", first.queue),
+    return Finding(
+        "blocked",
+        text,
+        command,
         first.queue,
         first.task_id,
-        problem=Problem("blocked", text, command, first.queue, first.task_id, len(blockage.task_ids)),
+        len(blockage.task_ids),
+        subject=first.question_id,
+        what=f"{text} ({command})",
+        since=first.asked_at,
     )
 
 
-def _idle(flag: models.Question, now_us: int) -> Row:
-    """Return the row of an agent that its worker has flagged as idle."""
-    text = short(flag.question)
-    task_id = flag.task_id
-    age = _age(rfc3339(idle_since(flag)), now_us)
-    problem = Problem("idle", f"{text} (for {age})", f"tessera logs {task_id}", flag.queue, task_id)
-    cells = ("idle", text, age, flag.asked_by or "", flag.queue)
-    return Row(flag.question_id, cells, flag.queue, task_id, problem=problem)
+def _killed(root: Path | None) -> Iterator[Finding]:
+    if root is not None and supervisor.was_killed(root / CONTROL_DIRECTORY / supervisor.LOCK):
+        yield Finding("killed", "`tessera up` was killed: run it again", "tessera up")
 
 
-def _blocked(questions: Sequence[models.Question], now_us: int) -> Iterator[Row]:
-    """Yield dashboard rows for blocked tasks, grouped by queue and by type of problem.
-
-    Each of `questions` asks the user to fix a problem that blocks one task, such as a failed setup command.
-    """
-    groups: dict[tuple[str, blockers.Kind | None], list[models.Question]] = {}
-    for question in questions:
-        groups.setdefault((question.queue, blockers.kind_of(question)), []).append(question)
-    for (queue, kind), (first, *others) in groups.items():
-        first_line, message = blockers.description(first)
-        subject = f"{len(others) + 1} tasks" if others else first_line
-        text = short(f"{subject}: {message}" if subject else message)
-        command = f"tessera answer {first.question_id}"
-        yield Row(
-            f"blocked {queue} {kind}",
-            ("blocked", text, _age(first.asked_at, now_us), first.asked_by or "", queue),
-            queue,
-            first.task_id,
-            # Only a failing target branch needs an answer. Other tasks resume once the problem is fixed.
-            question_id=first.question_id if kind is blockers.Kind.TARGET_FAILS else "",
-            problem=Problem("blocked", text, command, queue, first.task_id, len(others) + 1),
-        )
+def _waiting_session(entry: listing.Entry) -> Finding:
+    """Describe a live session that has no task, and needs input from the user."""
+    name = entry.name
+    summary = f"{name}: {entry.waits_for}"
+    return Finding(
+        "session", summary, f"tessera open {name}", subject=name, what=entry.waits_for, worker=name
+    )
 
 
-def _questions(
-    store: Tessera, questions: Sequence[models.Question], swarms: Container[str], now_us: int
-) -> Iterator[Row]:
-    for asked in questions:
-        text = short(asked.question)
-        queue = asked.queue
-        task_id = asked.task_id
-        title = read_title(store, task_id) if queue in swarms else None
-        is_review = asked.purpose == "review"
-        cells = (
-            "review" if is_review else "asks",
-            f"{title}: {text}" if title else text,
-            _age(asked.asked_at, now_us),
-            asked.asked_by or "",
-            queue,
-        )
-        problem = Problem(
-            "review" if is_review else "question", text, answer_command(asked), queue, task_id, title=title
-        )
-        yield Row(asked.question_id, cells, queue, task_id, asked.question_id, is_review, problem=problem)
+def _idle_session(entry: listing.Entry) -> Row:
+    return Row(
+        entry.worker, (entry.name, "a live session without a task", "", "", "", ""), session=entry.name
+    )
 
 
-def _failures(store: Tessera, groups: Sequence[models.FailureGroup], now_us: int) -> Iterator[Row]:
-    """Yield one row for each group of dead tasks with a similar error.
-
-    If the group has only one task and that task is recent, the row also shows the task's title and worker.
-    """
-    recent = store.find_tasks(state="dead", unresolved=True, limit=ROWS_MAX).tasks if groups else []
-    tasks = {task.task_id: task for task in recent}
-    for group in groups:
-        task_id = group.last_task_id
-        cause = group.cause if group.count > 1 else ""
-        task = None if cause else tasks.get(task_id)
-        subject = f"{group.count} tasks" if cause else (task.title or task.kind) if task else task_id
-        text = short(f"{subject}: {group.error}")
-        queue = next(iter(group.queues)) if len(group.queues) == 1 else ""
-        cells = (
-            "failed",
-            text,
-            _age(group.last_at, now_us),
-            (task and task.worker) or "",
-            ", ".join(group.queues),
-        )
-        command = f"tessera retry --cause {cause}" if cause else f"tessera retry {task_id}"
-        problem = Problem("dead", text, command, queue or None, task_id, group.count)
-        yield Row(cause or task_id, cells, queue, task_id, dead=True, cause=cause, problem=problem)
-
-
-def _doubts(store: Tessera, now_us: int) -> Iterator[Row]:
-    with suppress(NotFound):  # an older service
-        found = store.doubt_groups()
-        for group in found.groups:
-            count = f"{group.count:,}{'+' if found.more else ''} task{'' if group.count == 1 else 's'}"
-            first_sentence = re.split(r"(?<=\D)\. ", group.text)[0]
-            text = short(f"{count} of {group.kind}: {first_sentence}")
-            queue = next(iter(group.queues)) if len(group.queues) == 1 else ""
-            command = f"tessera tasks doubts --cause {group.cause}"
-            cells = ("doubt", text, _age(group.last_at, now_us), "", ", ".join(group.queues))
-            problem = Problem("doubt", text, command, queue or None, group.task_id, group.count)
-            yield Row(f"doubt {group.cause}", cells, queue, group.task_id, problem=problem)
-
-
-def _stalled(queues: dict[str, models.QueueHealth]) -> Iterator[Row]:
-    for name, health in queues.items():
-        text = f"{health.ready} queued, but no worker is claiming"
-        age = duration(health.oldest_ready_age_seconds or 0)
-        problem = Problem(
-            "stalled", f"{text} (for {age})", f"tessera work {name} --worker NAME -- COMMAND", name
-        )
-        yield Row(f"stalled {name}", ("stalled", text, age, "", name), name, problem=problem)
-
-
-def _timed_pauses(store: Tessera, totals: dict[str, models.QueueHealth]) -> Iterator[Problem]:
-    """Yield the queues that are idle because of `tessera limits pause`. Each check costs a request."""
-    idle = (name for name, counts in totals.items() if counts.ready and not counts.leased)
-    for name in islice(idle, STATUS_ROWS_MAX):
-        if pause := timed_pause(store, name):
-            yield Problem("paused", pause, f"tessera limits pause {name} 0", name)
-
-
-def _sessions(idle: Sequence[listing.Entry], *, waiting: bool) -> Iterator[Row]:
-    """Yield rows for live agent sessions that have no task.
-
-    With `waiting=True`, yield the sessions that need input from the user. With `waiting=False`, yield the
-    sessions that are simply idle.
-    """
-    for entry in idle:
-        name = entry.name
-        if waiting and entry.waits_for:
-            problem = Problem("session", f"{name}: {entry.waits_for}", f"tessera open {name}")
-            yield Row(entry.worker, ("asks", entry.waits_for, "", name, ""), session=name, problem=problem)
-        elif not waiting and not entry.waits_for:
-            yield Row(entry.worker, (name, "a live session without a task", "", "", "", ""), session=name)
+def _problem_row(problem: Finding, now_us: int) -> Row:
+    queue = problem.queue or ""
+    text = problem.what or problem.summary
+    cells = (
+        _LABELS.get(problem.type, problem.type),
+        f"{problem.title}: {text}" if problem.title else text,
+        age(problem.since, now_us) if problem.since else "",
+        problem.worker or "",
+        ", ".join(problem.queues) or queue,
+    )
+    return Row(
+        f"{problem.type} {problem.subject or problem.question_id or problem.summary} {queue}",
+        cells,
+        queue,
+        problem.task_id or "",
+        problem.question_id,
+        is_review=problem.type == "review",
+        dead=problem.type == "dead",
+        cause=problem.subject if problem.type == "dead" and problem.count > 1 else "",
+        session=problem.subject if problem.type == "session" else "",
+    )
 
 
 def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
@@ -445,7 +364,7 @@ def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
 def _running(
     store: Tessera, workers: Sequence[models.WorkerView], now_us: int, hidden: Container[str]
 ) -> Iterator[Row]:
-    """Yield a row for each leased task and each unresponsive worker, except tasks in `hidden` queues."""
+    """Yield a row for each leased task, except those in `hidden` queues."""
     for worker in workers:
         name = worker.worker
         tasks = [task for task in worker.tasks if task.queue not in hidden]
@@ -455,16 +374,12 @@ def _running(
             cells = (
                 f"{name} #{number}" if len(tasks) > 1 else name,
                 short(task.title or task.kind),
-                _age(task.claimed_at, now_us),
+                age(task.claimed_at, now_us),
                 short(percent + (task.progress or "")),
                 _dollars(sum(filter(None, costs)), costs.count(None)),
                 task.queue,
             )
             yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
-        if worker.lapsed_at and not (worker.tasks or worker.has_recovered):
-            yield Row(
-                f"silent {name}", (name, "stopped responding", _age(worker.lapsed_at, now_us), "", "", "")
-            )
 
 
 def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> Iterator[Section]:
@@ -478,7 +393,7 @@ def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> It
                     f"{' ·' if link.detail else ':'}"
                     f" {read_title(store, task.task_ids[0])} ({link.url})"
                 ),
-                _age(task.last.created_at, now_us),
+                age(task.last.created_at, now_us),
             ),
             task.last.queue,
             task.last.task_id,
@@ -516,7 +431,6 @@ def _queues(
     totals: dict[str, models.QueueHealth],
     costs: models.Costs,
     paused: frozenset[str],
-    stalled: Container[str],
     swarms: dict[str, list[UserTask]],
 ) -> list[Row]:
     """Return one row per queue, starting with the queue that has the most unfinished tasks.
@@ -524,6 +438,7 @@ def _queues(
     A swarm's queue counts the user's tasks, and stands for its internal queues too. Those are listed only
     while they are paused, so that they can be resumed.
     """
+    stalled = {name for name, each in totals.items() if each.stalled}
     totals = totals | {name: _user_counts(totals[name], own) for name, own in swarms.items()}
     spent = {each.name: [each] for each in costs.queues}
     for name in swarms:
@@ -561,10 +476,6 @@ def _plain_state(task: UserTask) -> str:
     if task.status is task_status.Status.FAILED:
         return "dead"
     return "cancelled" if task.last.state == "dead" else task.last.state
-
-
-def _age(since: str, now_us: int) -> str:
-    return duration(max(now_us - instant_us(since), 0) // SECOND_US)
 
 
 def _dollars(amount: float, unpriced: int) -> str:

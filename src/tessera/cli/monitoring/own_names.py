@@ -6,8 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import structs
 
-from tessera.cli.monitoring.rows import Problem, Row
+from tessera.cli.monitoring.rows import Row
 from tessera.features.user_tasks.names import helper_queues
+from tessera.library.attention import Problem
 from tessera.swarm.dependencies.task_status import UserTask
 from tessera.swarm.runners.agent_limits import approvals
 from tessera.swarm.supervisor import reported

@@ -8,25 +8,9 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.cli.common.text_layout import Group, Renderable, Table, Text
-from tessera.core.text.safe_text import shortened
 
 ROWS_MAX: Final = 50  # per section
 _MARKS: Final = {"what": "*", "progress": "*", "directory": "-"}  # see `table_fitting`
-_TEXT_CHARS: Final = 200
-
-
-class Problem(Struct, frozen=True):
-    """A problem that needs the user's attention, and the command to run for it."""
-
-    # question, review, blocked, idle, dead, doubt, stalled, paused, session, agent, mail, unread, killed
-    # or key
-    type: str
-    summary: str
-    command: str
-    queue: str | None = None
-    task_id: str | None = None
-    count: int = 1
-    title: str | None = None  # of the coding task that asks a question
 
 
 class Row(Struct, frozen=True):
@@ -45,7 +29,6 @@ class Row(Struct, frozen=True):
     dead: bool = False
     cause: str = ""  # set if the row stands for several dead tasks
     session: str = ""  # the name of a live session
-    problem: Problem | None = None
     shown_id: str = ""  # printed in place of `task_id`
 
 
@@ -63,8 +46,3 @@ class Section(Struct, frozen=True):
         columns = [name + _MARKS.get(name, "") for name in self.columns]
         table = Table([*columns, "task" if any(row.task_id for row in self.rows) else ""], rows)
         return Group(Text(), Text(self.title, "bold"), table if rows else Text(self.empty))
-
-
-def short(text: str) -> str:
-    """Shorten text for a cell."""
-    return shortened(text, _TEXT_CHARS)

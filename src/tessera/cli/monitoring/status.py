@@ -20,9 +20,10 @@ if TYPE_CHECKING:
 def status(store: Tessera, emit: Any) -> None:
     """Show what needs attention or is running.
 
-    Lists open questions, failures, doubts, expiring API keys, and stalled or paused queues, each with the
-    command that deals with it. Also lists the agents that have joined a queue, for whom tasks wait, your
-    unread mail, and results that have not reached their senders. Use `tessera top` for a live view.
+    Lists open questions, failures, doubts, expiring API keys, unresponsive workers, and stalled or paused
+    queues, each with the command that deals with it. Also lists the agents that have joined a queue, for whom
+    tasks wait, your unread mail, and results that have not reached their senders. Use `tessera top` for a
+    live view.
 
     In a swarm's repository, it begins with the report of the latest `tessera up`, checked against git.
 

@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
-from tessera.core.errors import TesseraError
 from tessera.core.limits import HELD_BACK_COUNTED_MAX
 from tessera.core.text.money import amount_text
 from tessera.core.text.safe_text import visible
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
 
 
 def _subject(limit: models.QueueLimit | models.InUse | models.PausedStarts) -> str:
@@ -38,18 +32,6 @@ def held_back(count: int) -> str:
     """
     least = "At least " if count >= HELD_BACK_COUNTED_MAX else ""
     return f"{least}{count} queued {'task is' if count == 1 else 'tasks are'} held back"
-
-
-def timed_pause(store: Tessera, queue: str) -> str | None:
-    """Describe the pause that `tessera limits pause` has put on a whole queue, or return None."""
-    try:
-        used = store.limits(queue, limit=1).used
-    except TesseraError:  # a workspace's queue and an older service have no limits
-        return None
-    for each in used:
-        if each.paused_until and not (each.kind or each.resource):
-            return f"queue {queue} is paused until {text_layout.moment(each.paused_until)}"
-    return None
 
 
 def _shared_table(limits: list[models.SharedLimit]) -> Renderable:

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, get_args
 import click
 
 from tessera.cli.common import answers, options, text_layout
-from tessera.cli.handover.views import answer_command
 from tessera.cli.review import commands as reviews
 from tessera.cli.review import lookup, views
 from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.text.safe_text import shortened, visible
 from tessera.features.user_tasks.reviews.verdicts import Decision
+from tessera.library.attention import answer_command
 from tessera.models import Question, Questions
 from tessera.swarm.blockers import all_open_questions
 from tessera.swarm.lifecycle.listing import read_title

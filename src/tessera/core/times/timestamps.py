@@ -36,3 +36,8 @@ def instant_us(stamp: str) -> int:
 @lru_cache(maxsize=4_096)
 def _second(seconds: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds))
+
+
+def moment(time: str) -> str:
+    """Format an RFC 3339 time in UTC with whole seconds."""
+    return f"{time[:19]}Z".replace("T", " ")

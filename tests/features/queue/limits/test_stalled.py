@@ -41,7 +41,7 @@ def on_the_overview(scene: Scene) -> list[str]:
 
     actions: Any = SimpleNamespace(read=read, runtime=scene.world.runtime())
     request: Any = SimpleNamespace(caller=OWNER, version="", session=None)
-    return [queue.name for queue in asyncio.run(AttentionCache(actions).summary(request)).stalled_queues]
+    return [each.queue for each in asyncio.run(AttentionCache(actions).summary(request)).stalled_queues]
 
 
 def is_stalled(scene: Scene) -> bool:

@@ -1,7 +1,4 @@
-"""The summary of what needs attention: dead tasks, open questions, stalled queues and expired leases.
-
-The summary's totals appear in the navigation bar of every page.
-"""
+"""What needs attention in the signed-in user's queues. Its totals appear in every page's navigation bar."""
 
 from __future__ import annotations
 
@@ -9,8 +6,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
 
-from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from tessera import models
 from tessera.core.documents.decoding_errors import nearest
@@ -21,14 +17,14 @@ from tessera.core.states import STATES
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access import grants
 from tessera.features.access.guard import Guarded
-from tessera.features.queue.limits.stalled import STALLED_SECONDS
 from tessera.features.queue.reading import dashboard_queries
 from tessera.features.triage.agent_list import AgentList
 from tessera.features.triage.earlier_tries import Handled, all_handled
 from tessera.features.triage.root_causes import root_causes
 from tessera.features.user_tasks.destinations import Destinations, destinations
 from tessera.features.user_tasks.names import with_landings
-from tessera.library import team_report
+from tessera.library import attention
+from tessera.library.agent_reasons import AgentReasons
 from tessera.service.http.responses import Response
 from tessera.service.pages.monitoring.joined_agents import read_agents
 from tessera.service.pages.page_request import PageActions, PageRequest, render
@@ -45,16 +41,7 @@ HANDLED = Guarded(all_handled, None)
 DESTINATIONS = Guarded(destinations, None)
 
 
-class StalledQueue(Struct, frozen=True):
-    """A queue whose ready tasks are not being claimed."""
-
-    name: str
-    ready: int
-    seconds: float
-    paused: bool
-
-
-class Attention(Struct, frozen=True):
+class Attention(attention.Report, frozen=True):
     """The problems that the web UI highlights, such as dead tasks, open questions and stalled queues.
 
     It includes only what the signed-in user's API key may see.
@@ -62,18 +49,15 @@ class Attention(Struct, frozen=True):
 
     failures: list[models.FailureGroup]
     more_failures: bool
-    doubts: models.DoubtGroups
     questions: dashboard_queries.ParkedTasks
     open_questions: list[models.Question]  # non-blocking questions, whose workers keep running
-    stalled_queues: list[StalledQueue]
-    lapsed_workers: list[models.WorkerView]
+    unlisted_parks: int  # parked tasks whose question was not read, or was not stored by an early release
     busy_workers: list[models.WorkerView]
     paused: set[str]
     health: models.Health  # with the counts of `shown_counts`
     dismissed: dict[str, int]  # by queue
     destinations: Destinations
     agents: AgentList
-    team: team_report.TeamReport
     as_of: str
     swarms: tuple[str, ...] = ()  # the names of the swarms that the key can see
 
@@ -81,6 +65,14 @@ class Attention(Struct, frozen=True):
     def dead(self) -> int:
         """The number of dead tasks that have not been requeued or dismissed."""
         return sum(group.count for group in self.failures)
+
+    @property
+    def stalled_queues(self) -> list[attention.Finding]:
+        """The stalled queues, longest wait first. Tasks that wait for a particular agent are in `team`."""
+        found = (each for each in self.of("stalled") if each.subject)
+        return sorted(
+            found, key=lambda each: -(self.health.queues[each.subject].oldest_ready_age_seconds or 0)
+        )
 
     @property
     def has_tasks(self) -> bool:
@@ -99,8 +91,7 @@ class Attention(Struct, frozen=True):
         The navigation bar shows this number as a badge. It equals the sum of the counts in the headings of
         the overview page.
         """
-        lists = (self.stalled_queues, self.lapsed_workers, self.team.stuck, self.team.unread)
-        return self.dead + self.doubts.count + self.question_count + sum(len(each) for each in lists)
+        return self.count + self.unlisted_parks
 
 
 class AttentionCache:
@@ -122,9 +113,9 @@ class AttentionCache:
         The template gets two variables in addition to `context`. `attention` is the summary for the
         navigation bar. `now` is the current time, unless `context` already sets it.
         """
-        attention = await self.summary(request)
+        summary = await self.summary(request)
         context.setdefault("now", rfc3339(self._actions.runtime.now_us()))
-        rendering = partial(render, request, template, status, attention=attention, **context)
+        rendering = partial(render, request, template, status, attention=summary, **context)
         return await self._actions.engine.compute(rendering)
 
     async def summary(self, request: PageRequest, *, refresh: bool = False) -> Attention:
@@ -154,75 +145,74 @@ class AttentionCache:
         similar = None if name in queues else nearest(name, list(queues))
         return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
 
-    async def open_questions(
-        self, request: PageRequest, queue: str | None, parked: dashboard_queries.ParkedTasks
-    ) -> list[models.Question]:
-        """Return the open questions that the signed-in user may answer, except those shown in `parked`.
-
-        Either the worker kept running after it asked, or the task waits for several answers.
-        """
-        params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
-        found: models.Questions = await self._actions.read(request, "questions", params)
-        shown = {(task.task_id, task.parks) for task in parked.tasks}
-        return [
-            candidate
-            for candidate in found.questions
-            if (candidate.park is None or candidate.awaited)
-            and (candidate.task_id, candidate.park) not in shown
-            and _may_answer(request, candidate)
-        ]
-
     async def _load(self, request: PageRequest) -> Attention:
         failures: models.FailureGroups = await self._actions.read(request, "failures", models.AskFailures())
-        questions: dashboard_queries.ParkedTasks = await self._actions.read(
-            request, PARKED, dashboard_queries.AskParked()
-        )
+        parked, known, running = await read_questions(self._actions, request)
+        parks = {(task.task_id, task.parks) for task in parked.tasks}
+        stopped = [each for each in known if (each.task_id, each.park) in parks]
         workers: models.Workers = await self._actions.read(request, "workers", models.AskWorkers())
         health: models.Health = await self._actions.read(request, "health", Nothing())
         queues: list[models.QueueConfig] = await self._actions.read(request, QUEUES, Nothing())
-        paused = {queue.name for queue in queues if queue.paused}
         handled: Handled = await self._actions.read(request, HANDLED, None)
         covered = {
             name: queue
             for name, queue in shown_counts(health.queues, handled).items()
             if grants.sees_queue(request.caller, name)
         }
+        paused = {queue.name for queue in queues if queue.paused and queue.name in covered}
         shown = replace(health, queues=covered)
         agents = await read_agents(self._actions, request)
-        team = await with_store(
-            self._actions, request, lambda store, _: team_report.read(store, agents, shown, paused)
+        report = await with_store(
+            self._actions,
+            request,
+            lambda store, _: attention.read(
+                store,
+                AgentReasons(agents),
+                shown,
+                paused,
+                questions=stopped + running,
+                failures=failures.failures,
+                workers=workers,
+            ),
         )
-        alive = (workers.alive or {}) | {agent.name: True for agent in agents.running}
-        stalled_queues = [
-            StalledQueue(name, queue.ready, queue.oldest_ready_age_seconds, name in paused)
-            for name, queue in covered.items()
-            if queue.oldest_ready_age_seconds is not None
-            and (queue.stalled or (name in paused and queue.oldest_ready_age_seconds >= STALLED_SECONDS))
-        ]
         return Attention(
+            **asdict(report),
             failures=failures.failures,
             more_failures=failures.next is not None,
-            doubts=await self._actions.read(request, "doubt_groups", Nothing()),
-            questions=questions,
-            open_questions=await self.open_questions(request, None, questions),
-            stalled_queues=sorted(stalled_queues, key=lambda queue: -queue.seconds),
+            questions=parked,
+            open_questions=running,
+            unlisted_parks=len(parks) - len(stopped),
             paused=paused,
-            lapsed_workers=[
-                worker
-                for worker in workers.workers
-                if worker.lapsed_at
-                and not (worker.tasks or worker.has_recovered)
-                and not alive.get(worker.worker)
-            ],
             busy_workers=[worker for worker in workers.workers if worker.tasks],
             health=shown,
             agents=agents,
-            team=team,
             dismissed={name: handled.dismissed[name] for name in covered},
             destinations=await self._actions.read(request, DESTINATIONS, None),
             as_of=failures.as_of,
             swarms=tuple(with_landings(covered)),
         )
+
+
+async def read_questions(
+    actions: PageActions, request: PageRequest, queue: str | None = None
+) -> tuple[dashboard_queries.ParkedTasks, list[models.Question], list[models.Question]]:
+    """Return the parked tasks that the user may resume, all open questions, and others for the user.
+
+    The others are questions that the user may answer, whose worker kept running or whose task waits for
+    several answers.
+    """
+    parked = await actions.read(request, PARKED, dashboard_queries.AskParked(queue))
+    params = models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
+    found: models.Questions = await actions.read(request, "questions", params)
+    shown = {(task.task_id, task.parks) for task in parked.tasks}
+    others = [
+        candidate
+        for candidate in found.questions
+        if (candidate.park is None or candidate.awaited)
+        and (candidate.task_id, candidate.park) not in shown
+        and _may_answer(request, candidate)
+    ]
+    return parked, found.questions, others
 
 
 def shown_counts(queues: dict[str, models.QueueHealth], handled: Handled) -> dict[str, models.QueueHealth]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from tessera import models
 from tessera.features.access.key_expiry import REMEDY
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, helper_queues
 from tessera.service.http.responses import Response
@@ -36,7 +35,6 @@ class Overview(Handlers):
             for task in worker.tasks
             if task.queue not in polling
         ]
-        stalled = {queue.name for queue in attention.stalled_queues}
         board = await swarm.summary(self._actions, request) if attention.swarms else None
         # A swarm counts as the user's tasks, without their landings and rework tasks.
         counted = board.states if board and board.is_complete else Counter[str]()
@@ -53,7 +51,6 @@ class Overview(Handlers):
             plain=plain,
             labels=await self._actions.read(request, LABELS, asking),
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
-            expiring=await self._actions.read(request, "expiring_keys", models.AskExpiringKeys()),
             key_remedy=REMEDY,
             swarm=board,
             statistics=found,
@@ -63,7 +60,6 @@ class Overview(Handlers):
             unpriced_today=sum(found.total.unpriced[-hours_today:]),
             causes_max=CAUSES_SHOWN_MAX,
             running=sorted(running, key=lambda held: held[1].claimed_at),
-            paused=sorted((attention.paused & attention.health.queues.keys()) - stalled),
             latest=await self._changes.latest(request),
             bulk_change=await self._changes.find(request, request.fields.get("change")),
             now=attention.as_of,

@@ -15,14 +15,13 @@ from msgspec.json import decode, encode
 
 from tessera import models
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound, ScopeDenied
-from tessera.core.limits import PARKED_SHOWN_MAX
 from tessera.features.access.guard import Guarded
 from tessera.features.queue.models import Resume, TaskRef
 from tessera.features.queue.parking import input_schema
 from tessera.features.queue.reading import dashboard_queries
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
-from tessera.service.pages.monitoring.attention import LABELS, PARKED, TITLES
+from tessera.service.pages.monitoring.attention import LABELS, TITLES, read_questions
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.questions import form_answers, question_list, reviews, schema_form
 from tessera.service.pages.templates_rendering import path_of, seconds_between
@@ -38,16 +37,8 @@ class Work(Handlers):
         """Show the list of unanswered questions that the signed-in user may answer."""
         check_query(request.fields, "queue", "resumed", "answered", "question")
         queue = request.fields.get("queue") or None
-        found: dashboard_queries.ParkedTasks = await self._actions.read(
-            request, PARKED, dashboard_queries.AskParked(queue)
-        )
-        known: models.Questions = await self._actions.read(
-            request, "questions", models.ListQuestions(queue=queue, open=True, limit=PARKED_SHOWN_MAX)
-        )
-        running = await self._attention.open_questions(request, queue, found)
-        rows = await self._actions.engine.compute(
-            partial(question_list.rows_of, found, running, known.questions)
-        )
+        found, known, running = await read_questions(self._actions, request, queue)
+        rows = await self._actions.engine.compute(partial(question_list.rows_of, found, running, known))
         answered = request.fields.get("resumed") or request.fields.get("answered") or ""
         answered = answered if answered.isprintable() else ""
         return await self._attention.page(
