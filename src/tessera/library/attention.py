@@ -49,9 +49,7 @@ class Problem(Struct, frozen=True):
 class Finding(Problem, frozen=True, kw_only=True):
     """A problem, with the details that tables and pages show or act on."""
 
-    subject: str = (
-        ""  # the cause, key, queue, worker or session, which stays the same while the problem lasts
-    )
+    subject: str = ""  # the cause, key, queue, worker or session, which identifies the problem over time
     question_id: str = ""  # set if an answer solves it
     what: str = ""  # replaces the summary in a table that has columns for the age and the worker
     since: str | None = None

@@ -66,21 +66,9 @@ COST_SECONDS: Final = 24 * 3_600
 _PULL_REQUESTS: Final = "Pull requests"
 # Problems are listed in this order. Questions and reviews are listed together.
 _ORDER: Final = (
-    *(
-        "killed",
-        "key",
-        "question",
-        "idle",
-        "blocked",
-        "session",
-        "dead",
-        "mail",
-        "unread",
-        "agent",
-        "stalled",
-    ),
-    *("worker", "doubt", "paused"),
-)
+    "killed", "key", "question", "idle", "blocked", "session", "dead", "mail", "unread", "agent", "stalled",
+    "worker", "doubt", "paused",
+)  # fmt: skip
 _LABELS: Final = {"killed": "failed", "dead": "failed", "question": "asks", "session": "asks"}  # in `top`
 
 
@@ -274,9 +262,8 @@ def _without_suffix(row: Row, suffix: str) -> Row:
 def _open_questions(store: Tessera) -> tuple[list[models.Question], bool]:
     """Return the open questions, including reports of blocked tasks, and whether some were not read."""
     page = store.questions(open=True, limit=ROWS_MAX)
-    if page.next is not None and any(
-        map(blockers.kind_of, page.questions)
-    ):  # one problem can block many tasks
+    # One problem can block many tasks.
+    if page.next is not None and any(map(blockers.kind_of, page.questions)):
         return list(blockers.all_open_questions(store, None)), False
     return page.questions, page.next is not None
 

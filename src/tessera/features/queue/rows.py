@@ -91,11 +91,9 @@ class TaskFacts(Row, frozen=True):
     priority: int
 
 
-class TaskRow(TaskFacts, frozen=True):
-    """A task's database row, including its lease if it has one."""
+class PortableColumns(TaskFacts, frozen=True):
+    """The columns of `tasks` that an import inserts. Most others link a task to other rows."""
 
-    serial: int
-    revision: int
     task_id: str
     queue: int
     lane: int
@@ -108,25 +106,32 @@ class TaskRow(TaskFacts, frozen=True):
     attempts: int
     failures: int
     parks: int
-    parent: int | None
     depth: int
-    children: int
-    pending_children: int
-    dependents: int
-    dependencies: int
-    pending_deps: int
     wait_reason: int | None
     park_reason: str | None
     parked_by: str | None
     last_error: str | None
     cancel_reason: str | None
-    requeued_from: int | None
-    requirement: int | None
     cancel_at: int | None
     uses: str | None  # in the format of `features/queue/limits/resources.py`
+    labels: str | None  # in the format of `core/text/label_text.py`
+
+
+class TaskRow(PortableColumns, frozen=True):
+    """A task's database row, including its lease if it has one."""
+
+    serial: int
+    revision: int
+    parent: int | None
+    children: int
+    pending_children: int
+    dependents: int
+    dependencies: int
+    pending_deps: int
+    requeued_from: int | None
+    requirement: int | None
     lapse: str | None  # in the format of `lapses.py`
     budget: str | None  # see `features/queue/limits/budgets.py`
-    labels: str | None  # in the format of `core/text/label_text.py`
     kind: str
     effect: int
     worker: str | None
@@ -462,19 +467,11 @@ class NoteRow(Row, frozen=True):
     subject: str | None
 
 
-class QuestionRow(Row, frozen=True):
-    """A question and its answer.
+class QuestionColumns(Row, frozen=True):
+    """The columns of `questions` that both a response and an export show as they are stored."""
 
-    If the task was suspended to wait for the answer, `park_input` is the value that it later resumed with:
-    the answer, or a timeout marker.
-    """
-
-    question: int
     question_id: str
     serial: int
-    task_id: str
-    queue: str
-    kind: str
     park: int | None
     fencing_token: int
     worker: str | None
@@ -483,17 +480,30 @@ class QuestionRow(Row, frozen=True):
     answer_schema: str | None
     asked_at: int
     answer: str | None
-    answered_by: str | None
     answered_at: int | None
-    park_input: str | None
-    park_answered_by: str | None
-    park_ended_at: int | None
     wait_key: str | None
     expires_at: int | None
     is_withdrawn: int
     purpose: str | None
     subject: str | None
     closed_as: str | None
+
+
+class QuestionRow(QuestionColumns, frozen=True):
+    """A question and its answer.
+
+    If the task was suspended to wait for the answer, `park_input` is the value that it later resumed with:
+    the answer, or a timeout marker.
+    """
+
+    question: int
+    task_id: str
+    queue: str
+    kind: str
+    answered_by: str | None
+    park_input: str | None
+    park_answered_by: str | None
+    park_ended_at: int | None
 
 
 class ParkQuestion(Row, frozen=True):

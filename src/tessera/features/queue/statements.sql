@@ -835,10 +835,8 @@ select question as value from questions where serial in (select value from json_
 -- name: each_question
 -- row: QuestionRow
 -- Get questions with their answers, oldest first. `questions` is a JSON array of numbers.
-select q.question, q.question_id, q.serial, t.task_id, u.name as queue, l.kind, q.park, q.fencing_token, q.worker,
-  q.key_id, q.text, q.answer_schema, q.asked_at, q.answer, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
-  q.answered_at, i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at,
-  q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
+select q.*, q.question, t.task_id, u.name as queue, l.kind, coalesce(q.answered_by, k.name, q.answer_key) as answered_by,
+  i.input as park_input, coalesce(h.name, i.key_id) as park_answered_by, i.resumed_at as park_ended_at
 from json_each(:questions) j cross join questions q on q.question = j.value::bigint
   cross join tasks t on t.serial = q.serial cross join queues u on u.queue = q.queue
   cross join lanes l on l.lane = t.lane left join keys k on k.key_id = q.answer_key

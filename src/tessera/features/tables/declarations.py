@@ -91,7 +91,7 @@ _ATTEMPTS: Final = (
     Table(
         "progress",
         Erasure.ERASED,
-        Exported("tasks"),
+        Exported("tasks", "progress_of_tasks"),
         with_task=("serial",),
         imported_by=("import_progress",),
         retry=Inherited("inherit_checkpoints"),

@@ -129,7 +129,9 @@ class _Reader:
         If the caller's API key may not read that data, the reason is added to `self.left_out` instead.
         """
         what = self._request.what
-        if what not in _NEED_STORE_SCOPE:
+        if what in task_extras.PARTS:
+            yield from task_extras.exported(self._tx, what, self._numbers, self._request.after or "")
+        elif what not in _NEED_STORE_SCOPE:
             yield from getattr(self, what)()
         elif "store" in self._caller.scopes:
             yield from _NEED_STORE_SCOPE[what](self._tx, self._request.after or "")
@@ -292,14 +294,6 @@ class _Reader:
                 after = dict(serial=own[-1].serial, origin=own[-1].origin)
                 yield f"{own[-1].serial}/{own[-1].origin}", [GroupsEntry(task_id, members)]
 
-    def messages(self) -> Pages:
-        """Yield the messages that were sent to tasks."""
-        return task_extras.exported(self._tx, "exported_messages", self._numbers, self._request.after or "")
-
-    def budgets(self) -> Pages:
-        """Yield the budget of each task that has one."""
-        return task_extras.exported(self._tx, "exported_budgets", self._numbers, self._request.after or "")
-
     def named_budgets(self) -> Pages:
         """Yield the budgets of queues and of agents' tasks and, with all queues, those of labels."""
         after = self._request.after or ""
@@ -316,12 +310,6 @@ class _Reader:
         after = self._request.after or ""
         for row in self._tx.all("budget_rules_page", after=after, limit=PAGE_MAX) if self._is_whole else ():
             yield row.name, [BudgetRuleEntry(**asdict(label_budgets.shown(row)))]
-
-    def step_inputs(self) -> Pages:
-        """Yield the recorded inputs of durable steps."""
-        return task_extras.exported(
-            self._tx, "exported_step_inputs", self._numbers, self._request.after or ""
-        )
 
     def records(self) -> Pages:
         """Yield every version of every record (a JSON document stored by key).

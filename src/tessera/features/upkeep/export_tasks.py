@@ -150,7 +150,7 @@ class TaskPage:
             input_schema=raw(details.input_schema) if parked else NULL,
             last_error=row.last_error,
             cancel_reason=row.cancel_reason,
-            checkpoint=raw(details.checkpoint),
+            checkpoint=next((raw(part.checkpoint) for part in self._of(row, "progress")), NULL),
             uses=resources.named(row.uses, resources.TOGETHER),
             alone=resources.named(row.uses, resources.ALONE),
             labels=label_text.decode(row.labels) or UNSET,
@@ -167,10 +167,9 @@ class TaskPage:
         details: TaskDetails = self._details[row.serial]
         links: Sequence[ExportedLink] = self._links.get(row.serial, ())
         later = [link for link in links if link.other > row.serial and link.queue in self._queues]
-        if details.progress_token is not None:
-            times = rfc3339_or_none(details.told_at), rfc3339_or_none(details.saved_at)
-            progress = TaskProgress(details.progress_token, details.line, details.fraction, *times)
-            task = replace(task, progress=progress)
+        for part in self._of(row, "progress"):
+            times = rfc3339_or_none(part.told_at), rfc3339_or_none(part.saved_at)
+            task = replace(task, progress=TaskProgress(part.fencing_token, part.line, part.fraction, *times))
         return replace(
             task,
             unique_key_released=(details.unique_key is not None and not details.holds_key) or UNSET,

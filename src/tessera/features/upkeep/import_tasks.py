@@ -35,7 +35,7 @@ from tessera.features.queue.creating import unique_tasks
 from tessera.features.queue.finishing import failures
 from tessera.features.queue.limits import resources, task_groups, turns
 from tessera.features.queue.parking import schema_text
-from tessera.features.queue.rows import KeyHolder, QueueRow, TaskFacts, TaskRow
+from tessera.features.queue.rows import KeyHolder, PortableColumns, QueueRow, TaskRow
 from tessera.features.queue.state import briefs, removed_tasks, sent_lists, task_facts, tasks, titles
 from tessera.features.queue.waits import suspensions
 from tessera.features.statistics.rows import UncountedChange
@@ -50,32 +50,11 @@ OUTDATED: Final = (
 )
 
 
-class ImportedTask(TaskFacts, frozen=True):
+class ImportedTask(PortableColumns, frozen=True):
     """The row of a task that is about to be imported."""
 
-    task_id: str
-    queue: int
-    lane: int
     kind: str
     effect: int
-    state: int
-    created_at: int
-    updated_at: int
-    due: int | None
-    not_before: int | None
-    cancel_at: int | None
-    fencing_token: int
-    attempts: int
-    failures: int
-    parks: int
-    depth: int
-    wait_reason: int | None
-    park_reason: str | None
-    parked_by: str | None
-    last_error: str | None
-    cancel_reason: str | None
-    uses: str | None
-    labels: str | None
 
 
 class Tasks:

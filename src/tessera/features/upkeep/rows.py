@@ -6,7 +6,7 @@ from tessera.core.rows import Row
 from tessera.features.data.files.rows import ObjectRow
 from tessera.features.data.records.rows import RecordHeadRow, RecordRow
 from tessera.features.queue.limits.rows import BudgetRow
-from tessera.features.queue.rows import InputRow, StoredResultRow
+from tessera.features.queue.rows import InputRow, QuestionColumns, StoredResultRow
 from tessera.features.queue.waits.rows import ListedMessage
 from tessera.features.steps.rows import StepBlobRow, StepRow
 from tessera.features.transcripts.rows import TranscriptRow
@@ -132,28 +132,11 @@ class ExportedInput(InputRow, frozen=True):
     key_id: str | None
 
 
-class ExportedQuestion(Row, frozen=True):
+class ExportedQuestion(QuestionColumns, frozen=True):
     """A question about a task, with its answer."""
 
-    serial: int
-    question_id: str
-    park: int | None
-    fencing_token: int
-    worker: str | None
-    key_id: str | None
-    text: str
-    answer_schema: str | None
-    asked_at: int
-    answer: str | None
     answered_by: str | None
     answer_key: str | None
-    answered_at: int | None
-    wait_key: str | None
-    expires_at: int | None
-    is_withdrawn: int
-    purpose: str | None
-    subject: str | None
-    closed_as: str | None
 
 
 class ExportedMember(Row, frozen=True):
@@ -191,8 +174,8 @@ class ExportedRecord(RecordRow, frozen=True):
 class TaskDetails(Row, frozen=True):
     """Extra data about a task, collected from other tables.
 
-    This includes the ids of related tasks, the unique key and the progress. If the task waits for input,
-    `input_schema` describes that input.
+    This includes the ids of related tasks and the unique key. If the task waits for input, `input_schema`
+    describes that input.
     """
 
     serial: int
@@ -203,12 +186,6 @@ class TaskDetails(Row, frozen=True):
     after_end: int | None
     holds_key: int
     missing_inputs: int
-    progress_token: int | None
-    line: str | None
-    fraction: float | None
-    told_at: int | None
-    checkpoint: str | None
-    saved_at: int | None
 
 
 class ExportedLink(Row, frozen=True):
@@ -276,16 +253,6 @@ class ExportedTombstone(Row, frozen=True):
     task_id: str
     value: str
     created_at: int
-
-
-class ExportedPause(Row, frozen=True):
-    """A timed pause that holds back a queue's tasks, or only those of one `kind` or `resource`."""
-
-    queue: int
-    kind: str
-    resource: str
-    paused_until: int
-    reason: str | None
 
 
 class StoredPart(Row, frozen=True):

@@ -441,8 +441,7 @@ from json_each(:serials) j cross join task_inputs i on i.serial = j.value::bigin
 -- name: exported_questions
 -- row: ExportedQuestion
 -- The questions and answers of the given tasks (a JSON array of serials).
-select q.serial, q.question_id, q.park, q.fencing_token, q.worker, q.key_id, q.text, q.answer_schema, q.asked_at, q.answer,
-  q.answered_by, q.answer_key, q.answered_at, q.wait_key, q.expires_at, q.is_withdrawn, q.purpose, q.subject, q.closed_as
+select q.*, q.answered_by, q.answer_key
 from json_each(:serials) j cross join questions q on q.serial = j.value::bigint order by q.serial, q.question;
 
 -- name: has_declared_meanings
@@ -513,13 +512,9 @@ update queues set paused = paused - 2 where queue = :queue and paused >= 2;
 -- Insert a task without its relatives. Its next fencing token exceeds that of every lease it had in either
 -- store.
 -- The serial is automatic, unless the newest task was erased.
-insert into tasks (serial, task_id, queue, lane, state, {TaskFacts}, created_at, updated_at, due, not_before, fencing_token, attempts,
-                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
-                   labels)
+insert into tasks (serial, {PortableColumns})
 values ((select value + 1 from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
-        :task_id, :queue, :lane, :state, {:TaskFacts}, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
-        :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
-        :labels);
+        {:PortableColumns});
 
 -- name: import_park_schema
 -- Insert the schema for a parked task's input.
@@ -564,17 +559,16 @@ values (:job_id, (select serial from tasks where task_id = :task_id), :fencing_t
 
 -- name: exported_details
 -- row: TaskDetails
--- The relatives, park schema, unique key and progress of the given tasks (a JSON array of serials).
+-- The relatives, park schema and unique key of the given tasks (a JSON array of serials).
 select t.serial, p.task_id as parent_id, d.task_id as requeued_from, s.input_schema,
   coalesce(u.unique_key, k.unique_key) as unique_key, coalesce(u.after_end, k.after_end) as after_end,
   case when u.queue = t.queue then 1 else 0 end as holds_key,
-  case when m.serial is null then 0 else 1 end as missing_inputs,
-  g.fencing_token as progress_token, g.line, g.fraction, g.told_at, g.checkpoint, g.saved_at
+  case when m.serial is null then 0 else 1 end as missing_inputs
 from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint
   left join tasks p on p.serial = t.parent left join tasks d on d.serial = t.requeued_from
   left join park_schemas s on s.serial = t.serial and s.park = t.parks
   left join unique_keys u on u.serial = t.serial left join task_keys k on k.serial = t.serial
-  left join missing_inputs m on m.serial = t.serial left join progress g on g.serial = t.serial;
+  left join missing_inputs m on m.serial = t.serial;
 
 -- name: exported_links
 -- row: ExportedLink
@@ -633,9 +627,9 @@ select max(day) as value from (
   order by day limit :limit) c;
 
 -- name: exported_pauses
--- row: ExportedPause
+-- row: LimitStateRow
 -- The active timed pauses of the given queues (a JSON array of numbers).
-select queue, kind, resource, paused_until, reason from limit_states
+select * from limit_states
 where queue in (select value::bigint from json_each(:queues)) and paused_until > :now
 order by queue, resource, kind;
 

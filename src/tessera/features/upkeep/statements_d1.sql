@@ -8,13 +8,9 @@ pragma quick_check;
 -- rows: as arrays
 -- Insert tasks, numbered in the order given.
 -- The serial is automatic, unless the newest task was erased.
-insert into tasks (serial, task_id, queue, lane, state, {TaskFacts}, created_at, updated_at, due, not_before, fencing_token, attempts,
-                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
-                   labels)
+insert into tasks (serial, {PortableColumns})
 select (select value + 1 + j.key from meta where name = 'last_serial' and value >= coalesce((select max(serial) from tasks), 0)),
-  :task_id, :queue, :lane, :state, {:TaskFacts}, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
-  :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
-  :labels
+  {:PortableColumns}
 from given_rows j order by j.key;
 
 -- name: import_relatives

@@ -317,9 +317,4 @@ order by s.serial, s.number limit :limit;
 -- name: import_task
 -- Insert a task without its relatives. Its next fencing token exceeds that of every lease it had in either
 -- store.
-insert into tasks (task_id, queue, lane, state, priority, created_at, updated_at, due, not_before, fencing_token, attempts,
-                   failures, parks, depth, wait_reason, park_reason, parked_by, last_error, cancel_reason, cancel_at, uses,
-                   labels)
-values (:task_id, :queue, :lane, :state, :priority, :created_at, :updated_at, :due, :not_before, :fencing_token, :attempts,
-        :failures, :parks, :depth, :wait_reason, :park_reason, :parked_by, :last_error, :cancel_reason, :cancel_at, :uses,
-        :labels);
+insert into tasks ({PortableColumns}) values ({:PortableColumns});
