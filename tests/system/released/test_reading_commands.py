@@ -9,6 +9,8 @@ from conformance.backends.pgbouncer import pgbouncer
 from tessera.app import open_for_command
 from tessera.cli.main import main
 from tessera.storage import catalogue, dialects
+from tessera.storage.migration_dialects import for_postgres
+from tessera.storage.postgres import older_schema
 from tessera.storage.postgres.migrate import migrations, version_of
 from tessera.storage.postgres.older_schema import missing_tables, with_tables
 from tests.support.waiting import until
@@ -51,10 +53,35 @@ def test_reads_respond_and_the_first_write_upgrades(dsn, older):
     assert run("queues list --json", dsn).output == before
 
 
-def test_every_query_works_without_the_new_tables(older):
-    tables = missing_tables(version_of(older))
+ADDED = """
+alter table tasks add column added text;
+alter table tasks add column amount integer not null default 7;
+"""
+
+
+@pytest.fixture
+def tables(older, monkeypatch):
+    """The substitutes for the older store's tables, if there were one more migration that adds columns."""
+    later = [*migrations(), (NEWEST + 1, "added", for_postgres(ADDED))]
+    monkeypatch.setattr(older_schema, "migrations", lambda: later)
+    return missing_tables(version_of(older), "public")
+
+
+def test_a_missing_column_has_its_default_and_leaves_indexes_usable(older, tables):
+    query = with_tables(
+        "with recursive one as (select 1) select t.added, u.amount from tasks t join tasks u using (serial) "
+        "where t.task_id = 'done'",
+        tables,
+    )
+    older.execute("set enable_seqscan = off")
+
+    assert older.execute(query).fetchall() == [(None, 7)]
+    assert "CTE Scan" not in str(older.execute(f"explain {query}").fetchall())
+
+
+def test_every_query_works_without_the_new_tables_and_columns(older, tables):
     for name, statement in catalogue.load(dialect=dialects.POSTGRES).items():
-        if statement.row:
+        if statement.row and "for no key update" not in statement.text:  # only writers lock rows
             sql = with_tables(statement.text, tables)
             assert older.pgconn.prepare(b"", sql.encode()).error_message == b"", name
 
@@ -87,7 +114,7 @@ def test_an_unused_store_is_upgraded(dsn, postgres, older):
 
 
 @pytest.mark.parametrize("older", ["0.4.0"], indirect=True)
-def test_a_store_that_lacks_columns_is_upgraded_on_request(dsn, older):
+def test_a_store_whose_upgrade_changes_rows_is_upgraded_on_request(dsn, older):
     before = version_of(older)
     assert "upgrade-store" in run("counts", dsn).output
     assert version_of(older) == before

@@ -72,6 +72,7 @@ BANNED = {
         "wake/storage/store.py",
         "migrate.py",
         "postgres/upgrade.py",
+        "postgres/older_schema.py",
         "locks/attempts.py",
         "inbox_insertion.py",
         "transfer.py",

@@ -47,7 +47,7 @@ class DeferredUpgradeEngine(PostgresEngine):
         version = version_of(connection) if connection.session.has_store else None
         if version is None or version >= newest_version() or is_part(connection):
             return False
-        tables = missing_tables(version)
+        tables = missing_tables(version, connection.session.schema)
         if tables is None:
             require(lambda: not connection.run("others_here", but=None), database.runtime, _TOO_OLD)
             return False
@@ -71,7 +71,7 @@ class DeferredUpgradeEngine(PostgresEngine):
     def read(self, query: Verb, *args: Any) -> Any:
         """Run a read-only operation and return its result."""
         if self._older_version is not None and super().read(_schema_version) != self._older_version:
-            self._upgrade()  # the tables that were missing may now have rows
+            self._upgrade()  # the tables and columns that were missing may now have values
         return super().read(query, *args)
 
     def _start(self, job: Job) -> None:

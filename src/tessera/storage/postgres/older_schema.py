@@ -1,4 +1,6 @@
-"""Reads a store of an older schema without upgrading it, by treating the tables that it lacks as empty."""
+"""Reads a store of an older schema without upgrading it, by imitating its missing tables and columns."""
+
+# ruff: noqa: S608 - the queries contain only names from the migrations and the server
 
 from __future__ import annotations
 
@@ -10,22 +12,32 @@ from tessera.storage.postgres.migrate import migrations
 from tessera.storage.postgres.migration_steps import statements_of
 
 _NEW_TABLE: Final = re.compile(r"create table (?P<name>\w+) \(")
-_COLUMN: Final = re.compile(r"[(,]\s*(\w+) (bigint|integer|smallint|text|bytea|double precision)\b")
+_TYPE: Final = "bigint|integer|smallint|text|bytea|double precision"
+_COLUMN: Final = re.compile(rf"[(,]\s*(\w+) ({_TYPE})\b")
+_NEW_COLUMN: Final = re.compile(
+    rf'alter table (\w+) add column (\w+) ({_TYPE})(?: collate "C")?(?: not null)?'
+    r"(?: default (-?[\d.]+|'\w*'))?"
+)
 _CHANGES_NO_RESULT: Final = re.compile(r"(create|create unique|drop) index |alter table \w+ add primary key ")
 _WITH: Final = re.compile(r"with (recursive )?")
 
 
-def missing_tables(version: int) -> dict[str, str] | None:
-    """Return an empty query for each table that schema `version` lacks, by the table's name.
+def missing_tables(version: int, schema: str) -> dict[str, str] | None:
+    """Return a query in place of each table that a store lacks, wholly or in part, by the table's name.
 
-    Return None if later migrations also add columns or change rows. Such a store must be upgraded to be read.
+    A missing table is empty, and a missing column has its default value. Return None if the migrations after
+    `version` do more, such as changing rows. Such a store must be upgraded to be read.
     """
     script = "\n".join(text for number, _, text in migrations() if number > version)
-    tables = {}
+    tables: dict[str, str] = {}
     for statement in statements_of(script):
         if table := _NEW_TABLE.match(statement):
             columns = ", ".join(f"null::{kind} as {name}" for name, kind in _COLUMN.findall(statement))
             tables[table["name"]] = f"select {columns} where false"
+        elif column := _NEW_COLUMN.fullmatch(statement):
+            name, added, kind, default = column.groups()
+            source = f"({tables[name]}) earlier" if name in tables else f"{schema}.{name}"
+            tables[name] = f"select *, cast({default or 'null'} as {kind}) as {added} from {source}"
         elif not _CHANGES_NO_RESULT.match(statement):
             return None
     return tables
@@ -33,7 +45,7 @@ def missing_tables(version: int) -> dict[str, str] | None:
 
 def with_tables(sql: str, tables: Mapping[str, str]) -> str:
     """Return `sql` with a common table expression for each of the `tables` that it mentions."""
-    used = ", ".join(f"{name} as ({query})" for name, query in tables.items() if name in sql)
+    used = ", ".join(f"{name} as not materialized ({query})" for name, query in tables.items() if name in sql)
     if not used:
         return sql
     if start := _WITH.match(sql):

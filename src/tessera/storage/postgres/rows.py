@@ -15,6 +15,7 @@ class Session(Row, frozen=True):
     version: int
     encoding: str  # the database's encoding
     search_path: str
+    schema: str  # the store's, as an SQL identifier
     missing_schema: str | None  # the schema that the user asked for, if it does not exist
     has_store: bool
     default_store: str | None  # the role's default schema, if it contains a store

@@ -15,7 +15,7 @@ stores as (
   from pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relname = 'count_slots')
 select pg_backend_pid() || ':' || gen_random_uuid() as name, pg_backend_pid() as process,
   current_setting('server_version_num')::bigint as version, current_setting('server_encoding') as encoding,
-  p.value as search_path, nullif(p.wanted, current_schema()) as missing_schema, s.schema is not null as has_store,
+  p.value as search_path, quote_ident(p.schema) as schema, nullif(p.wanted, current_schema()) as missing_schema, s.schema is not null as has_store,
   (select schema from stores where schema = p.original) as default_store,
   coalesce(own.class, 1413829459) as lock_class, concat('tessera', own.class) as channel
 from place p left join stores s using (schema)
