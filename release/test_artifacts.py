@@ -11,12 +11,11 @@ from datetime import date
 
 from markdown_it import MarkdownIt
 
+from release.artifacts import NAME, WHEEL
 from release.build import OUTPUT, UV, git
 from tessera.core.names import VERSION
 
-NAME = f"tessera_swarm-{VERSION}"
 SDIST = OUTPUT / f"{NAME}.tar.gz"
-WHEEL = OUTPUT / f"{NAME}-py3-none-any.whl"
 TWINE = "twine>=6.1"
 
 

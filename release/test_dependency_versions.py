@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from release.artifacts import WHEEL
 from release.build import ROOT, UV, git
 from release.pythons import NEWEST, OLDEST, TUTORIAL, find_python
-from release.test_artifacts import WHEEL
 
 TOOLS = ("hypothesis", "pytest", "pytest-timeout", "starlette", "trustme")
 # The tests that exercise each dependency, by the extras that they need. The last two extras are installed

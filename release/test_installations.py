@@ -17,9 +17,9 @@ from pathlib import Path
 
 import pytest
 
+from release.artifacts import WHEEL
 from release.build import ROOT, UV, git
 from release.pythons import NEWEST, OLDEST, TUTORIAL, find_python
-from release.test_artifacts import WHEEL
 from tessera.core.names import VERSION
 from tests.system.agents import homes, test_tutorial
 from tests.system.agents.model import Model

@@ -49,7 +49,7 @@ def is_within(path: str, parents: list[str]) -> bool:
 
 # The parts of tests/. A file belongs to the part that names it most closely, so "other" has whatever is left.
 PARTS = {
-    "conventions": under("tests/system/repository", "test_source_rules.py test_docs.py"),
+    "conventions": under("tests/system/repository", "test_source_rules.py test_docs.py test_layout.py"),
     "repository": ["tests/make", "tests/system/repository"],
     "simulation": ["tests/system/simulation"],
     "queue": ["tests/features/queue"],

@@ -20,8 +20,8 @@ from tessera.core.states import STATES
 from tessera.core.synonyms import SYNONYMS
 from tessera.library import Tessera
 from tests.cli import hints
+from tests.cli.command_tree import commands
 from tests.cli.conftest import Cli
-from tests.cli.test_help import commands
 
 ROOT = click.Context(main, **main.context_settings)
 

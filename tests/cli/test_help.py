@@ -6,7 +6,6 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
@@ -17,6 +16,7 @@ from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SHOWN_AS, main
 from tessera.cli.usage.help_pages import AGENT_OPTIONS, COMMON_OPTIONS
 from tessera.core.limits import PAGE_DEFAULT
 from tessera.surface import SURFACE
+from tests.cli.command_tree import commands
 
 pytestmark = pytest.mark.usefixtures("new_interpreters")
 
@@ -61,17 +61,6 @@ WITHOUT_STORE = (
     "tessera lite verifier",
     "tessera retention verifier",
 )
-
-
-def commands(group: click.Group = main, path: str = "tessera") -> Iterator[tuple[str, click.Command]]:
-    """Yield every command with its full name."""
-    context = click.Context(group)
-    for name in group.list_commands(context):
-        command = group.get_command(context, name)
-        assert command is not None
-        yield f"{path} {name}", command
-        if isinstance(command, click.Group):
-            yield from commands(command, f"{path} {name}")
 
 
 def test_a_command_with_two_names_says_which_to_use() -> None:

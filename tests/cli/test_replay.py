@@ -15,7 +15,7 @@ import tessera
 from tessera import App, SyncTaskContext, TaskContext, Tessera
 from tests.cli.conftest import Cli
 from tests.system.released.fixtures import load_dump, unpack
-from tests.system.released.pipelines.test_pipelines import ARCHIVES
+from tests.system.released.pipelines.archives import ARCHIVES
 
 pytestmark = pytest.mark.empty_database
 

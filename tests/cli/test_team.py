@@ -2,7 +2,6 @@
 
 import os
 import re
-import shlex
 from concurrent.futures import ThreadPoolExecutor
 from io import StringIO
 from pathlib import Path
@@ -20,25 +19,18 @@ from tessera.messages import Mail
 from tessera.messages.default_catalog import default_catalog
 from tessera.team.mailbox import Mailbox
 from tessera.team.tools.peer_tools import ReadMail, SendMail
-from tessera.wake.paths import state_directory
 from tessera.wake.reporting.presence import Problem, Process
 from tessera.wake.system import processes
 from tests.cli.hints import suggested
+from tests.cli.team_commands import CODEX, LEAD, attention, follow, here  # noqa: F401
 from tests.service.running import serving
 from tests.support.agent_homes import Home
 
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
+
 pytestmark = pytest.mark.costly
 
-LEAD = "pc.api-claude-1"
-CODEX = "pc.api-codex-1"
 REMOTE = "mac.api-opencode-1"
-
-
-@pytest.fixture(autouse=True)
-def here(cli, url, store, tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    cli.env |= {"XDG_STATE_HOME": str(tmp_path / "state"), "CODEX_THREAD_ID": None}
-    return Home(state_directory(), url, store)
 
 
 @pytest.fixture
@@ -51,14 +43,6 @@ def mailbox(here):
     """A function that joins an agent, and returns its mailbox."""
     with Mail(default_catalog()) as mail:
         yield lambda name, **fields: Mailbox(mail, here.join(name, **fields).name, here.roster())
-
-
-def attention(cli):
-    return cli.json("status")["attention"]
-
-
-def follow(cli, problem):
-    return cli(*shlex.split(problem["command"])[1:])
 
 
 @pytest.mark.parametrize(

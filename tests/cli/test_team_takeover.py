@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cli.test_team import CODEX, LEAD, attention, follow, here  # noqa: F401
+from tests.cli.team_commands import CODEX, LEAD, attention, follow, here  # noqa: F401
 
 pytestmark = pytest.mark.costly
 

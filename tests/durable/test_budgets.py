@@ -4,15 +4,7 @@ import asyncio
 
 import pytest
 
-from tessera.durable import record_cost
-
-
-def payer(pipeline, usd=1.0, **usage):
-    def pay(name):
-        record_cost(usd, **usage)
-        return pipeline.effect(str(name))
-
-    return pay
+from tests.durable.paid_steps import payer
 
 
 def allow(pipeline):

@@ -3,7 +3,7 @@
 import pytest
 
 from tessera.errors import IdempotencyConflict
-from tests.durable.test_budgets import payer
+from tests.durable.paid_steps import payer
 
 ACME, ZETA = {"tenant": "acme"}, {"tenant": "zeta"}
 

@@ -16,7 +16,9 @@ from uuid import uuid4
 import msgspec
 import pytest
 from sqlalchemy import create_engine, select
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
+from sqlalchemy.orm import Session
+
+from tests.durable.orm_models import Base, Ticket
 
 ASKS_FOR_KEY = "context.options(key="
 
@@ -280,15 +282,6 @@ def test_what_threads_collect_in_a_shared_object_does_not_identify_a_call(pipeli
     pipeline.run(1)
 
     assert pipeline.result == ["a", "c", "b"]
-
-
-class Base(DeclarativeBase):
-    pass
-
-
-class Ticket(Base):
-    __tablename__ = "tickets"
-    id: Mapped[int] = mapped_column(primary_key=True)
 
 
 @pytest.mark.parametrize("uses_orm", [False, True])

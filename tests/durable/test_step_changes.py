@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 from tessera.testing import run_task
-from tests.durable.test_similar_calls import Ticket
+from tests.durable.orm_models import Ticket
 
 UNCERTAIN = "a replay may not repeat"
 

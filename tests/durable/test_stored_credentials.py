@@ -14,8 +14,7 @@ from tessera.durable.stored import credentials
 from tessera.durable.stored.codec import dump
 from tessera.durable.stored.exceptions import describe_error
 from tessera.durable.stored.gaps import NotRecorded
-from tests.durable.test_stored_exceptions import replayed
-from tests.durable.test_stored_values import copies
+from tests.durable.round_trips import copies, replayed
 
 pytestmark = pytest.mark.external
 

@@ -10,25 +10,19 @@ from dataclasses import dataclass
 from datetime import date
 
 import httpx
-import msgspec
 import pydantic
 import pytest
 
 from tessera.durable import App, is_rate_limit
 from tessera.durable.costs.pauses import release_for
-from tessera.durable.stored.exceptions import describe_error, rebuild_error
+from tessera.durable.stored.exceptions import rebuild_error
 from tessera.durable.stored.gaps import NotRecorded
+from tests.durable.round_trips import replayed
 
 
 @dataclass(frozen=True)
 class Declined(Exception):
     details: object
-
-
-def replayed(error):
-    text = msgspec.json.encode(describe_error(error))
-    assert b"hunter2" not in text
-    return rebuild_error(json.loads(text))
 
 
 def raised(function, *args):

@@ -33,7 +33,8 @@ from tessera.durable.stored import custom
 from tessera.durable.stored.codec import dump, load
 from tessera.durable.stored.results import pack, unpack
 from tessera.durable.validation import hints
-from tests.durable.test_values import (
+from tests.durable.round_trips import copies, stored
+from tests.durable.sample_values import (
     FAITHFUL,
     NOON,
     NOTED,
@@ -94,16 +95,6 @@ class Section:
         self.pattern = re.compile(self.title)
         for child in self.children:
             child.parent = self
-
-
-def stored(data):
-    return msgspec.json.decode(msgspec.json.encode(data))
-
-
-def copies(value, hint=Any):
-    """Return what the first run gets, and what a replay gets."""
-    output, types, copy = dump(value, hint)
-    return copy, load(stored(output), stored(types), hint)
 
 
 def parameters(hint):

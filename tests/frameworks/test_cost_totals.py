@@ -23,7 +23,7 @@ from tessera.durable import record_cost
 from tessera.durable.costs.model_calls import calls_in
 from tessera.durable.costs.responses import responses_in
 from tessera.testing import run_task
-from tests.frameworks.test_response_costs import CHAT, SONNET, cost_of, listed
+from tests.frameworks.response_costs import CHAT, SONNET, cost_of, listed
 
 TOKENS = {"input_tokens": 1_000, "output_tokens": 100}
 USD = 0.0035  # for those tokens of gpt-4o

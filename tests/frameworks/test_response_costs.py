@@ -13,7 +13,7 @@ import agents
 import pydantic_ai
 import pytest
 from anthropic.types.beta import BetaMessage
-from genai_prices import Usage, calc_price, extract_usage
+from genai_prices import extract_usage
 from google.genai.interactions import Interaction
 from google.genai.types import GenerateContentResponse
 from langchain_core.messages import AIMessage
@@ -28,18 +28,16 @@ from tessera.durable import record_cost
 from tessera.durable.costs import prices
 from tessera.durable.costs.model_calls import ModelCall, calls_in
 from tessera.durable.pydantic_ai import TesseraDurability
-from tessera.testing import World, run_task, temporary_store
+from tessera.testing import run_task
 from tessera.testing.fake_agents import FakeAgents
-from tests.durable.pipelines import Pipeline
+from tests.frameworks.response_costs import CHAT, ON_BEDROCK, SONNET, cost_of, listed
 
-SONNET, ON_BEDROCK = "claude-sonnet-4-5", "us.anthropic.claude-sonnet-4-5-20250929-v1:0"
 ONE_HOUR = dict(
     input_tokens=5,
     output_tokens=9,
     cache_creation_input_tokens=100_000,
     cache_creation={"ephemeral_1h_input_tokens": 100_000},
 )
-CHAT = {"prompt_tokens": 1_000, "completion_tokens": 100}
 REASONING = CHAT | {"completion_tokens_details": {"reasoning_tokens": 3_000}, "total_tokens": 4_100}
 RESPONSES = json.loads(Path(__file__).with_name("recorded_usage.json").read_text()) | {
     "anthropic-one-hour": ["anthropic", "default", {"model": SONNET, "usage": ONE_HOUR}],
@@ -55,23 +53,6 @@ SDK_TYPES = {
     "responses": Response.construct,
     "embeddings": CreateEmbeddingResponse.construct,
 }
-
-
-def cost_of(step):
-    world = World()
-    with temporary_store(world) as store:
-
-        def flow(context):
-            context.step("ask", step)
-
-        pipeline = Pipeline(store, world)
-        task = pipeline.start(flow)
-        assert task.state == "done", task.last_error
-        return pipeline.handle.cost()
-
-
-def listed(model, provider=None, times=1, **counts):
-    return pytest.approx(times * float(calc_price(Usage(**counts), model, provider_id=provider).total_price))
 
 
 @pytest.mark.parametrize("form", ["json", "sdk", "dump", "record_cost"])

@@ -4,22 +4,9 @@ import pytest
 
 import tessera
 from tests.mcp.agent import Agent
-from tests.system.cloudflare.databases import Databases
+from tests.mcp.store_urls import url  # noqa: F401
 
-ENGINES = [
-    "sqlite",
-    pytest.param("postgres", marks=pytest.mark.external),
-    pytest.param("d1", marks=[pytest.mark.external, pytest.mark.slow]),
-]
-
-
-@pytest.fixture(params=ENGINES)
-def url(request, tmp_path):
-    if request.param == "d1":
-        with Databases(1) as databases:
-            yield databases.urls[0]
-    else:
-        yield tmp_path / "s.db" if request.param == "sqlite" else request.getfixturevalue("dsn")
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
 
 
 def remaining(store, **arguments):

@@ -132,3 +132,11 @@ def run(
         timeout=60,
         check=False,
     )
+
+
+def declare(catalog: Path, place: str, **declaration: object) -> None:
+    """Write an `agent.json` directly."""
+    home = catalog / "agents" / place
+    (home / "resources" / "inbox").mkdir(parents=True)
+    (home / "resources" / "archive").mkdir()
+    (home / "agent.json").write_text(json.dumps(declaration))

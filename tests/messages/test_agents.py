@@ -13,15 +13,7 @@ from tessera.core.errors import InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import real_runtime
 from tessera.messages import AgentId, Mail
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged
-from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, snapshot
-
-
-def declare(catalog: Path, place: str, **declaration: object) -> None:
-    """Write an `agent.json` directly."""
-    home = catalog / "agents" / place
-    (home / "resources" / "inbox").mkdir(parents=True)
-    (home / "resources" / "archive").mkdir()
-    (home / "agent.json").write_text(json.dumps(declaration))
+from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, declare, snapshot
 
 
 def test_add_agent_creates_its_files(catalog: Path) -> None:

@@ -8,24 +8,21 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tessera import messages
-from tessera.core.runtime import Runtime, real_runtime
-from tessera.core.states import PUBLICATION
+from tessera.core.runtime import real_runtime
 from tessera.messages import Mail, directories
 from tessera.messages.address_book import owner_tag
 from tessera.messages.json_rows import Partial, Since, Unavailable
 from tessera.testing import DEATH, World
 from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, run
+from tests.messages.crash_points import POINTS, PUBLISH_POINTS, crashing_runtime
 from tests.messages.fake_os import RecordingOs, SimulatedCrash
 
-PUBLISH_POINTS = [point for (_, after), point in PUBLICATION.items() if after != "abandoned"]
-POINTS = ["message.coverage", *PUBLISH_POINTS]
 UNLISTED = {"message.pending", "message.active", "message.recipient", "message.row", "message.node"}
 CLEARED = ["message.pending_cleanup", "message.active_cleanup"]
 COMMITTED = ["message.head", "message.key", *CLEARED]
@@ -60,17 +57,6 @@ def test_retry_after_a_crash_at_each_point(
     assert [row.filename for row in after.messages] == expected == bob.inbox()
     assert (alice.names("pending"), alice.active.exists()) == ([], False)
     assert [report.ok for report in mail.verify(ALICE)] == [True]
-
-
-def crashing_runtime(world: World, point: str) -> Runtime:
-    """Return a runtime that raises SimulatedCrash at a crash point."""
-    real = world.runtime()
-
-    def reach(name: str) -> None:
-        if name == point:
-            raise SimulatedCrash
-
-    return replace(real, reach=reach)
 
 
 @pytest.mark.parametrize("first", POINTS)

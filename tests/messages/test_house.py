@@ -10,7 +10,7 @@ import pytest
 
 from tessera.core.states import NEW, PUBLICATION, PUBLISHED
 from tessera.messages import publish
-from tests.messages.test_crashes import POINTS
+from tests.messages.crash_points import POINTS
 
 pytestmark = pytest.mark.usefixtures("new_interpreters")
 

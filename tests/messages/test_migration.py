@@ -13,10 +13,9 @@ from tessera.messages import AgentId, Mail, legacy_identities
 from tessera.messages.errors import AmbiguousAgent, LedgerDamaged, PendingStuck, Unattributed
 from tessera.messages.json_rows import Since
 from tessera.testing import World
-from tests.messages.catalog_helpers import ALICE, AgentFiles, canonical, load, sha, snapshot
+from tests.messages.catalog_helpers import ALICE, AgentFiles, canonical, declare, load, sha, snapshot
+from tests.messages.crash_points import crashing_runtime
 from tests.messages.fake_os import SimulatedCrash
-from tests.messages.test_agents import declare
-from tests.messages.test_crashes import crashing_runtime
 
 FORM_A = ".st2/legacy-id-collisions.json"
 FORM_B = ".st2/agent-id-migration.json"

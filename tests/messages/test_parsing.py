@@ -13,7 +13,7 @@ from tessera.messages import agents, ledger_documents
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.ledger_documents import Active, Document, Index, Node, Receipt, Record
 from tests.messages.catalog_helpers import canonical
-from tests.messages.test_vectors import VECTORS
+from tests.messages.vectors import VECTORS
 
 TEXTS = {vector["name"]: vector["text"] for vector in VECTORS["documents"]}
 KIND_OF = {vector["name"]: getattr(ledger_documents, vector["kind"]) for vector in VECTORS["documents"]}

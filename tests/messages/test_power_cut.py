@@ -16,8 +16,8 @@ from tessera.messages import Mail, directories
 from tessera.messages.json_rows import Since
 from tessera.testing import World
 from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, canonical, sha
+from tests.messages.crash_points import crashing_runtime
 from tests.messages.fake_os import RecordingOs, SimulatedCrash, SimulatedDisk
-from tests.messages.test_crashes import crashing_runtime
 
 LONG = "TESSERA_LONG" in os.environ
 CUTS = 1_000 if LONG else 60

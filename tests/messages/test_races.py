@@ -16,52 +16,20 @@ from tessera import messages
 from tessera.messages import Mail
 from tessera.messages.json_rows import Partial, Since, Unavailable
 from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles
-
-LONG = "TESSERA_LONG" in os.environ
-PROCESSES, SENDS = (20, 50) if LONG else (6, 8)
-
-SENDER = """
-import sys
-from tessera import messages
-catalog, sender, sends = sys.argv[1:]
-with messages.open(catalog) as mail:
-    sys.stdin.read()  # wait for the start signal
-    for number in range(int(sends)):
-        sys.stdout.write(mail.send(sender, "h.bob", f"{sender} {number}") + "\\n")
-"""
-
-
-def start_senders(catalog: Path, senders: Sequence[str]) -> list[subprocess.Popen[str]]:
-    """Start a process for each sender and release them together."""
-    command = [sys.executable, "-c", SENDER, str(catalog)]
-    return release_together([start([*command, sender, str(SENDS)]) for sender in senders])
+from tests.messages.senders import (
+    PROCESSES,
+    SENDER,
+    SENDS,
+    collect_output,
+    release_together,
+    start,
+    start_senders,
+)
 
 
 def start_many(command: Sequence[str], times: int) -> list[subprocess.Popen[str]]:
     """Start `times` processes of one command and release them together."""
     return release_together([start(command) for _ in range(times)])
-
-
-def start(command: Sequence[str]) -> subprocess.Popen[str]:
-    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-
-
-def release_together(processes: list[subprocess.Popen[str]]) -> list[subprocess.Popen[str]]:
-    for process in processes:
-        assert process.stdin is not None
-        process.stdin.close()
-    return processes
-
-
-def collect_output(processes: Sequence[subprocess.Popen[str]]) -> list[str]:
-    """Wait for the processes and return the words that they printed."""
-    printed = []
-    for process in processes:
-        assert process.stdout is not None
-        printed += process.stdout.read().split()
-        process.stdout.close()
-        assert process.wait() == 0
-    return printed
 
 
 def test_many_senders_to_one_recipient(mail: Mail, catalog: Path) -> None:

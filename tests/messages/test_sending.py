@@ -184,8 +184,8 @@ def test_a_copy_with_other_bytes_is_a_collision(
     mail: Mail, alice: AgentFiles, bob: AgentFiles, world: World
 ) -> None:
     """Recovery fails if the inbox or archive has a different file of that name, and keeps the file."""
+    from tests.messages.crash_points import crashing_runtime
     from tests.messages.fake_os import SimulatedCrash
-    from tests.messages.test_crashes import crashing_runtime
 
     crashing = crashing_runtime(world, "message.active")
     with messages.open(mail.catalog.path, runtime=crashing) as sender, pytest.raises(SimulatedCrash):

@@ -15,9 +15,9 @@ from tessera.messages.errors import PendingStuck
 from tessera.messages.json_rows import Partial, Since
 from tessera.testing import World
 from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, canonical, load, sha, snapshot
+from tests.messages.crash_points import crashing_runtime
 from tests.messages.damage_cases import relink, row
 from tests.messages.fake_os import RecordingOs, SimulatedCrash
-from tests.messages.test_crashes import crashing_runtime
 
 
 def interrupt_send(mail: Mail, world: World, point: str) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -11,8 +10,7 @@ import pytest
 
 from tessera.messages import json_rows, ledger_documents, message_text
 from tests.messages.catalog_helpers import canonical, sha
-
-VECTORS = json.loads((Path(__file__).parent / "vectors.json").read_text(encoding="utf-8"))
+from tests.messages.vectors import VECTORS
 
 
 def named(vectors: list[dict[str, Any]]) -> Any:

@@ -30,21 +30,11 @@ from tessera.service.telemetry.request_log import RequestLog
 from tessera.service.telemetry.request_tracker import RequestTracker
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.surface import SURFACE
+from tests.service.raw_requests import request
 from tests.service.running import Reply, RunningService, read_reply
 from tests.support.waiting import until
 
 VARIES = re.compile(rb"\d{4}-\d\d-\d\dT[0-9:.]+Z|\b[a-z]{1,3}_[0-9a-f]{12,}\b")  # timestamps and ids
-
-
-def request(service: RunningService, path: str, body: bytes, *headers: str, chunked: bool = False) -> bytes:
-    """Encode a POST. A chunked one never takes the fast path."""
-    head = [f"POST {path} HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *headers]
-    if chunked:
-        head.append("transfer-encoding: chunked")
-        body = b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body) if body else b"0\r\n\r\n"
-    else:
-        head.append(f"content-length: {len(body)}")
-    return "\r\n".join(head).encode() + b"\r\n\r\n" + body
 
 
 def post(service: RunningService, path: str, body: bytes, *headers: str, chunked: bool = False) -> Reply:

@@ -12,23 +12,11 @@ from contextlib import suppress
 import pytest
 
 from tessera.service.http.request_bodies import JSON_BODY_BYTES_MAX
+from tests.service.raw_requests import head
 from tests.service.running import BackgroundCall, RunningService, read_reply
 
 MIB = 1 << 20
 MEMORY_MAX = 100 * MIB
-
-
-def head(service: RunningService, path: str = "/v1/tasks", *lines: str) -> bytes:
-    """Return the head of a POST with the admin key."""
-    head_lines = [
-        f"POST {path} HTTP/1.1",
-        "host: h",
-        f"authorization: Bearer {service.admin}",
-        *lines,
-        "",
-        "",
-    ]
-    return "\r\n".join(head_lines).encode()
 
 
 def task(brief: bytes, **extra: bytes) -> bytes:

@@ -9,9 +9,8 @@ import tessera
 from tests.features.alerts.receiver import SECRET, Receiver
 from tests.service.mounted import MOUNTED
 from tests.service.pages.ui_client import parked
+from tests.service.raw_requests import head, request
 from tests.service.running import BackgroundCall, read_reply, serving
-from tests.service.test_fast_path import request
-from tests.service.test_hostile import head
 from tests.support.waiting import until
 
 PREFIX = "/tools/tessera"

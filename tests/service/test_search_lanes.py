@@ -13,8 +13,8 @@ from tessera.models import AskTask, CountTasks, FindTasks, MatchReflex, Search, 
 from tessera.storage.postgres.engine import PostgresLoopEngine
 from tessera.storage.sqlite.guest_engine import GuestEngine
 from tessera.storage.sqlite.loop_engine import LoopEngine
+from tests.service.asgi_host import Host
 from tests.service.peer import in_loop
-from tests.service.test_asgi import Host
 
 LONG = [Search("a"), FindTasks(text="a"), CountTasks(text="a")]
 SHORT = [SearchNouns("a"), MatchReflex("a"), FindTasks(error="a"), CountTasks(min_priority=0)]

@@ -13,8 +13,8 @@ from tessera.core.limits import BODY_SECONDS_MAX
 from tessera.service.http.request_bodies import PIECE_SECONDS_MAX, BodyReader
 from tessera.service.http.request_parsing import Headers
 from tests.service.peer import Peer, in_loop
+from tests.service.raw_requests import head
 from tests.service.running import HOST, read_reply, serving, with_limits
-from tests.service.test_hostile import head
 from tests.support.last_release import released_source
 
 

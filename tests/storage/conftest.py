@@ -9,6 +9,7 @@ import pytest
 
 import tessera
 from tests.storage.forked import make_store
+from tests.storage.round_trips import trips  # noqa: F401
 from tests.storage.verified_store import verified_store
 
 

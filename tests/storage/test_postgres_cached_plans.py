@@ -12,10 +12,10 @@ from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.statements import Pipeline
 from tessera.testing_postgres import Server, database
 from tests.storage.query_plans import GROWING, SEARCHES, STATEMENTS, UPKEEP, walked
+from tests.storage.server_state import OTHERS
 from tests.support.waiting import until
 
 CHILDREN = 2_500
-OTHERS = "select from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()"
 ROWS_READ = "select sum(idx_scan + idx_tup_read) from pg_stat_user_indexes"
 COLUMNS = "select column_name, data_type from information_schema.columns where table_name = $1"
 VALUES = {

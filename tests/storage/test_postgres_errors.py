@@ -18,7 +18,7 @@ from tessera.core.runtime import real_runtime
 from tessera.storage.postgres.connection import translate_error
 from tessera.storage.postgres.dsn import Dsn
 from tessera.testing_postgres import Server, on_database
-from tests.service.running import Reply, RunningService
+from tests.storage.node_requests import send_request
 from tests.storage.pooler import Pooler
 from tests.storage.verified_store import wait_for_lock_waiter
 from tests.support.waiting import until
@@ -172,13 +172,6 @@ def as_user(dsn: str, user: str) -> str:
     """Return the URL of the same database for another user."""
     given = conninfo_to_dict(dsn) | {"user": user}
     return "postgresql://?" + urlencode({name: str(value) for name, value in given.items()})
-
-
-def send_request(node: Node, key: str, path: str, body: Any = None) -> Reply:
-    """Send a request to a node and return its response."""
-    port = int(node.url.rpartition(":")[2])
-    running = RunningService(port, node.log, node.log, node.process, key)
-    return running.call("GET" if body is None else "POST", path, body)
 
 
 @pytest.mark.external

@@ -10,12 +10,10 @@ import pytest
 
 import tessera
 from tessera.durable.costs import admission
-from tests.storage.test_postgres_resource_locks import job, leased, paused, start, writer_of
-from tests.storage.test_postgres_round_trips import record, simulated, trips  # noqa: F401
+from tests.storage.paused_writes import job, leased, paused, start, writer_of
+from tests.storage.round_trips import record, simulated
 from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
 from tests.support.waiting import until
-
-# ruff: noqa: F811 - the imported fixture is an argument of the tests
 
 
 def lined_up(store, count, at_once=1):

@@ -8,8 +8,7 @@ import tessera
 from conformance.backends.pgbouncer import pgbouncer
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.storage.postgres.dsn import Dsn
-from tests.storage.test_postgres_sharing import sql
-from tests.storage.test_postgres_standby import wait_for_standbys
+from tests.storage.server_state import sql, wait_for_standbys
 from tests.storage.verified_store import verified_store
 from tests.support.waiting import until
 from tests.system.chaos.cluster import cluster, pair

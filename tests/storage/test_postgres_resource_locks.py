@@ -4,9 +4,8 @@ import os
 import random
 import subprocess
 import sys
-import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack
 from functools import partial
 
 import msgspec
@@ -14,78 +13,24 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.app import decode_operation
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.storage.jobs import Job
 from tessera.storage.lock_order import Kind, Lock
-from tessera.storage.postgres.database import Database
-from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.locks.held import LockBusy
-from tessera.storage.postgres.writer import Writer
 from tessera.testing import World
-from tests.features.queue.limits.test_lock_order import USAGE, run_between
-from tests.storage.test_postgres_round_trips import record, simulated, trips  # noqa: F401
+from tests.features.queue.limits.lock_interleaving import USAGE, run_between
+from tests.storage.paused_writes import job, leased, paused, start, writer_of
+from tests.storage.round_trips import record, simulated
 from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
 from tests.support.last_release import released_source
 
-# ruff: noqa: F811 - the imported fixture is an argument of the tests
 TASK = "select from tasks where task_id = '{}' for no key update nowait"
 BUDGET = "select from budgets where name = 'tenant={}' for no key update nowait"
-
-
-def leased(store, tenant, **fields):
-    store.enqueue(queue="q", kind="k", brief={}, labels={"tenant": tenant, "stage": "live"}, **fields)
-    return store.claim("q", "w")
-
-
-def start(store, lease, permit, uses="x"):
-    return store.start_step(lease.task_id, 1, uses=list(uses), permit=permit, join_line=True, hold=True)
 
 
 def step(store, lease, key, uses="x", usd=1):
     assert start(store, lease, f"{lease.task_id} {key}", uses).may_start
     record(store, lease, key, permit=f"{lease.task_id} {key}", cost_usd=usd, input_tokens=10)
-
-
-def job(operation, lease=None, **fields):
-    held = dict(task_id=lease.task_id, fencing_token=1) if lease else {}
-    verb, request = decode_operation(operation, msgspec.json.encode(held | fields))
-    return Job(verb, (OWNER, request))
-
-
-@contextmanager
-def writer_of(dsn, runtime=None):
-    with (
-        closing(Database(Dsn(dsn), runtime or real_runtime())) as database,
-        closing(Writer(database)) as writer,
-    ):
-        yield writer
-
-
-@contextmanager
-def paused(dsn, *jobs):
-    """Keep a transaction open after its writes, but before it locks the event log to commit."""
-    is_paused = threading.Event()
-    may_commit = threading.Event()
-
-    def commit_later():
-        writer.flush()
-        is_paused.set()
-        while not may_commit.wait(0.2):  # the server disconnects an idle transaction
-            writer.pipeline.run(writer.prepared("log_end"))
-        Writer._commit(writer)
-
-    with writer_of(dsn) as writer, ThreadPoolExecutor() as threads:
-        writer._commit = commit_later
-        running = threads.submit(writer.run, list(jobs))
-        try:
-            assert is_paused.wait(60)
-            yield
-        finally:
-            may_commit.set()
-        running.result()
 
 
 def test_concurrent_changes_to_a_queue_are_both_kept(store, dsn):

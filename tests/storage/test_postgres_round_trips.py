@@ -3,7 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 from dataclasses import replace
 
 import msgspec
@@ -21,42 +21,17 @@ from tessera.storage.jobs import Job
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pool import Pool, Use
-from tessera.storage.postgres.statements import PendingResult, Pipeline
+from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.postgres.workers import WriteQueue
 from tessera.storage.postgres.writer import Writer
 from tessera.testing import World
 from tessera.testing_postgres import Server
+from tests.storage.round_trips import record, simulated
 from tests.storage.silent_proxy import SilentProxy
-from tests.storage.verified_store import QUEUE, wait_for_lock_waiter
+from tests.storage.verified_store import wait_for_lock_waiter
 from tests.support.waiting import until
 
 SPEC = {"queue": "q", "kind": "k", "brief": {}}
-SHARED_WRITES = {
-    "keep_instant",
-    "change_counts",
-    "leave_mark",
-    "append_event",
-    "single_append_event",
-    "charge_budget",
-}
-
-
-@pytest.fixture
-def trips(monkeypatch):
-    """The statements of each round trip. No shared row may be written in one that does not commit."""
-    found = []
-    holding = []
-    flush = Pipeline.flush
-
-    def noted(self):
-        if names := [each.statement.name for each in self._expected if isinstance(each, PendingResult)]:
-            found.append(names)
-            holding.extend(() if "commit" in names else SHARED_WRITES.intersection(names))
-        flush(self)
-
-    monkeypatch.setattr(Pipeline, "flush", noted)
-    yield found
-    assert holding == []
 
 
 @pytest.fixture
@@ -77,12 +52,6 @@ def enqueue(store, **fields):
     return store.enqueue(queue="q", kind="k", brief={}, **fields)
 
 
-def record(store, lease, key, **fields):
-    return store.record_steps(
-        lease.task_id, lease.fencing_token, [dict(key=key, name=key, **fields)]
-    ).existing
-
-
 def warmed(store, **fields):
     """Fill the connections' caches, and return a lease with one step."""
     for number in range(3):
@@ -90,14 +59,6 @@ def warmed(store, **fields):
     lease = store.claim("q", "w")
     record(store, lease, "first")
     return lease
-
-
-@contextmanager
-def simulated(dsn):
-    world = World()
-    with tessera.open(dsn, runtime=world.runtime()) as store:
-        store.define_queue("q", **QUEUE)
-        yield world, store
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import psycopg
 import pytest
@@ -23,6 +22,7 @@ from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, migrate
 from tessera.storage.postgres.pool import Pool
 from tessera.testing_postgres import Server
+from tests.storage.server_state import sql
 from tests.storage.verified_store import LOCK_LOG, verified_store, wait_for_lock_waiter
 from tests.support.waiting import until
 
@@ -33,13 +33,6 @@ SESSION_STATE = """select pg_backend_pid()::text
   union all select pg_listening_channels()
   union all select relname::text from pg_class where relpersistence = 't'"""
 STORES = "select schemaname from pg_tables where tablename = 'count_slots' order by 1"
-
-
-def sql(dsn: str, statement: str) -> list[Any]:
-    """Run SQL as another client, and return the first column."""
-    with psycopg.connect(dsn, autocommit=True) as connection:
-        cursor = connection.execute(statement.encode())
-        return [row[0] for row in cursor] if cursor.description else []
 
 
 @pytest.fixture(params=["direct", "pooled"])

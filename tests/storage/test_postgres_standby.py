@@ -13,14 +13,12 @@ import tessera
 from tessera.core.errors import Unavailable
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, SECOND_US
 from tessera.core.runtime import real_runtime
-from tests.storage.test_postgres_errors import send_request
+from tests.storage.node_requests import send_request
+from tests.storage.server_state import POLL_SECONDS, wait_for_standbys
 from tests.system.chaos.cluster import Cluster, cluster, pair
 from tests.system.chaos.nodes import Node
 
 pytestmark = pytest.mark.external
-
-
-POLL_SECONDS = 0.05
 
 
 def seconds_taken(action: Callable[[], object]) -> float:
@@ -29,14 +27,6 @@ def seconds_taken(action: Callable[[], object]) -> float:
     since = runtime.elapsed_us()
     action()
     return (runtime.elapsed_us() - since) / SECOND_US
-
-
-def wait_for_standbys(server: Cluster, names: str) -> None:
-    """Set `synchronous_standby_names`, and wait until the setting takes effect."""
-    server.ask(f"alter system set synchronous_standby_names = '{names}'")
-    server.ask("select pg_reload_conf()")
-    while server.ask("show synchronous_standby_names") != [(names,)]:
-        real_runtime().sleep(POLL_SECONDS)
 
 
 def await_its_reaper(node: Node, key: str) -> None:

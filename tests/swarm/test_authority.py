@@ -6,7 +6,6 @@ import json
 import os
 import pwd
 import shlex
-import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +23,7 @@ from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.worker import Context, Worker
 from tessera.worker.agent_runs import AgentRun, record_job
 from tests.swarm.in_process import invoke, worker_for
+from tests.swarm.mcp_client import McpClient, start
 from tests.swarm.project import AGENT, Project
 
 BEYOND_ITS_TASK: list[tuple[str, dict[str, Any]]] = [
@@ -44,38 +44,6 @@ BEYOND_ITS_TASK: list[tuple[str, dict[str, Any]]] = [
     ("split", {"children": [{"brief": {"not_landed": {"branch": "main", "commit": "abcd"}}}]}),
     ("split", {"children": [{"brief": {"plan_item": {"file": "TODO.md"}}}]}),
 ]
-
-
-class McpClient:
-    """Talks to an MCP server on its stdin and stdout."""
-
-    def __init__(self, process: subprocess.Popen[str]) -> None:
-        self._process = process
-
-    def request(self, method: str, **params: Any) -> Any:
-        """Return a request's result, or its JSON-RPC error."""
-        assert self._process.stdin
-        assert self._process.stdout
-        message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
-        self._process.stdin.write(f"{json.dumps(message)}\n")
-        self._process.stdin.flush()
-        response = json.loads(self._process.stdout.readline())
-        return response.get("result") or response["error"]
-
-    def call(self, name: str, **arguments: Any) -> str:
-        """Return the text of a tool's result or error."""
-        result = self.request("tools/call", name=name, arguments=arguments)
-        return str(result.get("message") or result["content"][0]["text"])
-
-    def tools(self) -> dict[str, Any]:
-        """Return the arguments of each tool."""
-        return {
-            tool["name"]: tool["inputSchema"]["properties"] for tool in self.request("tools/list")["tools"]
-        }
-
-
-def start(command: list[str], env: dict[str, str]) -> subprocess.Popen[str]:
-    return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=env, text=True)
 
 
 def test_tools_act_only_on_the_lease_that_they_are_bound_to(project: Project, tmp_path: Path) -> None:

@@ -26,7 +26,7 @@ from tessera.swarm.runners.costs.task_costs import ModelJob
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.testing import World
 from tessera.worker.agent_runs import AgentRun
-from tests.features.user_tasks.test_board import read
+from tests.features.user_tasks.board_queries import read
 from tests.support.streams import events_of
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import make_team  # noqa: F401 - a fixture

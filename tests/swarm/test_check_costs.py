@@ -9,6 +9,7 @@ import pytest
 from tessera.swarm.config import Workspace
 from tessera.swarm.gates.findings import Rule
 from tessera.swarm.landing import target_watch
+from tests.swarm.gate_questions import MATCHES
 from tests.swarm.landings import (
     RecordedCheck,
     SharedRemote,
@@ -21,7 +22,6 @@ from tests.swarm.landings import (
     problem,
 )
 from tests.swarm.project import Project
-from tests.swarm.test_gates import MATCHES
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly

@@ -31,8 +31,8 @@ from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.forges.team import TOKEN_VARIABLE
 from tests.swarm.landings import predicates
 from tests.swarm.project import AGENT, Project
+from tests.swarm.scripted_reviewer import APPROVE, Reviewer
 from tests.swarm.shell_swarm import QUEUE, QUEUES
-from tests.swarm.test_review import APPROVE, Reviewer
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly

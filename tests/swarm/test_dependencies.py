@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 import tessera
@@ -11,45 +9,18 @@ from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.plans import JOIN_KIND
-from tessera.swarm.runners.starting.dependency_gate import Gate
 from tessera.swarm.supervisor import drain
 from tessera.testing import World
-from tessera.worker import Worker
 from tests.support.long_runs import LONG
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
-from tests.swarm.reports import report_lines
 from tests.swarm.shell_swarm import Swarm
-from tests.swarm.test_summary import Scenario
+from tests.swarm.task_states import Gated
 
 pytestmark = pytest.mark.costly
 
 
 MANY = 10_000 if LONG else 20
-
-
-class Gated(Scenario):
-    """A scenario with a worker that records the tasks for which it would have paid an agent."""
-
-    def __init__(self, store: tessera.Tessera) -> None:
-        super().__init__(store)
-        self.started: list[str] = []
-        self.messages: list[str] = []
-        self._worker = Worker(["work"], store, name="w")
-        self.gate = Gate(store, self.messages.append, has_lander=True)
-        self._worker.handles()(self.gate.guard(self._agent))
-
-    async def _agent(self, lease: Any, context: Any) -> object:
-        self.started.append(lease.task_id)
-        return {"branch": None}
-
-    def work(self) -> None:
-        blocked.resume(self.store, ["work"])
-        while self._worker.run_once():
-            pass
-
-    def summary(self) -> list[str]:
-        return report_lines(self.store, "work")
 
 
 def block_and_retry(store: tessera.Tessera) -> None:

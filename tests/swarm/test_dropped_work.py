@@ -8,16 +8,11 @@ import pytest
 
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks
+from tests.swarm.dropped_commits import drop
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import QUEUES, Swarm
 
 pytestmark = pytest.mark.costly
-
-
-def drop(project: Project, name: str) -> None:
-    """Remove the last commit of `main`, which added the file `name`."""
-    project.git("rm", "--quiet", name)
-    project.git("update-ref", "HEAD", "HEAD~1")
 
 
 def reword(project: Project) -> None:

@@ -17,8 +17,8 @@ from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.forges.team import Team
 from tests.swarm.project import Project
+from tests.swarm.pull_request_actions import head
 from tests.swarm.shell_swarm import QUEUE
-from tests.swarm.test_pull_requests import head
 
 pytestmark = pytest.mark.costly
 

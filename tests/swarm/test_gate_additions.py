@@ -12,11 +12,11 @@ from tessera.swarm.gates import check_settings, edits
 from tessera.swarm.gates.additions.selection import additions_in
 from tessera.swarm.gates.findings import Change, Rule
 from tests.swarm.addition_cases import CHEATS, EACH, HONEST, SIDE_EFFECTS, Case
+from tests.swarm.gate_edits import PY, sides
+from tests.swarm.gate_excerpts import read
 from tests.swarm.landings import RecordedCheck
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
-from tests.swarm.test_gate_rules import PY, sides
-from tests.swarm.test_worth_reading import read
 
 pytestmark = pytest.mark.costly
 

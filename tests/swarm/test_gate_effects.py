@@ -6,7 +6,7 @@ import pytest
 
 from tessera.swarm.gates.effects import Effect, effect_of
 from tessera.swarm.gates.names import names_in
-from tests.swarm.test_gate_rules import edit, relevant
+from tests.swarm.gate_edits import edit, relevant
 
 CODE = """\
 def total(n«, legacy¦, unit»):

@@ -15,11 +15,11 @@ from tests.swarm import gate_cases
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.forges.team import Team
+from tests.swarm.gate_edits import sides
+from tests.swarm.gate_questions import answer
 from tests.swarm.landings import RecordedCheck, finish, land, outcome
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
-from tests.swarm.test_gate_rules import sides
-from tests.swarm.test_gates import answer
 
 pytestmark = pytest.mark.costly
 

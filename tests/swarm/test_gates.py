@@ -15,16 +15,16 @@ from tests.support.long_runs import cases
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.forges.team import Team
+from tests.swarm.gate_edits import PY, TOKEN
+from tests.swarm.gate_questions import MATCHES, answer
 from tests.swarm.landings import SharedRemote, finish, land
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
-from tests.swarm.test_gate_rules import PY, TOKEN
 
 pytestmark = pytest.mark.costly
 
 
 SETTINGS = {"gates": True, "check": "test ! -e broken"}
-MATCHES = "grep -qxf value.expected value"
 CHANGE = "echo 2 > value; echo 2 > value.expected"
 LOOSEN = "echo 2 > value; echo . > value.expected"
 
@@ -34,13 +34,6 @@ def value(project: Project) -> None:
     """Commit the files that `MATCHES` compares."""
     project.commit("value", "1")
     project.commit("value.expected", "1")
-
-
-def answer(project: Project, landing: str, verdict: str) -> str:
-    """Answer a landing's open question, and return its text."""
-    (asked,) = (q for q in project.store.handover(landing).questions if q.answered_at is None)
-    project.store.answer(asked.question_id, verdict)
-    return asked.question
 
 
 def test_an_approval_lasts_but_covers_only_its_findings(project: Project, swarm: Swarm) -> None:

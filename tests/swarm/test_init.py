@@ -6,19 +6,19 @@ import json
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from tessera.cli.main import main
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
 from tessera.swarm.permissions.rules import Request, Rules
 from tessera.swarm.sandbox.landlock import Landlock
 from tests.support.long_runs import cases
-from tests.swarm.project import IDENTITY, TESSERA
+from tests.swarm.init_repository import Repository, repository  # noqa: F401
+from tests.swarm.project import TESSERA
+
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
 
 PYTEST = ".venv/bin/python -m pytest -q"
 PIP = ".venv/bin/python -m pip install --quiet"
@@ -33,47 +33,6 @@ UV = {"pyproject.toml": "[project]\n[dependency-groups]\ndev = ['pytest']", "uv.
 
 def package(test: str | None = "mocha", **fields: object) -> str:
     return json.dumps({"scripts": {"test": test} if test else {}, **fields})
-
-
-class Repository:
-    """The current directory, as a repository in which `tessera init` runs in this process."""
-
-    def __init__(self, path: Path) -> None:
-        self.path = path
-        self.git("init", "--quiet", "--initial-branch=main")
-
-    def git(self, *args: str) -> str:
-        return subprocess.run(["git", *args], capture_output=True, text=True, check=True).stdout
-
-    def write(self, files: Mapping[str, str]) -> None:
-        for name, text in files.items():
-            (self.path / name).parent.mkdir(parents=True, exist_ok=True)
-            (self.path / name).write_text(text)
-
-    def commit(self, files: Mapping[str, str]) -> None:
-        self.write(files)
-        self.git("add", "--all")
-        self.git("commit", "--quiet", "--allow-empty", "--no-gpg-sign", "-m", "Add files")
-
-    def init(self, *args: str, code: int = 0, agent: str | None = "sh") -> str:
-        result = CliRunner().invoke(main, ["init", *(["--agent", agent] if agent else []), *args])
-        assert result.exit_code == code, result.output
-        return result.output
-
-    @property
-    def swarm(self) -> config.Swarm:
-        return config.read(self.path / config.FILE)
-
-
-@pytest.fixture
-def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Repository:
-    for name, value in (IDENTITY | {"XDG_STATE_HOME": str(tmp_path / "state")}).items():
-        monkeypatch.setenv(name, value)
-    for name in ("UV_DEFAULT_INDEX", "UV_INDEX_URL"):
-        monkeypatch.delenv(name, raising=False)
-    (tmp_path / "project").mkdir()
-    monkeypatch.chdir(tmp_path / "project")
-    return Repository(tmp_path / "project")
 
 
 def workflow(

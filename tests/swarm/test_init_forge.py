@@ -13,11 +13,14 @@ from tessera.swarm import config
 from tessera.swarm.forges.variables import USUAL
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.init import forge
-from tests.swarm import test_init
 from tests.swarm.forges.serving import Server
-from tests.swarm.test_init import Repository
+from tests.swarm.init_repository import (
+    Repository,
+    repository,  # noqa: F401
+)
 
-repository = test_init.repository
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
+
 FILES = {
     "gh/hosts.yml": "server.example:\n    user: bot\n",
     "tea/config.yml": "logins:\n- url: http://tea.example:3000/git\n  ssh_host: ssh.example:2222\n",

@@ -20,8 +20,8 @@ from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.runners.prompts import lessons
 from tessera.worker import Context, Worker
 from tests.swarm.cli_runner import InProcess
+from tests.swarm.mcp_client import McpClient, start
 from tests.swarm.project import Project
-from tests.swarm.test_authority import McpClient, start
 
 TASK = "Rotate the signing keys"
 

@@ -23,7 +23,7 @@ from tessera.swarm.runners.live.relay_client import RelayClient, RelayError
 from tessera.swarm.runners.live.terminal import Terminal
 from tessera.swarm.sandbox.policy import Access
 from tessera.wake.sessions import running_programs
-from tests.swarm.test_sandbox_launcher import prepared
+from tests.swarm.sandbox_worktrees import prepared
 from tests.system.agents.waiting import until
 
 # It cannot be stopped politely, and leaves a daemon that looks like Codex and has no environment.

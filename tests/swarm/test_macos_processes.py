@@ -19,7 +19,7 @@ from tessera.wake.system.processes import started
 from tests.support.platforms import simulating
 from tests.support.waiting import until
 from tests.swarm.project import Project
-from tests.swarm.test_workspaces import DAEMON, WorktreeFactory
+from tests.swarm.worktree_factory import DAEMON, WorktreeFactory
 
 
 @pytest.fixture(autouse=True)

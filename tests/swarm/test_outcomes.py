@@ -9,6 +9,7 @@ import pytest
 from tessera.swarm import gates
 from tessera.swarm.runners.turns import ending, outages
 from tessera.swarm.sandbox.choice import HINT
+from tests.swarm.agent_dialogue import answer, prompts
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import Swarm
@@ -18,17 +19,6 @@ pytestmark = pytest.mark.costly
 
 
 OUTAGE = "API Error: 529 Overloaded"
-
-
-def answer(project: Project, task_id: str, text: str) -> str:
-    """Answer the task's only open question, and return that question."""
-    (asked,) = project.store.questions(task_id, open=True).questions
-    project.store.answer(asked.question_id, text)
-    return asked.question
-
-
-def prompts(project: Project, task_id: str) -> list[str]:
-    return [entry.text for entry in project.store.transcript(task_id).entries if entry.kind == "prompt"]
 
 
 def test_answers_resume_the_conversation(project: Project, swarm: Swarm) -> None:

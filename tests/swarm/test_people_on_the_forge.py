@@ -7,7 +7,7 @@ import pytest
 from tessera.swarm.attestation.verification import verify
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import *  # noqa: F403
-from tests.swarm.test_pull_requests import accept, head, merge_with_own_message, swarm  # noqa: F401
+from tests.swarm.pull_request_actions import accept, head, merge_with_own_message, swarm  # noqa: F401
 
 # ruff: noqa: F811
 

@@ -7,9 +7,9 @@ import pytest
 from tessera.features.user_tasks.calls import CALL, CALL_KIND
 from tessera.features.user_tasks.names import RETURNED
 from tessera.swarm.plans.identity import SOURCE
+from tests.swarm.agent_dialogue import answer, prompts
 from tests.swarm.project import AGENT, Project
 from tests.swarm.shell_swarm import QUEUE, Swarm
-from tests.swarm.test_outcomes import answer, prompts
 
 pytestmark = pytest.mark.costly
 

@@ -29,21 +29,16 @@ from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.forges.github.team import GitHubTeam
 from tests.swarm.forges.proxy import LossyProxy
-from tests.swarm.forges.team import Json, Team
+from tests.swarm.forges.team import Team
 from tests.swarm.landings import finish, predicates
 from tests.swarm.project import Project
+from tests.swarm.pull_request_actions import accept, head, merge_with_own_message, swarm  # noqa: F401
 from tests.swarm.reports import report_lines
+from tests.swarm.scripted_reviewer import APPROVE, Reviewer, changes
 from tests.swarm.shell_swarm import QUEUE, QUEUES
-from tests.swarm.test_review import APPROVE, Reviewer, changes
 from tests.system.agents.waiting import until
 
-
-@pytest.fixture(params=["github", "gitea"] if LONG else ["github"])
-def swarm(request: pytest.FixtureRequest, project: Project, make_team: Callable[..., Team]) -> ForgeSwarm:
-    """A swarm on a repository whose `main` requires CI and one approval."""
-    swarm = ForgeSwarm(project, make_team(request.param, protected=False))
-    swarm.team.protect()
-    return swarm
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
 
 
 @pytest.fixture
@@ -52,19 +47,6 @@ def lossy(swarm: ForgeSwarm) -> Iterator[LossyProxy]:
     with closing(LossyProxy(swarm.team)) as proxy:
         swarm.url = proxy.url
         yield proxy
-
-
-def head(swarm: ForgeSwarm, pull: Json) -> str:
-    """Return the commit of a pull request's branch, once the forge has noticed it."""
-    commit = swarm.team.fetch()[pull["head"]["ref"]]
-    until(lambda: swarm.team.pull(pull["number"])["head"]["sha"] == commit, "the forge to notice the push")
-    return commit
-
-
-def accept(swarm: ForgeSwarm, pull: Json) -> None:
-    """Let CI pass on a pull request, and approve it."""
-    swarm.team.finish_ci(head(swarm, pull))
-    swarm.team.review(pull["number"], "approved")
 
 
 def remote_refs(swarm: ForgeSwarm) -> list[str]:
@@ -217,16 +199,6 @@ def test_additions_to_a_changelog_are_merged_without_an_agent(swarm: ForgeSwarm)
     swarm.team.push("main", {"CHANGELOG.md": "- b\n"})
     swarm.run_until(lambda: swarm.team.files(pull["head"]["ref"])["CHANGELOG.md"] == "- a\n- b\n")
     assert len(swarm.prompts("a")) == 1
-
-
-def merge_with_own_message(team: Team, number: int) -> None:
-    """Squash a pull request without any of Tessera's trailers."""
-    if team.kind == "github":
-        team.call("PUT", f"pulls/{number}/merge", merge_method="squash", commit_message="Mine")
-    else:
-        body = {"Do": "squash", "MergeMessageField": "Mine"}
-        until(lambda: team.request("POST", f"pulls/{number}/merge", json=body).is_success, "the merge")
-    assert "Source-Commit" not in team.git("log", "--format=%B", team.fetch()["main"])
 
 
 def test_a_person_takes_over_and_can_cancel_retry_and_close(

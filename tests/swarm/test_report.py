@@ -14,8 +14,7 @@ from tessera.swarm.supervisor.report import Run
 from tessera.swarm.supervisor.run_reporter import RunReporter
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
-from tests.swarm.test_dependencies import Gated
-from tests.swarm.test_summary import Scenario
+from tests.swarm.task_states import Gated, Scenario
 
 pytestmark = pytest.mark.costly
 

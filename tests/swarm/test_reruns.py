@@ -18,7 +18,7 @@ from tessera.swarm.supervisor.target_check import Target
 from tessera.testing import serving
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
-from tests.swarm.test_summary import Scenario
+from tests.swarm.task_states import Scenario
 from tests.system.model.engines import D1
 
 FIRST = "- [ ] A id=a\n"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.support.long_runs import cases
+from tests.swarm.dropped_commits import drop
 from tests.swarm.landings import SharedRemote
-from tests.swarm.test_dropped_work import drop
 
 pytestmark = pytest.mark.costly
 

@@ -4,7 +4,6 @@ import json
 import os
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -12,9 +11,12 @@ import pytest
 from tessera.core.locations.open_stores import open_stores
 from tessera.swarm.sandbox.landlock_entry import kernel
 from tests.support.long_runs import LONG
+from tests.swarm.sandbox_base import base  # noqa: F401
 from tests.swarm.sandbox_probes import OUTLIVE, PROBES
 from tests.swarm.sandbox_scenario import observe
 from tests.system.agents import ordinary_user
+
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
 
 ROOT = Path(__file__).parents[2]
 ABI_OF_LINUX = {"6.12+": 6, "7.1+": 9, "Linux": 0}
@@ -65,13 +67,6 @@ def without_other_tests_stores(monkeypatch):
     """Ignore the stores that earlier tests left open in /dev/shm. They would make Landlock deny all of it."""
     earlier = set(open_stores())
     monkeypatch.setattr("tessera.swarm.sandbox.sandbox.open_stores", lambda: set(open_stores()) - earlier)
-
-
-@pytest.fixture
-def base():
-    """A short path that any user can reach. It is not in /dev/shm, which has its own probe."""
-    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
-        yield Path(directory)
 
 
 def test_every_row_of_the_page_has_a_probe():

@@ -9,7 +9,7 @@ import pytest
 from tessera.swarm import config
 from tessera.swarm.runners.launching import missing_access
 from tessera.swarm.sandbox.bubblewrap import remedy
-from tests.swarm.test_sandbox_launcher import prepared, script
+from tests.swarm.sandbox_worktrees import prepared, script
 
 
 @pytest.mark.parametrize(

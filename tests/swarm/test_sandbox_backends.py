@@ -11,34 +11,12 @@ import pytest
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import real_runtime
 from tessera.core.system.child_process import ChildProcess
-from tessera.swarm import config
 from tessera.swarm.processes import strays
-from tessera.swarm.sandbox import policy, toolchains
 from tessera.swarm.sandbox.landlock_entry import kernel
-from tessera.swarm.sandbox.policy import Mode, Policy
-from tessera.swarm.sandbox.sandbox import Sandbox
+from tessera.swarm.sandbox.policy import Mode
 from tests.support.waiting import until
+from tests.swarm.sandbox_commands import DAEMON, ENV, backend, policy_for, start
 from tests.swarm.sandbox_scenario import is_unlocked
-
-ENV = {"PATH": os.defpath}
-# Holds a lock on the file `lock` until the end of its input, in a new session and without variables.
-# `setsid --fork` can return before that session exists, so the command waits for a line from the daemon.
-DAEMON = "exec 3<&0 4> lock; flock 4; env -i setsid --fork sh -c 'echo; read line <&3' | read detached"
-
-
-def backend(**settings):
-    return Sandbox.open(config.Sandbox(**settings), print).backend
-
-
-def policy_for(directory, rules=(), secrets=()):
-    system = [(path, Mode.READ) for path in toolchains.find({}, directory / "home", directory / "state")]
-    paths, links = policy.resolve([*system, (directory, Mode.WRITE), *rules])
-    return Policy(directory, directory / "tmp", paths, links, None, secrets)
-
-
-def start(chosen, allowed, script, **streams):
-    command = chosen.confine(allowed, ["sh", "-c", script], ENV)
-    return ChildProcess(command.argv, env=command.env, cwd=allowed.directory, **streams)
 
 
 @pytest.fixture

@@ -8,28 +8,11 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.runtime import real_runtime
 from tessera.swarm import config
-from tessera.swarm.git.repository import Repository
 from tessera.swarm.sandbox import policy, toolchains, variables
 from tessera.swarm.sandbox.policy import Mode
 from tessera.swarm.sandbox.sandbox import Sandbox
-from tessera.swarm.workspace.workspaces import Workspaces
-
-
-def prepared(project, sandbox=None, **settings):
-    repository = Repository(project.path, real_runtime())
-    opened = Sandbox.open(config.Sandbox(backend="bubblewrap", **(sandbox or {})), print)
-    workspaces = Workspaces(repository, config.Workspace(**settings), print, opened)
-    worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]
-    workspaces.prepare(worktree)
-    return workspaces, worktree
-
-
-def script(path, text):
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(f"#!/bin/sh\n{text}\n")
-    path.chmod(0o755)
+from tests.swarm.sandbox_worktrees import prepared, script
 
 
 @pytest.mark.external

@@ -24,9 +24,9 @@ from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.swarm.workspace.workspaces import Workspaces
 from tests.support.waiting import until
 from tests.swarm.project import Project
+from tests.swarm.sandbox_base import base  # noqa: F401
+from tests.swarm.sandbox_commands import DAEMON, backend, policy_for, start
 from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS, is_unlocked
-from tests.swarm.test_sandbox import base  # noqa: F401
-from tests.swarm.test_sandbox_backends import DAEMON, backend, policy_for, start
 
 pytestmark = pytest.mark.external
 

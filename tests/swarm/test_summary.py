@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
-from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -25,47 +24,9 @@ from tessera.worker import Release, Report, reports
 from tests.swarm.cli_runner import InProcess, advice_in
 from tests.swarm.project import Project
 from tests.swarm.reports import report_lines
+from tests.swarm.task_states import Scenario
 
-QUEUES = ("work", "work.landing")
 MANY = 10_000 if os.environ.get("TESSERA_LONG") == "1" else 1_100  # more than one page
-
-
-class Scenario:
-    """Puts tasks into each state that agents and landers can leave them in."""
-
-    def __init__(self, store: tessera.Tessera) -> None:
-        self.store = store
-        for queue in QUEUES:
-            store.define_queue(queue, max_attempts=1)
-
-    def add(self, task_id: str, **fields: Any) -> None:
-        self.store.enqueue(queue="work", kind="task", brief={}, task_id=task_id, title=task_id, **fields)
-
-    def claim(self, task_id: str) -> tuple[str, int]:
-        lease = self.store.claim(self.store.task(task_id).queue, "w")
-        assert lease.task_id == task_id
-        return task_id, lease.fencing_token
-
-    def succeed(self, task_id: str, output: object) -> None:
-        self.store.submit(*self.claim(task_id), output, f"done:{task_id}")
-
-    def fail(self, task_id: str) -> None:
-        self.store.submit(*self.claim(task_id), None, f"failed:{task_id}", ok=False, error="it broke")
-
-    def finish(self, task_id: str, commit: str = "abc") -> str:
-        """Finish a task with a branch, and return the id of its landing."""
-        landing_tasks.enqueue_landing(self.store, "work", task_id, task_id, [])
-        self.succeed(task_id, {"branch": "b", "commit": commit})
-        return landing_tasks.landing_id(task_id)
-
-    def land(self, landing_id: str) -> None:
-        self.succeed(landing_id, {"landed": "abc", "into": "main", "branch": "b"})
-
-    def block(self, task_id: str) -> None:
-        lease = self.claim(task_id)
-        question = f"blocked: {task_id}\nthe disk is full\nTessera keeps trying"
-        self.store.ask(*lease, question, purpose="problem", subject={"kind": "setup"})
-        self.store.release(*lease, delay_seconds=3_600)
 
 
 def test_the_views_of_a_dead_task_suggest_redo(project: Project, cli: InProcess) -> None:

@@ -20,7 +20,7 @@ from tessera.swarm.supervisor.waiting import PeopleWatch
 from tests.swarm.cli_runner import advice_in
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import *  # noqa: F403
-from tests.swarm.test_summary import Scenario
+from tests.swarm.task_states import Scenario
 
 pytestmark = pytest.mark.costly
 INTERNAL = re.compile(r"land:\w|again\d|\.landing|\.forge|agent-limits")

@@ -6,93 +6,28 @@ import os
 import shutil
 import signal
 import socket
-import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.core.system.child_process import ChildProcess
 from tessera.swarm import blockers
 from tessera.swarm.config import Workspace
-from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import ports, strays
 from tessera.swarm.processes.launcher import OUTPUT_BYTES_MAX
-from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.swarm.workspace.workspaces import SetupFailed
 from tessera.wake.system.processes import started
 from tessera.worker import Stopped
 from tests.support.waiting import until
 from tests.swarm.project import Project
+from tests.swarm.worktree_factory import DAEMON, WorktreeFactory
 
 pytestmark = pytest.mark.costly
-
-
-# Starts a process in its own session and prints its id.
-DAEMON = (
-    f"{sys.executable} -S -c 'import subprocess;"
-    ' print(subprocess.Popen(["sleep", "600"], start_new_session=True).pid)\''
-)
-
-
-class WorktreeFactory:
-    """A project's repository, with helpers that create and prepare worktrees."""
-
-    def __init__(self, project: Project) -> None:
-        self.project = project
-        self.repository = Repository(project.path, real_runtime())
-        self.log = project.path.parent / "log"
-        self.log.touch()
-        self.warnings: list[str] = []
-        self.configure()
-
-    def configure(self, **settings: Any) -> None:
-        self.workspaces = Workspaces(self.repository, Workspace(**settings), self.warnings.append)
-
-    def add(self, name: str = "a") -> Worktree:
-        return self.repository.worktrees.begin(name, 1, self.repository.local_target())[0]
-
-    def prepared(self, name: str = "a", **env: str) -> Worktree:
-        worktree = self.add(name)
-        self.workspaces.prepare(worktree, env=env)
-        return worktree
-
-    def run(self, worktree: Worktree, command: str) -> str:
-        result = self.workspaces.launcher(worktree).run(command, timeout=500)
-        assert result.ok, result.output
-        return result.output
-
-    def remove(self, worktree: Worktree) -> list[str]:
-        """Remove a worktree, and return the files that its branch changes."""
-        branch = worktree.branch()
-        self.workspaces.remove(worktree, "Work")
-        assert not worktree.path.exists()
-        return self.repository.clone.git.changed_files(self.repository.local_target(), str(branch))
-
-    def logged(self) -> list[str]:
-        return self.log.read_text().splitlines()
-
-    def prepare_in_another_process(self, worktree: Worktree) -> int:
-        """Prepare a worktree in a process that then exits, and return its exit code."""
-        script = (
-            "import msgspec, pathlib, sys\n"
-            "from tessera.swarm.workspace.workspaces import Repository, Workspace, Workspaces\n"
-            "from tessera.core.runtime import real_runtime\n"
-            "repository = Repository(pathlib.Path.cwd(), real_runtime())\n"
-            "workspaces = Workspaces(repository, msgspec.json.decode(sys.argv[1], type=Workspace), print)\n"
-            "workspaces.prepare(repository.worktrees.find(sys.argv[2]))"
-        )
-        settings = msgspec.json.encode(self.workspaces.settings).decode()
-        with ChildProcess(
-            [sys.executable, "-c", script, settings, worktree.name], cwd=self.project.path
-        ) as other:
-            assert other.wait()
-            return other.reap()
 
 
 @pytest.fixture

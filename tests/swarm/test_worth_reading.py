@@ -7,21 +7,19 @@ from unittest import mock
 
 import pytest
 
-from tessera.core.credentials.redaction import Redactor
-from tessera.features.user_tasks.stored import Excerpt
 from tessera.swarm.gates import excerpts
 from tessera.swarm.gates.excerpts import CHANGES, CONFIGURES, REMOVES, SKIPS
-from tessera.swarm.gates.inspection import Inspection
-from tessera.swarm.git.command import Git, GitKilled
+from tessera.swarm.git.command import GitKilled
 from tessera.swarm.landing.merge_queue import MergeQueue
 from tests.swarm.forge_swarm import ForgeSwarm
 from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.forges.team import Team
+from tests.swarm.gate_edits import GO, JAVA, JS, KEY, PY, RUBY, RUST, TOKEN
+from tests.swarm.gate_excerpts import read
+from tests.swarm.gate_questions import answer
 from tests.swarm.landings import finish, land, outcome
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
-from tests.swarm.test_gate_rules import GO, JAVA, JS, KEY, PY, RUBY, RUST, TOKEN, sides
-from tests.swarm.test_gates import answer
 
 pytestmark = pytest.mark.costly
 
@@ -32,16 +30,6 @@ UPDATED = {
     "place": "test_a.py (test_add)",
     "lines": "-    assert add(1, 2) == 3\n+    assert add(1, 2) == 4",
 }
-
-
-def read(project: Project, files: dict[str, str]) -> tuple[Excerpt, ...]:
-    """Commit both sides of the edits in `files`, and return the excerpts of their difference."""
-    for side in (0, 1):
-        for path, text in files.items():
-            project.write(path, sides(text)[side])
-        project.git("add", *files)
-        project.git("commit", "-m", "Edit", *files)
-    return excerpts.between(Inspection(Git(project.path / ".git"), Redactor()), "main^", "main", Redactor())
 
 
 def test_what_is_worth_reading(project: Project) -> None:

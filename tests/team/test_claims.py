@@ -8,14 +8,20 @@ import pytest
 from tessera.core.errors import ScopeDenied
 from tessera.core.names import REFLEXES
 from tessera.library import Tessera
-from tests.team.test_joined import HOUR, enqueue, holder, ignores, machine, store  # noqa: F401
+from tests.team.claim_history import ERROR, TASK, add, entries, fail
+from tests.team.joined_agents import (  # noqa: F401
+    HOUR,
+    enqueue,
+    holder,
+    ignores,
+    machine,
+    store,
+)
 
 # ruff: noqa: F811
 
 pytestmark = pytest.mark.costly
-TASK = "Rotate the signing keys of the payments service"
 SIMILAR = "Rotate the signing keys of the billing service"
-ERROR = "The vault is sealed"
 
 
 @pytest.fixture
@@ -27,28 +33,8 @@ def held(lease):
     return {name: lease[name] for name in ("task_id", "fencing_token")}
 
 
-def entries(lease, name="failures"):
-    found = re.search(
-        rf"<untrusted-{name}>\n(.*)\n</untrusted-{name}>", "".join(lease.get("notes", [])), re.DOTALL
-    )
-    return [json.loads(line) for line in found[1].splitlines()] if found else []
-
-
 def reasons(agent):
     return [each["reason"] for each in entries(agent.call("claim")["lease"])]
-
-
-def add(store, words=TASK, task_id="t", **fields):
-    store.enqueue(queue="q", kind="task", brief={"do": words, **fields}, task_id=task_id)
-
-
-def fail(store, error=ERROR, output=None, *, retry=False):
-    """Fail the next task. With `retry`, it is ready again immediately."""
-    lease = store.claim("q", "w")
-    key = f"{lease.task_id}:{lease.attempts}"
-    store.submit(lease.task_id, lease.fencing_token, output, key, ok=False, error=error, retry=retry)
-    if retry:
-        store.edit_tasks([lease.task_id], delay_seconds=0)
 
 
 def split(store, numbers):

@@ -9,9 +9,9 @@ from mcp import Client, StdioServerParameters
 from mcp.client.stdio import stdio_client
 
 import tessera
-from tests.mcp.test_remaining_work import url  # noqa: F401
+from tests.mcp.store_urls import url  # noqa: F401
 from tests.service.running import serving
-from tests.team.test_claims import ERROR, TASK, add, entries, fail
+from tests.team.claim_history import ERROR, TASK, add, entries, fail
 
 pytestmark = pytest.mark.costly
 

@@ -13,7 +13,12 @@ from mcp.client.stdio import stdio_client
 import tessera
 from tessera.core.purposes import FOR_PERSON, Purpose
 from tests.service.running import serving
-from tests.team.test_joined import enqueue, ignores, machine, store  # noqa: F401
+from tests.team.joined_agents import (  # noqa: F401
+    enqueue,
+    ignores,
+    machine,
+    store,
+)
 
 # ruff: noqa: F811
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from tessera.team.delegation import new_tasks, sender
-from tests.team.test_joined import HOUR, coarse, enqueue, holder, ignores, machine, outcome, store, works  # noqa: F401
+from tests.team.joined_agents import HOUR, coarse, enqueue, holder, ignores, machine, outcome, store, works  # noqa: F401
 
 # ruff: noqa: F811
 

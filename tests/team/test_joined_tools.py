@@ -9,7 +9,7 @@ from mcp import Client, StdioServerParameters
 from mcp.client.stdio import stdio_client
 
 import tessera
-from tests.mcp.test_remaining_work import url  # noqa: F401
+from tests.mcp.store_urls import url  # noqa: F401
 from tests.service.running import serving
 
 

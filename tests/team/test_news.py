@@ -2,7 +2,16 @@
 
 import pytest
 
-from tests.team.test_joined import HOUR, enqueue, holder, ignores, machine, outcome, store, works  # noqa: F401
+from tests.team.joined_agents import (  # noqa: F401
+    HOUR,
+    enqueue,
+    holder,
+    ignores,
+    machine,
+    outcome,
+    store,
+    works,
+)
 
 # ruff: noqa: F811
 

@@ -19,7 +19,7 @@ from tessera.wake.reporting.presence import Member, Presence, Process
 from tessera.wake.sessions import codex
 from tessera.wake.system.processes import started
 from tests.wake.conftest import daemon, until  # noqa: F401
-from tests.wake.test_sessions import received, start_session  # noqa: F401
+from tests.wake.fake_sessions import received, start_session  # noqa: F401
 
 # ruff: noqa: F811 - the fixtures are imported
 pytestmark = pytest.mark.costly

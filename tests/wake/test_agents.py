@@ -19,7 +19,7 @@ from tessera.wake.errors import InvalidRequest, NotFound
 from tessera.wake.message_text import frame
 from tessera.wake.reporting import ack_files, install_hooks
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
-from tests.wake.test_tmux import attach, body_of
+from tests.wake.tmux_panes import attach, body_of
 
 FAKE_CODEX = """#!{python}
 import json, sys

@@ -18,7 +18,7 @@ from tessera.wake.errors import BodyTooLarge, Storage
 from tessera.wake.paths import run_directory, state_directory
 from tests.support.raw_sql import open_sqlite
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
-from tests.wake.test_tmux import attach, until_deferred
+from tests.wake.tmux_panes import attach, until_deferred
 
 ROOT = Path(__file__).parents[2]
 

@@ -15,7 +15,7 @@ import pytest
 
 from tessera.wake.errors import Unavailable
 from tests.wake.conftest import Daemon, Tmux, until
-from tests.wake.test_tmux import attach
+from tests.wake.tmux_panes import attach
 
 
 def send_raw(daemon: Daemon, data: bytes) -> list[dict]:

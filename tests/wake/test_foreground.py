@@ -11,8 +11,8 @@ import pytest
 
 from tessera.wake.errors import WakeError
 from tests.wake.conftest import Daemon, Tmux, until
-from tests.wake.test_pty import Terminal
-from tests.wake.test_tmux import attach
+from tests.wake.pseudo_terminal import Terminal
+from tests.wake.tmux_panes import attach
 
 pytestmark = pytest.mark.slow
 

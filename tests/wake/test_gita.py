@@ -15,6 +15,7 @@ from tessera.wake.errors import AmbiguousRepo, InvalidRequest, UnknownRepo
 from tessera.wake.gita.gita_registry import Registry, registry_path
 from tests.support.git_repositories import git, new_repository, new_submodule, new_worktree
 from tests.wake.conftest import WakeHarness, repositories
+from tests.wake.gita_repositories import git_repository
 
 
 def gita(home: Path, *words: str) -> None:
@@ -25,11 +26,6 @@ def gita(home: Path, *words: str) -> None:
         capture_output=True,
         env=os.environ | {"GITA_PROJECT_HOME": str(home), "PYTHONWARNINGS": "ignore"},
     )
-
-
-def git_repository(path: Path, *options: str) -> Path:
-    subprocess.run(["git", "init", "-q", *options, str(path)], check=True)
-    return path
 
 
 @pytest.mark.parametrize("name", ["plain", "with space", "com,ma", "Gr\u00f6\u00dfe", 'quo"te'])

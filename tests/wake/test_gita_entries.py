@@ -13,7 +13,7 @@ from tessera.core.runtime import real_runtime
 from tessera.wake.errors import InvalidRequest
 from tessera.wake.gita.gita_entries import with_repository, without_repository
 from tessera.wake.gita.gita_registry import Registry
-from tests.wake.test_gita import git_repository
+from tests.wake.gita_repositories import git_repository
 
 
 @pytest.fixture

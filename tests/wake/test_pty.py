@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import pty
 import signal
-import struct
 import subprocess
 import sys
-import termios
 from collections.abc import Iterator
 from typing import Any
 
@@ -21,62 +18,14 @@ from tessera.wake import states
 from tessera.wake.message_text import frame
 from tessera.wake.terminals.keyboard import REMEMBERED_MAX, Ended
 from tessera.wake.terminals.terminal_screen import Display
-from tests.wake.conftest import HERE, Agent, Daemon, Log, until
-from tests.wake.test_tmux import body_of, until_deferred
+from tests.wake.conftest import Agent, Daemon, until
+from tests.wake.pseudo_terminal import Terminal
+from tests.wake.tmux_panes import body_of, until_deferred
 
 pytestmark = pytest.mark.external  # pyavt has no wheels for the newest Python
 
 
 ID = "m_0123456789abcdef"
-
-
-class Terminal:
-    """A pseudo-terminal in which `tessera wake run` runs `composer.py` or another command."""
-
-    def __init__(
-        self, daemon: Daemon, *options: str, wake: tuple[str, ...] = (), command: tuple[str, ...] = ()
-    ) -> None:
-        self.log = Log(daemon.directory / "pty.log")
-        self.shown = b""
-        self.master, slave = pty.openpty()
-        command = command or (
-            sys.executable,
-            str(HERE / "composer.py"),
-            "--log",
-            str(self.log.path),
-            *options,
-        )
-        fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 40, 120, 0, 0))
-        words = ("run", "--repo", "api", "--ack-mode", "injected", *wake, "--", *command)
-        self.process = daemon.fork(
-            *words,
-            stdin=slave,
-            stdout=slave,
-            stderr=slave,
-            start_new_session=True,
-        )
-        os.close(slave)
-        os.set_blocking(self.master, False)
-        self.until(lambda: self.shown, "the program to start")
-
-    def read(self) -> None:
-        """Read all pending terminal output."""
-        try:
-            while data := os.read(self.master, 65_536):
-                self.shown += data
-        except OSError:
-            pass
-
-    def type(self, keys: bytes) -> None:
-        os.write(self.master, keys)
-
-    def until(self, condition: Any, what: str) -> Any:
-        return until(lambda: self.read() or condition(), what)
-
-    def close(self) -> None:
-        self.process.kill()
-        self.process.wait()
-        os.close(self.master)
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ import pytest
 
 from tessera.wake import delay_reasons, states
 from tests.wake.conftest import Daemon, until
-from tests.wake.test_tmux import until_deferred
+from tests.wake.tmux_panes import until_deferred
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ import pytest
 
 from tessera.wake.errors import Unavailable
 from tests.wake.conftest import HERE, Daemon, Log, Tmux, until
-from tests.wake.test_pty import Terminal
+from tests.wake.pseudo_terminal import Terminal
 
 pytestmark = pytest.mark.slow
 

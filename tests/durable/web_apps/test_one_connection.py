@@ -18,7 +18,7 @@ from tessera.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFo
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pool import Busy, Use
 from tessera.testing_postgres import database
-from tests.durable.test_app_transaction import ASYNCHRONOUS, AWKWARD, DJANGO, SYNCHRONOUS, outputs
+from tests.durable.app_connections import ASYNCHRONOUS, AWKWARD, DJANGO, SYNCHRONOUS, outputs
 from tests.support.last_release import released_source
 from tests.support.waiting import until
 

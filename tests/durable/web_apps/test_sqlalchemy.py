@@ -9,7 +9,7 @@ from sqlalchemy.orm import Session
 
 import tessera
 from tessera.testing import capture_tasks
-from tests.durable.test_app_transaction import async_engine_of, declared, engine_of
+from tests.durable.app_connections import async_engine_of, declared, engine_of
 from tests.durable.web_apps.projects import copy_from_guide, run
 
 JOBS = """

@@ -14,10 +14,10 @@ from tessera.storage.transfer_tables import tables
 from tessera.testing import World
 from tests.features.erasure.tenants import Tenant, rows_with
 from tests.support import raw_sql
+from tests.support.engines import ENGINES
 
 GONE = "qzxerasedqzx"
 KEPT = "wvykeptwvy"
-ENGINES = ["sqlite", *(pytest.param(name, marks=pytest.mark.external) for name in ("postgres", "d1"))]
 
 
 @pytest.fixture

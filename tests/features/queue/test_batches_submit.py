@@ -12,30 +12,13 @@ from tessera.core.errors import REGISTRY, TesseraError
 from tessera.features.queue.models import Receipt
 from tessera.library import Tessera
 from tessera.testing import World, temporary_store
+from tests.features.queue.submit_batches import leased, outcome, words
 from tests.support.harness import LAPSE, SETTINGS, StoreHarness
 from tests.support.long_runs import cases
 from tests.support.refusals import refused
 from tests.support.tables import Tables, tables
 
 KIB = 1 << 10
-
-
-def leased(store: Tessera, number: int, **fields: Any) -> list[str]:
-    """Enqueue and lease tasks in `q`, each with token 1."""
-    tasks = store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}, **fields}] * number)
-    leases = store.claim_batch("q", "w", number)
-    assert sorted(lease.task_id for lease in leases) == sorted(tasks)
-    return tasks
-
-
-def outcome(task_id: str, key: str | None = None, **fields: Any) -> dict[str, Any]:
-    """Build a submit with token 1."""
-    return {"task_id": task_id, "fencing_token": 1, "idempotency_key": key or f"k-{task_id}", **fields}
-
-
-def words(results: list[Receipt | TesseraError]) -> list[str]:
-    """Summarize each result as its error code or the task's new state."""
-    return [one.code if isinstance(one, TesseraError) else one.state for one in results]
 
 
 def test_each_stands_alone(store: Tessera, world: World) -> None:

@@ -6,26 +6,12 @@ from collections import Counter
 
 import pytest
 
-from tessera.features.queue.models import Lease, Queues
+from tessera.features.queue.models import Queues
 from tessera.mcp.tool_catalog import catalog
 from tessera.testing import World
+from tests.features.queue.crash_suspects import add, fill
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
-
-
-def fill(harness: StoreHarness, worker: str = "w", slots: int = 16) -> list[Lease]:
-    """Claim as a new worker does: first one task, then batches."""
-    harness.store.announce_worker(worker, ["q"], slots)
-    held: list[Lease] = []
-    while len(held) < slots and (
-        more := harness.store.claim_batch("q", worker, min(100, len(held) + 1, slots - len(held)))
-    ):
-        held += more
-    return held
-
-
-def add(harness: StoreHarness, count: int, **fields: object) -> None:
-    harness.store.enqueue_batch([{"queue": "q", "kind": "k", "brief": {}, **fields}] * count)
 
 
 @pytest.mark.parametrize("uses", [[], ["api"]])

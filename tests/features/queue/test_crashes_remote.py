@@ -11,6 +11,7 @@ import pytest
 import tessera
 from tessera.testing import World
 from tests.features.queue import test_claimable, test_crashes, test_reclaim
+from tests.features.queue.crash_suspects import add, fill
 from tests.support.harness import LAPSE, StoreHarness
 from tests.system.cloudflare.databases import Databases
 
@@ -67,8 +68,8 @@ def test_clearing(harness: StoreHarness, world: World) -> None:
 
 def test_concurrent_claims_take_one_suspect(harness: StoreHarness, world: World) -> None:
     harness.store.define_queue("q", max_attempts=2)
-    test_crashes.add(harness, 8)
-    test_crashes.fill(harness)
+    add(harness, 8)
+    fill(harness)
     world.pass_seconds(LAPSE)
     harness.store.reap()
     with ThreadPoolExecutor(8) as pool:

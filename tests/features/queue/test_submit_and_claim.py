@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from tessera.library import Tessera
 from tessera.testing import World
-from tests.features.queue.test_batches_submit import leased, outcome, words
+from tests.features.queue.submit_batches import leased, outcome, words
 from tests.support.harness import LAPSE, SETTINGS, StoreHarness
 from tests.support.refusals import refused
 

@@ -6,7 +6,7 @@ import tessera
 from tessera.features.search import scan, shortlist
 from tests.features.lite.workspace_helpers import agents_key, put, set_up_workspace, won
 from tests.features.search.scene import ANSWERS, FILLER, end_next, fill, finish
-from tests.mcp.test_remaining_work import url  # noqa: F401
+from tests.mcp.store_urls import url  # noqa: F401
 from tests.support.refusals import refused
 
 pytestmark = pytest.mark.costly

@@ -15,8 +15,8 @@ import tessera
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.times.timestamps import rfc3339
 from tessera.testing import World
+from tests.features.statistics.recounting import catch_up, small_pages  # noqa: F401
 from tests.features.statistics.scenario import Workload
-from tests.features.statistics.test_recount import catch_up, small_pages  # noqa: F401
 from tests.features.upkeep.migration_helpers import SimulatedCrash
 from tests.support.raw_sql import open_sqlite
 from tests.system.released.fixtures import HERE

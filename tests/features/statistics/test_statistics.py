@@ -13,7 +13,7 @@ from tessera.cli.main import main
 from tessera.core.limits import DAY_SECONDS
 from tessera.features.statistics import rollup, selection
 from tessera.features.statistics.tally import OTHER_WORKERS
-from tests.features.statistics.test_recount import catch_up
+from tests.features.statistics.recounting import catch_up
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.raw_sql import open_sqlite
 from tests.support.refusals import refused, unchanged

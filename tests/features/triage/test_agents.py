@@ -8,7 +8,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.features.triage.agent_list import AgentList
 from tessera.models import AgentView
 from tests.features.erasure.conftest import url  # noqa: F401
-from tests.features.erasure.test_markers import ENGINES
+from tests.support.engines import ENGINES
 from tests.support.refusals import refused
 
 

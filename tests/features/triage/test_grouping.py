@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import random
 import string
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -19,9 +17,7 @@ from tessera.core.failures.causes import (
     truncate_error,
 )
 from tessera.core.limits import ERROR_BYTES_MAX
-
-CORPUS: dict[str, list[str]] = json.loads(Path(__file__).with_name("corpus.json").read_text())["errors"]
-LOG = "".join(f"step {number} done\n" for number in range(700))
+from tests.features.triage.error_corpus import CORPUS, LOG
 
 
 @pytest.mark.parametrize("name", CORPUS)

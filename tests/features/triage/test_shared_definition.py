@@ -18,7 +18,7 @@ from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.program import Program
 from tests.features.alerts.polling import fail_with
 from tests.features.alerts.rules import poll_once
-from tests.features.triage.test_grouping import CORPUS, LOG
+from tests.features.triage.error_corpus import CORPUS, LOG
 
 SAME = [*CORPUS["anthropic 429"], *CORPUS["anthropic 429"][:2]]
 DIFFERENT = [f"API Error: {status}" for status in (429, 500, 401, 502, 529)]

@@ -10,8 +10,11 @@ import tessera
 from tessera.core.failures.causes import cause_of, error_summary
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
 from tessera.features.queue.state.titles import of_beginning
+from tests.features.triage.single_attempts import one_attempt  # noqa: F401
 from tests.support.harness import LAPSE, StoreHarness
 from tests.support.refusals import refused
+
+# ruff: noqa: F811 - the imported fixture is an argument of the tests
 
 UNKNOWN_CHANGE = "c_0063f8c1a2b3c4d0a1b2c3d"
 
@@ -28,14 +31,6 @@ def dead_task(
 def ids(found: tessera.models.FoundTasks) -> list[str]:
     """Return the task ids of a page."""
     return [task.task_id for task in found.tasks]
-
-
-@pytest.fixture
-def one_attempt(harness: StoreHarness) -> StoreHarness:
-    """A harness whose queues `q` and `other` give up at the first failure."""
-    for name in ("q", "other"):
-        harness.queue(name, max_attempts=1)
-    return harness
 
 
 def test_finds_tasks_by_each_filter(one_attempt: StoreHarness) -> None:

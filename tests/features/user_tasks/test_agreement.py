@@ -21,7 +21,7 @@ from tessera.swarm import blockers
 from tessera.swarm.dependencies.task_status import is_success
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.supervisor import reported
-from tests.features.user_tasks.test_board import read
+from tests.features.user_tasks.board_queries import read
 from tests.support.swarm_store import SampleSwarm, fill
 from tests.swarm.reports import report_lines
 

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from tessera.features.access.grants import OWNER
 from tessera.features.queue.models import TaskRef
 from tessera.features.queue.reading import dashboard_queries
 from tessera.features.user_tasks import cards, details, loading
@@ -15,12 +12,8 @@ from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
 from tessera.testing import World
 from tests.features.alerts.rules import poll_once
+from tests.features.user_tasks.board_queries import read
 from tests.support.swarm_store import SampleSwarm, fill
-
-
-def read(store: Tessera, operation: Any, request: Any) -> Any:
-    """Run one of the web UI's queries as the store's owner."""
-    return store._transport._engine.read(operation, OWNER, request)
 
 
 def stages(store: Tessera, queue: str | None = None) -> dict[str, list[str]]:

@@ -10,30 +10,19 @@ import pytest
 
 import tessera
 from tessera.core.errors import NotFound
-from tessera.features.access.grants import OWNER, Caller
-from tessera.features.access.guard import Guarded
-from tessera.features.queue.models import TaskRef
+from tessera.features.access.grants import Caller
 from tessera.features.workflows import details, members
 from tessera.features.workflows.details import AskHistory
 from tessera.features.workflows.folding import fold, levels
-from tessera.features.workflows.members import Member, Workflow
+from tessera.features.workflows.members import Member
 from tessera.service.pages.drawing import timeline
 from tessera.service.pages.drawing.time_axis import TimeAxis
 from tessera.service.pages.drawing.workflow_graph import draw
 from tessera.testing import World
+from tests.features.workflows.workflow_queries import read, workflow
 from tests.support.harness import StoreHarness
 
 DAY = 86_400
-
-
-def read(harness: StoreHarness, query: Any, request: Any, caller: Caller = OWNER) -> Any:
-    """Run one of the web UI's queries."""
-    return harness.store._transport._engine.read(Guarded(query, None), caller, request)
-
-
-def workflow(harness: StoreHarness, task_id: str, caller: Caller = OWNER) -> Workflow:
-    """Load a task's workflow."""
-    return read(harness, members.workflow, TaskRef(task_id=task_id), caller)
 
 
 def member(kind: str = "k", parent: Member | None = None, after: Any = (), state: str = "done") -> Member:

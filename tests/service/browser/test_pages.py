@@ -13,7 +13,7 @@ from playwright.sync_api import Page, expect
 import tessera
 from tests.service.browser.conftest import VARIANTS, WAIT_MS, show_as, sign_in, violations, visit
 from tests.service.browser.sample import DEATHS
-from tests.service.pages.test_sign_in_links import run
+from tests.service.pages.sign_in_command import run
 from tests.service.pages.ui_client import parked
 from tests.service.running import RunningService
 from tests.support.long_runs import cases

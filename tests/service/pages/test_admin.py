@@ -3,31 +3,13 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable
-from typing import Any
 
 import pytest
 
 import tessera
-from tests.service.pages.ui_client import UiClient
+from tests.service.pages.ended_tasks import fail, submit
+from tests.service.pages.ui_client import UiClient, UiClientFactory
 from tests.service.running import RunningService
-
-UiClientFactory = Callable[..., UiClient]
-
-
-def submit(service: RunningService, lease: dict[str, Any], **fields: Any) -> None:
-    """Submit a result for a lease."""
-    body = {"task_id": lease["task_id"], "fencing_token": lease["fencing_token"], **fields}
-    key = f"{lease['task_id']}-{lease['fencing_token']}"
-    reply = service.post("/v1/tasks/submit", body, headers={"idempotency-key": key})
-    assert reply.status == 200, reply.body
-
-
-def fail(service: RunningService, queue: str, error: str, **fields: Any) -> str:
-    """Create a dead task with the given error, in a queue that allows one attempt."""
-    task_id = service.enqueue(queue, **fields)
-    submit(service, service.claim(queue).json, ok=False, error=error)
-    return task_id
 
 
 def test_a_non_admin_key_is_read_only(service: RunningService, ui_client: UiClientFactory) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 import tessera
 from tessera.core.system import machine_id
-from tests.service.pages.test_charts import table
+from tests.service.pages.page_parts import table
 from tests.service.running import serving
 
 pytestmark = pytest.mark.costly

@@ -1,7 +1,7 @@
 """Step inputs, reruns, budgets, streams and token limits in the web UI."""
 
 import tessera
-from tests.service.pages.test_workflow import links
+from tests.service.pages.page_parts import links
 
 
 def test_a_step_shows_its_input_and_runs_again(service, queue, ui_client):

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import html
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
@@ -16,10 +15,10 @@ from tessera.core.runtime import real_runtime
 from tessera.service.pages.drawing.palette import Palette
 from tessera.service.pages.periods import DAY, HOUR, MINUTE, between, requested, stamp
 from tessera.service.pages.templates_rendering import HERE, figure
-from tests.service.pages.ui_client import UiClient
+from tests.service.pages.page_parts import table
+from tests.service.pages.ui_client import UiClient, UiClientFactory
 from tests.service.running import RunningService, serving
 
-UiClientFactory = Callable[..., UiClient]
 NOW = real_runtime().now_us() // 1_000_000
 OUTAGE = (NOW // DAY - 5) * DAY + 14 * HOUR
 MARKUP = "<img src=x>"
@@ -73,23 +72,6 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningService
 def ui(service: RunningService, ui_client: UiClientFactory) -> UiClient:
     """Sign in as an admin."""
     return ui_client(service.admin, "/admin")
-
-
-def table(ui: UiClient, path: str, label: str) -> list[list[str]]:
-    """Return a table's rows: the first link of each, then the text of its cells."""
-    response = ui.http.get(path)
-    assert response.status_code == 200, response.text
-    body = response.text.split(f'role="region" aria-label="{label}"')[1].split("</tbody>")[0]
-    return [
-        [
-            html.unescape(next(iter(re.findall(r'href="([^"]*)"', row)), "")),
-            *(
-                html.unescape(re.sub(r"<[^>]*>", "", cell)).strip()
-                for cell in re.findall(r"<t[hd]\b[^>]*>(.*?)</t[hd]>", row, re.DOTALL)
-            ),
-        ]
-        for row in body.split("<tbody>")[1].split("<tr")[1:]
-    ]
 
 
 @pytest.mark.parametrize("within", ["7d", "30d"])

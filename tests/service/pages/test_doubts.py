@@ -3,7 +3,7 @@
 import pytest
 
 import tessera
-from tests.service.pages.test_workflow import links
+from tests.service.pages.page_parts import links
 
 pytestmark = pytest.mark.costly
 

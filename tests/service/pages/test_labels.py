@@ -1,7 +1,7 @@
 """Labels and their budgets in the web UI."""
 
 import tessera
-from tests.service.pages.test_workflow import links
+from tests.service.pages.page_parts import links
 from tests.service.pages.ui_client import parked
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 import tessera
-from tests.service.pages.test_admin import UiClientFactory, fail
+from tests.service.pages.ended_tasks import fail
+from tests.service.pages.ui_client import UiClientFactory
 from tests.service.running import RunningService
 
 

@@ -15,7 +15,7 @@ import pytest
 from tessera.core.errors import InvalidRequest
 from tessera.durable.validation.values import schema_of
 from tessera.features.queue.parking import input_schema, schema_text
-from tests.service.pages.test_work import answer
+from tests.service.pages.answers import answer
 from tests.service.pages.ui_client import Page, UiClient, parked
 from tests.service.running import RunningService
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tessera
-from tests.service.pages.test_admin import fail, submit
+from tests.service.pages.ended_tasks import fail, submit
 from tests.service.running import BackgroundCall
 from tests.system.durable.invoices import Invoices
 

@@ -7,7 +7,7 @@ import pytest
 
 import tessera
 from tests.features.search.scene import fill
-from tests.service.pages.test_workflow import links
+from tests.service.pages.page_parts import links
 
 
 @pytest.mark.costly

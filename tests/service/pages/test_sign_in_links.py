@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
+from click.testing import CliRunner
 
 import tessera
 from tessera.cli.access.sign_in import sign_in
@@ -21,15 +21,10 @@ from tessera.features.access import sign_in_links
 from tessera.features.access.sign_in_links import Recipient, Redemption
 from tessera.service.pages.access import local_peers
 from tessera.testing import World
+from tests.service.pages.sign_in_command import run
 from tests.service.pages.ui_client import UiClient, parked
 from tests.service.running import HOST, SERVE, RunningService
 from tests.support.waiting import until
-
-
-def run(service: RunningService, *words: str) -> Result:
-    """Run `tessera sign-in` for the service."""
-    where = ["--store", str(service.store), "--url", f"http://{HOST}:{service.port}"]
-    return CliRunner().invoke(sign_in, [*words, *where])
 
 
 def test_link_signs_in_once_and_reuses_one_revocable_key(

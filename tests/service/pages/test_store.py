@@ -10,7 +10,7 @@ import tessera
 from tessera.features.access import sign_in_links
 from tessera.features.data.browsing import BUCKETS_SEARCHED_MAX
 from tests.service.pages.every_page import STORED, paths, routes
-from tests.service.pages.test_workflow import links
+from tests.service.pages.page_parts import links
 
 ROOT = "/admin/store"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.service.pages.test_admin import submit
+from tests.service.pages.ended_tasks import submit
 
 
 def test_the_task_page_shows_the_end_of_all_transcripts(service, ui_client):

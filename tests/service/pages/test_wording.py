@@ -7,8 +7,8 @@ import re
 import tessera
 from tessera.service.pages.drawing.time_axis import span
 from tessera.service.pages.templates_rendering import plural
-from tests.service.pages.test_admin import UiClientFactory, fail
-from tests.service.pages.ui_client import Page, parked
+from tests.service.pages.ended_tasks import fail
+from tests.service.pages.ui_client import Page, UiClientFactory, parked
 from tests.service.running import RunningService
 
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from conformance.receipts import receipt as receipt_of
+from tests.service.pages.answers import answer
 from tests.service.pages.ui_client import Page, UiClient, parked
 from tests.service.running import RunningService
 
@@ -30,15 +31,6 @@ def field(page: Page, label: str) -> str:
     properties = sorted(SCHEMA["properties"])
     assert label in properties
     return f"field-{properties.index(label)}"
-
-
-def answer(service: RunningService, task_id: str) -> Any:
-    """Return the answer as it appears on the task's next lease."""
-    state = service.get(f"/v1/tasks/{task_id}").json
-    assert state["state"] == "ready"
-    lease = service.claim(state["queue"]).json
-    assert lease["task_id"] == task_id
-    return lease["inputs"][-1]["input"]
 
 
 def test_a_parked_task_shows_its_reason(

@@ -9,7 +9,8 @@ import pytest
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tests.service.pages.test_charts import UiClientFactory, table
+from tests.service.pages.page_parts import table
+from tests.service.pages.ui_client import UiClientFactory
 from tests.service.running import RunningService, serving
 
 

@@ -8,18 +8,14 @@ from collections.abc import Callable
 import pytest
 
 import tessera
-from tests.service.pages.ui_client import Page, UiClient
+from tests.service.pages.page_parts import links
+from tests.service.pages.ui_client import UiClient
 from tests.service.running import RunningService
 
 UiClientFactory = Callable[..., UiClient]
 PATCH = (
     "diff --git a/a.py b/a.py\nindex 1..2 100644\n--- a/a.py\n+++ b/a.py\n@@ -1 +1 @@\n-old\n+<b>new</b>\n"
 )
-
-
-def links(page: Page) -> list[str]:
-    """Return the addresses that a page links to."""
-    return [str(given["href"]) for given in page.named("a")]
 
 
 @pytest.mark.costly

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from html.parser import HTMLParser
 from typing import Any
 
@@ -104,3 +105,6 @@ def parked(service: RunningService, queue: str, reason: str = "may I?", **extra:
     reply = service.post("/v1/tasks/park", park, key=key)
     assert reply.status == 200, reply.body
     return task_id
+
+
+UiClientFactory = Callable[..., UiClient]

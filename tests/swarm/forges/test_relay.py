@@ -9,11 +9,10 @@ import pytest
 
 from tessera.swarm.forges.model import ForgeUnavailable
 from tessera.swarm.runners.prompts import issue_messages
+from tests.swarm.forges.issue_source import LABEL, QUEUE
+from tests.swarm.forges.issue_threads import Thread
 from tests.swarm.forges.proxy import LossyProxy
-from tests.swarm.forges.test_conversation import Thread, thread  # noqa: F401
-from tests.swarm.forges.test_issues import LABEL, QUEUE
 
-# ruff: noqa: F811
 pytestmark = pytest.mark.costly
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.plans import doubts, preview, reading, tasks
+from tessera.swarm.plans import preview, reading, tasks
+from tests.swarm.plans.plan_reading import instructions, read
 
 STEPS = "- [{0}] **Step 1: Add a failing test**\n- [{0}] **Step 2: Implement it**\n"
 CURSOR = """\
@@ -61,20 +62,6 @@ ROADMAP = """\
 ### Phase 2: API
 **Depends on**: Phase 1
 """
-
-
-def read(text, name="plan.md", format=None):
-    """Return the titles of a plan's tasks, each followed by `<` and the titles of those it waits for."""
-    planned = tasks.of(doubts.settled(reading.parse(text, name, format)), "q")
-    titles = {task.task_id: task.item.title for task in planned}
-    return [
-        "<".join([task.item.title, *sorted(titles[name] for name in task.request.get("depends_on", ()))])
-        for task in planned
-    ]
-
-
-def instructions(text):
-    return [task.request["brief"]["do"] for task in tasks.of(reading.parse(text, "plan.md"), "q")]
 
 
 @pytest.mark.parametrize(

@@ -9,9 +9,6 @@ import pytest
 
 from tessera.swarm.dependencies import task_status
 from tessera.swarm.plans import identity, ticking
-from tests.swarm.plans.test_storing import lists  # noqa: F401
-
-# ruff: noqa: F811
 
 RELEASED = json.loads(Path(__file__).with_name("tasks-3f1cb8f7.json").read_text())
 SECTIONS = RELEASED["sections"]["text"]

@@ -2,23 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm.plans import preview, tasks
-from tessera.swarm.plans.model import DONE, DROPPED, Item, Place, Plan
-
-
-def plan_of(*items: Item, **fields: Any) -> Plan:
-    for line, one in enumerate(items, 1):
-        one.place = Place("plan.md", line)
-    return Plan("test", list(items), **fields)
-
-
-def item(title: str, *after: Item | str, **fields: Any) -> Item:
-    return Item(Place("", 0), title, after=list(after), **fields)
+from tessera.swarm.plans.model import DONE, DROPPED, Item, Plan
+from tests.swarm.plans.sample_plans import item, phases, plan_of
 
 
 def waits(plan: Plan) -> list[str]:
@@ -29,13 +18,6 @@ def waits(plan: Plan) -> list[str]:
         " ".join([f"{task.item.title}:", *map(titles.__getitem__, task.request.get("depends_on", ()))])
         for task in planned
     ]
-
-
-def phases(size: int) -> Plan:
-    first = item("First", is_group=True)
-    second = item("Second", first, is_group=True)
-    earlier, later = ([item(f"Step {n}", parent=phase) for n in range(size)] for phase in (first, second))
-    return plan_of(first, *earlier, second, *later)
 
 
 def test_order_follows_dependencies_and_then_priorities() -> None:

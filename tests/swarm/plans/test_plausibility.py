@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from tessera.core.errors import InvalidRequest
 from tessera.swarm.plans import graph, identity, preview, reading, tasks, ticking
-from tests.swarm.plans.test_agent_plans import instructions, read
-from tests.swarm.plans.test_graph import item, plan_of
+from tests.swarm.plans.plan_reading import instructions, read
+from tests.swarm.plans.sample_plans import item, plan_of
 
 DATABASE = "- [ ] Choose a library\n- [ ] Design the schema\n- [ ] Implement it\n- [ ] Update the tests\n"
 PANEL = "* Add a panel\nThe panel can:\n1. Rename a room\n2. Lock a room\n* Add sounds\n"

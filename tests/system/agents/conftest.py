@@ -10,6 +10,7 @@ import pytest
 
 from tests.system.agents.homes import PROGRAMS, Home
 from tests.system.agents.model import Model
+from tests.system.agents.own_homes import own_home  # noqa: F401
 from tests.system.agents.scripts import say
 from tests.system.agents.terminals import Terminal
 

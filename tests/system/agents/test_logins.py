@@ -12,8 +12,8 @@ from tessera.swarm.runners.launching.program_logins import LOCK
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps, say
-from tests.system.agents.test_sandbox import shell
 from tests.system.agents.token_server import FILES, TokenServer
+from tests.system.agents.tool_calls import shell
 from tests.system.agents.waiting import until
 
 # The user's own sessions of Codex and opencode take no lock, and do not refresh this early.

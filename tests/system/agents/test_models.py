@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 
 import pytest
@@ -10,16 +9,10 @@ import pytest
 import tessera
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
+from tests.system.agents.model_names import MODELS, SECOND_OPENCODE_MODEL
 from tests.system.agents.scripts import say
 
 IS_LONG = os.environ.get("TESSERA_LONG") == "1"
-SECOND_OPENCODE_MODEL = json.dumps({"provider": {"scripted": {"models": {"second": {}}}}})
-# For each program: the `model` setting, and how the model's name in a request starts.
-MODELS = {
-    "claude": ("haiku", "claude-haiku-"),
-    "codex": ("gpt-5.5", "gpt-5.5"),
-    "opencode": ("scripted/second", "second"),
-}
 
 
 @pytest.mark.parametrize("program", MODELS if IS_LONG else ["codex"])  # test_sandbox.py covers the others

@@ -9,9 +9,9 @@ import pytest
 
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
+from tests.system.agents.own_homes import PROGRAMS
 from tests.system.agents.scripts import Say, Script, Steps, say
-from tests.system.agents.test_questions import run, write
-from tests.system.agents.test_sandbox import PROGRAMS, shell
+from tests.system.agents.tool_calls import run, shell, write
 from tests.system.agents.wire import Request
 
 PLAN = "# Greetings\n\n- [ ] Add the module id=a alone=path:src\n- [ ] Document it id=b after=a\n"

@@ -13,6 +13,7 @@ import tessera
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Script, Steps
+from tests.system.agents.tool_calls import run, write
 from tests.system.agents.waiting import until
 from tests.system.agents.wire import Request
 
@@ -35,22 +36,6 @@ def outside() -> Iterator[Path]:
     """A directory that is not in /tmp, where Codex writes without asking."""
     with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
         yield Path(directory)
-
-
-def run(program: str, command: str) -> Call:
-    if program == "codex":  # it asks only in order to leave its own sandbox
-        why = {"sandbox_permissions": "require_escalated", "justification": "It is needed."}
-        return Call("exec_command", {"cmd": command, **why})
-    return Call("Bash" if program == "claude" else "bash", {"command": command, "description": "Run"})
-
-
-def write(program: str, path: str) -> Call:
-    if program == "codex":
-        patch = f"*** Begin Patch\n*** Add File: {path}\n+text\n*** End Patch"
-        return Call("exec_command", {"cmd": f"apply_patch <<'EOF'\n{patch}\nEOF"})
-    if program == "claude":
-        return Call("Write", {"file_path": path, "content": "text\n"})
-    return Call("write", {"filePath": path, "content": "text\n"})
 
 
 def assert_recorded(store: tessera.Tessera, task_id: str) -> None:

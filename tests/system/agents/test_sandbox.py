@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
 from contextlib import suppress
 
 import pytest
@@ -13,16 +12,16 @@ import tessera
 from tessera.swarm.blockers import NEEDS_ANSWER
 from tests.support.long_runs import LONG
 from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS
-from tests.system.agents import ordinary_user, project_settings, test_models
+from tests.system.agents import model_names, ordinary_user, project_settings
 from tests.system.agents.homes import Home
-from tests.system.agents.model import Model
+from tests.system.agents.own_homes import PROGRAMS
 from tests.system.agents.scripts import Call, Say, Script, Steps, say
+from tests.system.agents.tool_calls import shell
 from tests.system.agents.waiting import until
 from tests.system.agents.wire import Request
 
-PROGRAMS = ("claude", "codex", "opencode")
 USERS = ("current", "ordinary")
-MODELS = test_models.MODELS | {"codex": ("scripted", "scripted")}  # with its own, Codex defers MCP tools
+MODELS = model_names.MODELS | {"codex": ("scripted", "scripted")}  # with its own, Codex defers MCP tools
 SETTINGS = """\
 {agents}
 [landing]
@@ -47,24 +46,6 @@ if LONG:
     SANDBOXES += [("current", "bubblewrap", "none"), *((user, "bubblewrap", "open") for user in USERS)]
     SANDBOXES += [(user, "landlock", "open") for user in USERS]
     SANDBOXES += [("ordinary", "sandbox-runtime", "none")]
-
-
-@pytest.fixture
-def own_home(model: Model) -> Iterator[Home]:
-    """A home with a first commit, which shares nothing with other tests."""
-    home = Home(model)
-    home.env["TESSERA_PORT"] = "0"
-    home.write(".gitconfig", "[user]\nname = User\nemail = user@example.org\n")
-    home.run("git", "commit", "--allow-empty", "-m", "Start")
-    yield home
-    home.close()
-
-
-def shell(program: str, command: str) -> Call:
-    """Return the call of a program's shell tool."""
-    if program == "codex":
-        return Call("exec_command", {"cmd": command, "yield_time_ms": 30_000})
-    return Call("Bash" if program == "claude" else "bash", {"command": command, "description": "Run it"})
 
 
 def edit(program: str, path: str, text: str) -> Call:
@@ -115,7 +96,7 @@ def test_tasks_land_without_questions(
     home.model.script_for = script_for
     project_settings.add(home)
     home.configure("api/.claude/settings.local.json", sandbox={"enabled": True})
-    home.env["OPENCODE_CONFIG_CONTENT"] = test_models.SECOND_OPENCODE_MODEL
+    home.env["OPENCODE_CONFIG_CONTENT"] = model_names.SECOND_OPENCODE_MODEL
     home.env["PATH"] += f":{RUNTIME_PROGRAMS}"
     home.env["GH_TOKEN"] = "a-dummy-secret"
     agents = "".join(

@@ -18,7 +18,7 @@ import tessera
 from tests.support import long_runs
 from tests.system.agents.homes import ROOT, Home
 from tests.system.agents.scripts import Call, Refuse, Say, Script, Steps
-from tests.system.agents.test_sandbox import own_home, shell  # noqa: F401 - a fixture
+from tests.system.agents.tool_calls import shell
 from tests.system.agents.waiting import TIMEOUT_SECONDS, until
 from tests.system.agents.wire import Request
 
@@ -103,7 +103,7 @@ def kill(swarm: subprocess.Popen[bytes], victim: str, rng: random.Random) -> Non
 
 @long_runs.cases("engine", "sqlite", "postgres")
 def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
-    own_home: Home,  # noqa: F811
+    own_home: Home,
     engine: str,
     request: pytest.FixtureRequest,
 ) -> None:
@@ -171,7 +171,7 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
 
 @pytest.mark.slow  # `swarm/test_calls.py` covers follow-ups with the scripted agent
 @pytest.mark.parametrize("program", ["claude", "codex"])
-def test_follow_ups_and_corrections_resume_the_conversation(own_home: Home, program: str) -> None:  # noqa: F811
+def test_follow_ups_and_corrections_resume_the_conversation(own_home: Home, program: str) -> None:
     """Each request is charged once, and a read-only call sees earlier work but leaves nothing."""
     home = own_home
     model = own_home.model

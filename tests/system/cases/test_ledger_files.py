@@ -19,10 +19,10 @@ from tessera.messages.json_rows import Partial, Since
 from tessera.messages.json_rows import Unavailable as NoLedger
 from tessera.testing import DEATH, World
 from tests.messages.catalog_helpers import ALICE, BOB, CAROL, AgentFiles, load, run
+from tests.messages.crash_points import POINTS, crashing_runtime
 from tests.messages.damage_cases import edit_document, row
 from tests.messages.fake_os import FailingOs, SimulatedCrash
-from tests.messages.test_crashes import POINTS, crashing_runtime
-from tests.messages.test_races import PROCESSES, SENDS, collect_output, start_senders
+from tests.messages.senders import PROCESSES, SENDS, collect_output, start_senders
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from tessera.wake.limits import LEASE_MS
 from tests.support.raw_sql import open_sqlite
 from tests.system.cases.races import LONG
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
-from tests.wake.test_patience import WrappedTerminal
-from tests.wake.test_tmux import attach
+from tests.wake.tmux_panes import attach
+from tests.wake.wrapped_terminal import WrappedTerminal
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from tessera.wake.errors import InvalidRequest
 from tessera.wake.message_text import sanitise
 from tessera.wake.storage import deliveries
 from tests.wake.conftest import HERE, Daemon, Log, Tmux, WakeHarness, until
-from tests.wake.test_tmux import attach, body_of, until_deferred
+from tests.wake.tmux_panes import attach, body_of, until_deferred
 
 pytestmark = pytest.mark.slow
 

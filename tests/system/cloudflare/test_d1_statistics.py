@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tessera.features.statistics import rollup
-from tests.features.statistics.test_recount import check_moving_claimed_tasks, check_workload
+from tests.features.statistics.recounting import check_moving_claimed_tasks, check_workload
 from tests.system.cloudflare.databases import SECRET, Databases
 
 pytestmark = pytest.mark.slow

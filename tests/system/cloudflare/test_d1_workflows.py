@@ -9,7 +9,7 @@ import pytest
 import tessera
 from tessera.features.workflows import details
 from tessera.testing import World
-from tests.features.workflows.test_workflows import read, workflow
+from tests.features.workflows.workflow_queries import read, workflow
 from tests.service.pages.every_page import check_lifetime, signed_in
 from tests.service.pages.retried_tasks import check_counts
 from tests.support.harness import StoreHarness

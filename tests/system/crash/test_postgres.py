@@ -13,14 +13,9 @@ from pathlib import Path
 import pytest
 
 from tessera.testing import die_at
+from tests.system.crash.baseline import DAMAGED, assert_no_acknowledged_write_lost, baseline_run, final_state
 from tests.system.crash.invariants import assert_consistent
 from tests.system.crash.scenario import Scenario
-from tests.system.crash.test_crash import (
-    DAMAGED,
-    assert_no_acknowledged_write_lost,
-    baseline_run,
-    final_state,
-)
 
 pytestmark = pytest.mark.empty_database
 

@@ -19,7 +19,7 @@ from tests.system.deploy.first_use import (
     run_the_pipeline,
 )
 from tests.system.deploy.host import DEPLOY, Host, documented, status_of
-from tests.system.deploy.test_dockerfile import IMAGE
+from tests.system.deploy.image import IMAGE
 
 pytestmark = pytest.mark.external
 

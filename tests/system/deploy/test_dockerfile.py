@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shlex
 import shutil
 import subprocess
@@ -13,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.limits import DATABASE_WAIT_SECONDS_MAX, STOP_SECONDS_MAX
-from tests.cli.test_service_links import service_links
+from tests.cli.service_links import service_links
 from tests.system.deploy.first_use import (
     PIPELINE,
     browse,
@@ -22,12 +21,10 @@ from tests.system.deploy.first_use import (
     key_in,
     run_the_pipeline,
 )
-from tests.system.deploy.host import DEPLOY, ROOT, Host, documented, status_of, values_of
+from tests.system.deploy.host import ROOT, Host, documented, status_of, values_of
+from tests.system.deploy.image import IMAGE
 
 pytestmark = [pytest.mark.empty_database, pytest.mark.external]
-
-
-IMAGE = dict(re.findall(r"(?m)^([A-Z]+) (.*)", (DEPLOY / "Dockerfile").read_text().replace("\\\n", "")))
 
 
 def test_the_recipe_serves_every_client_and_keeps_its_data(host: Host) -> None:

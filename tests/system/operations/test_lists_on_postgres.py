@@ -11,6 +11,7 @@ import tessera
 from tessera.testing import World
 from tests.features.handover import test_handover as handover
 from tests.features.triage import test_triage as triage
+from tests.features.triage.single_attempts import one_attempt  # noqa: F401
 from tests.features.user_tasks import test_board as board
 from tests.support.harness import StoreHarness
 
@@ -28,7 +29,6 @@ test_pages_of_notes_and_questions = handover.test_pages_and_events
 test_the_short_list = handover.test_the_short_list
 test_the_swarm_board = board.test_the_board_agrees_with_the_summary_and_keeps_swarms_apart
 test_blocked_tasks_ask_nothing = board.test_a_task_that_another_blocks_asks_no_question
-one_attempt = triage.one_attempt
 
 
 @pytest.fixture

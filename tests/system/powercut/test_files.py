@@ -17,9 +17,7 @@ from tests.support.long_runs import LONG
 from tests.support.raw_sql import open_sqlite
 from tests.system.crash.files import assert_files_consistent
 from tests.system.powercut.disk import DiskTrace
-from tests.system.powercut.test_power_cut import trace
 
-__all__ = ["trace"]
 CUTS = 60 if LONG else 16
 
 

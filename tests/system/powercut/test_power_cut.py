@@ -6,7 +6,6 @@ import asyncio
 import os
 import random
 import threading
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -28,21 +27,11 @@ from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.surface import SURFACE
 from tests.support.long_runs import cases
 from tests.support.raw_sql import open_sqlite
-from tests.system.powercut.disk import DiskTrace, RecordingVFS
+from tests.system.powercut.disk import DiskTrace
 
 LONG = "TESSERA_LONG" in os.environ
 CUTS = 2_000 if LONG else 30
 OPERATIONS = {name: row.run() for name, row in SURFACE.items()}
-
-
-@pytest.fixture
-def trace(monkeypatch: pytest.MonkeyPatch) -> Iterator[DiskTrace]:
-    """A trace of the disk activity, recorded until the test restores the default VFS."""
-    trace = DiskTrace()
-    disk = RecordingVFS(trace)
-    monkeypatch.setattr(wal, "fdatasync", disk.fdatasync)
-    yield trace
-    disk.unregister()
 
 
 def cut_everywhere(trace: DiskTrace, directory: Path) -> None:

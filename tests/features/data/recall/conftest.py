@@ -3,6 +3,7 @@
 import pytest
 
 import tessera
+from tests.features.data.recall.indexed_texts import indexed_store  # noqa: F401
 from tests.support.store_fixtures import harness, new_store  # noqa: F401
 from tests.system.cloudflare.databases import Databases
 

@@ -11,6 +11,7 @@ import tessera
 from tessera.testing import World
 from tests.features.data.recall import test_match_reflex as reflexes
 from tests.features.data.recall import test_search_nouns as nouns
+from tests.features.data.recall.indexed_texts import ASKED, TEXTS, refs
 from tests.support.harness import StoreHarness
 
 test_result_summary = nouns.test_result_summary
@@ -24,7 +25,6 @@ test_keys_are_searchable = nouns.test_keys_are_searchable
 test_binary_files_are_found_by_key = nouns.test_binary_files_are_found_by_key
 test_any_text_is_a_query = nouns.test_any_text_is_a_query
 test_a_text_is_found_by_any_of_its_words = nouns.test_a_text_is_found_by_any_of_its_words
-indexed_store = nouns.indexed_store
 
 test_an_exact_match = reflexes.test_an_exact_match
 test_a_fuzzy_match = reflexes.test_a_fuzzy_match
@@ -53,7 +53,7 @@ def harness(dsn: str) -> Iterator[StoreHarness]:
 
 def test_words_of_any_language(harness: StoreHarness) -> None:
     """A query in one language finds only the text in that language."""
-    for name, text in nouns.TEXTS.items():
+    for name, text in TEXTS.items():
         harness.store.put_record("texts", name, {"body": text})
-    for query, found in nouns.ASKED:
-        assert nouns.refs(harness.store, query) == [f"texts/{found}"], query
+    for query, found in ASKED:
+        assert refs(harness.store, query) == [f"texts/{found}"], query

@@ -5,7 +5,7 @@ import pytest
 
 import tessera
 from benchmarks.recipients import TASK, claim_steps
-from tests.storage.test_postgres_cached_plans import OTHERS
+from tests.storage.server_state import OTHERS
 from tests.support.waiting import until
 
 

@@ -6,30 +6,13 @@ far as it can, and then takes its next lock. If that lock is not free, the two w
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-
-import psycopg
 
 import tessera
 from tessera.testing import World
-from tests.support.waiting import until
+from tests.features.queue.limits.lock_interleaving import USAGE, run_between
 
 GROUP = "select from task_groups for no key update nowait"
-USAGE = """select from limit_states where resource = '{}'
-  and queue = (select queue from queues where name = '{}') for no key update nowait"""
-WAITERS = "select from pg_locks where not granted and pg_backend_pid() = any (pg_blocking_pids(pid))"
-
-
-def run_between(dsn: str, first: str, operation: Callable[[], object], second: str) -> None:
-    """Run an operation between two locks of another transaction. Raise if the second lock is taken."""
-    with ThreadPoolExecutor(1) as pool, psycopg.connect(dsn) as other:
-        assert other.execute(first.encode()).rowcount == 1
-        running = pool.submit(operation)
-        until(lambda: running.done() or other.execute(WAITERS).rowcount)
-        assert other.execute(second.encode()).rowcount == 1
-    running.result()
 
 
 def test_a_release_with_a_pause_locks_in_the_order_of_a_claim(dsn: str, world: World) -> None:

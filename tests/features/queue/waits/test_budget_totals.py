@@ -14,8 +14,7 @@ from tessera.core.limits import DAY_SECONDS
 from tessera.testing import World
 from tests.features.queue.waits.conftest import REMOTE
 from tests.features.queue.waits.family import Family
-from tests.features.queue.waits.test_budgets import remove_tasks, spend
-from tests.features.queue.waits.test_labels import lease_for
+from tests.features.queue.waits.spending import lease_for, remove_tasks, spend
 from tests.support import raw_sql
 from tests.support.waiting import until
 from tests.system.model.engines import Postgres, Sqlite

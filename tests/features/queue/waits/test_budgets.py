@@ -9,15 +9,10 @@ from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.testing import temporary_store
 from tests.features.queue.waits.family import Family
+from tests.features.queue.waits.spending import remove_tasks, spend
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 from tests.support.tables import tables
-
-
-def spend(family: Family, usd: float, lease=None) -> None:
-    lease = lease or family.lease
-    cost = {"key": family.world.runtime().new_id("c"), "cost_usd": usd, "input_tokens": 10}
-    family.store.record_costs(lease.task_id, lease.fencing_token, [cost])
 
 
 def may_spend(family: Family, **settings) -> bool:
@@ -35,16 +30,6 @@ def answer(family: Family, value="allow") -> None:
 def ask_for_task(family: Family, lease, budget) -> None:
     request = request_for_more(budget)
     family.worker.park(lease.task_id, lease.fencing_token, "More?", purpose="budget", subject=request.subject)
-
-
-def remove_tasks(family: Family) -> None:
-    family.store.cancel(family.id, "stop")
-    newer = Family(family.store, family.world, f"{family.queue}-newer")
-    spend(newer, 1)
-    newer.submit(newer.lease)  # the newest rows are never removed
-    family.store.set_retention("tasks", family.queue, 0)
-    family.store.remove_expired()
-    assert family.store.tasks(family.queue).tasks == []
 
 
 def test_rejections(harness: StoreHarness) -> None:

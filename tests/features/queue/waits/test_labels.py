@@ -12,15 +12,9 @@ from tessera.core.operations.paging import all_pages
 from tessera.errors import Forbidden, InvalidRequest
 from tessera.testing import World, temporary_store
 from tests.features.queue.waits.family import Family
-from tests.features.queue.waits.test_budgets import remove_tasks, spend
+from tests.features.queue.waits.spending import lease_for, remove_tasks, spend
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
-
-
-def lease_for(family: Family, value: str):
-    """Lease a new task with a label whose key is the queue's name, so that tests can share a store."""
-    family.store.enqueue(queue=family.queue, kind="run", brief={}, labels={family.queue: value})
-    return family.claim("run")
 
 
 def starts(family: Family, lease) -> bool:

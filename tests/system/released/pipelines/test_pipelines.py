@@ -9,11 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.system.released.fixtures import load_dump, unpack
+from tests.system.released.pipelines.archives import ARCHIVES
 
 pytestmark = pytest.mark.empty_database
-
-
-ARCHIVES = {path.name.removesuffix(".tar.xz"): path for path in Path(__file__).parent.glob("*.tar.xz")}
 
 
 @pytest.mark.costly

@@ -12,6 +12,7 @@ from conformance.bench import together
 from conformance.test_t30_limits import most_leased, work
 from tessera.testing import World
 from tests.features.queue.limits.operations import test_limits as limits
+from tests.features.queue.limits.operations.chance import Chance
 from tests.features.schedules import test_schedules as schedules
 from tests.support.harness import StoreHarness
 
@@ -36,7 +37,7 @@ def harness(dsn: str) -> Iterator[StoreHarness]:
 
 def test_nothing_waits_in_vain(harness: StoreHarness) -> None:
     """Run many seeded random workloads."""
-    limits.Chance(harness.store, harness.world.pass_seconds, 0).live(200)
+    Chance(harness.store, harness.world.pass_seconds, 0).live(200)
 
 
 def test_limits_hold_at_several_nodes(dsn: str) -> None:
