@@ -13,7 +13,7 @@ three optional files adapt it, matching statements by name:
 - `statements_postgres.sql` and `statements_d1.sql` replace a statement on that database.
 - `locks_postgres.sql` holds SQL that locks the rows which a query is about to read.
 
-A subpackage's `fragments.sql` names conditions that several of its statements include, as `{name}`.
+A feature's `fragments.sql` names SQL that any statement can include, as `{name}` or `{name(argument)}`.
 
 `{TaskFacts}` stands for the fields of that row type (see `row_fields.py`).
 
@@ -73,6 +73,7 @@ _NAME = re.compile(r"-- name: (\w+)\n")  # without `^`, which would make every c
 _ROW = re.compile(r"^-- row: (\w+)\n", re.MULTILINE)
 _REMEMBERED = re.compile(r"^-- remembered until: ([\w, ]+)\n", re.MULTILINE)
 _AS_ROWS = re.compile(r"^-- rows: as arrays\n", re.MULTILINE)
+_FRAGMENT = re.compile(r"\{([a-z_]+)(?:\((.*?)\))?\}")
 _PARAMETER = re.compile(r"(?<![:\w]):([a-z_]\w*)")
 
 Bind = Callable[[dict[str, object]], tuple[object, ...]]
@@ -178,6 +179,16 @@ def stores() -> Mapping[str, Statement]:
     return load()
 
 
+def fragment(name: str, argument: str) -> str:
+    """Return the SQL of a fragment, with `argument` in place of each `$1`."""
+    return _sql(_fragments()[name].text).replace("$1", argument)
+
+
+@cache
+def _fragments() -> dict[str, Block]:
+    return _blocks(FEATURES, PACKAGE, "fragments")
+
+
 def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Block]:
     """Read `<stem>.sql` in each subpackage named in `features`. Return the SQL by statement name."""
     blocks: dict[str, Block] = {}
@@ -186,9 +197,6 @@ def _blocks(features: Iterable[str], package: Path, stem: str) -> dict[str, Bloc
         if not path.exists():
             continue
         source = path.read_text(encoding="utf-8")
-        fragments = {} if stem == "fragments" else _blocks([feature], package, "fragments")
-        for name, fragment in fragments.items():
-            source = source.replace(f"{{{name}}}", _sql(fragment.text))
         _, *parts = _NAME.split(source)
         for name, text in zip(parts[::2], parts[1::2], strict=True):
             if name in blocks:
@@ -216,7 +224,7 @@ def _expanded(block: Block) -> str:
 
 def _sql(text: str) -> str:
     lines = (line.strip() for line in text.splitlines() if line and not line.startswith("--"))
-    return " ".join(lines).rstrip("; ")
+    return _FRAGMENT.sub(lambda found: fragment(*found.groups("")), " ".join(lines).rstrip("; "))
 
 
 def _statement(name: str, block: Block, dialect: Dialect) -> Statement:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -15,6 +16,8 @@ from tessera.features.access.grants import Caller
 from tessera.features.access.models import ApprovalBody, KeyGrant
 from tessera.features.access.rows import KeyRow, KeyValidityRow
 from tessera.storage.port import Transaction
+
+VIEW_SUFFIX: Final = ".view"  # also in `fragments.sql`
 
 
 def digest(secret: str) -> str:
@@ -41,7 +44,7 @@ def stored_form(secret: str, grant: ApprovalBody) -> tuple[str, ApprovalBody]:
     if VIEW not in grant.scopes:
         return digest(secret), grant
     others = [scope for scope in grant.scopes if scope != VIEW]
-    return f"{digest(secret)}.view", replace(grant, scopes=others)
+    return digest(secret) + VIEW_SUFFIX, replace(grant, scopes=others)
 
 
 def grant_of(key: KeyRow) -> ApprovalBody:

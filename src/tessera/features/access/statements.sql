@@ -2,21 +2,21 @@
 -- row: KeyRow
 -- Find an API key by the hash of its secret. `key_lookup.stored_form` explains the suffix.
 select key_id, name, grant_json, created_at, expires_at, revoked_at,
-  case when key_sha256 like '%.view' then 1 else 0 end as is_view
-from keys where key_sha256 in (:key_sha256, :key_sha256 || '.view');
+  {is_view_key(key_sha256)} as is_view
+from keys where key_sha256 in (:key_sha256, {view_key_hash(:key_sha256)});
 
 -- name: key_named
 -- row: KeyRow
 -- Find an API key by its id.
 select key_id, name, grant_json, created_at, expires_at, revoked_at,
-  case when key_sha256 like '%.view' then 1 else 0 end as is_view
+  {is_view_key(key_sha256)} as is_view
 from keys where key_id = :key_id;
 
 -- name: keys_page
 -- row: KeyRow
 -- List API keys, oldest first. Their ids sort by creation time.
 select key_id, name, grant_json, created_at, expires_at, revoked_at,
-  case when key_sha256 like '%.view' then 1 else 0 end as is_view
+  {is_view_key(key_sha256)} as is_view
 from keys
 where key_id > :after order by key_id limit :limit;
 
@@ -57,7 +57,7 @@ delete from approvals where approval_sha256 > :prefix and expires_at <= :now;
 -- row: KeyRow
 -- Find the key that a user's sign-in links act as, if it stays valid until the given time.
 select key_id, name, grant_json, created_at, expires_at, revoked_at,
-  case when key_sha256 like '%.view' then 1 else 0 end as is_view
+  {is_view_key(key_sha256)} as is_view
 from keys
 where key_sha256 > 'link' and name = :name and grant_json = :grant_json and revoked_at is null and expires_at > :until
 order by key_sha256 limit 1;
@@ -108,7 +108,7 @@ select * from workspaces where workspace_id = :workspace_id;
 -- name: unstored_ui_session
 -- row: UiSessionRow
 -- Describe a session of an API key, as if it were stored.
-select key_id, name, grant_json, created_at, expires_at, revoked_at, case when key_sha256 like '%.view' then 1 else 0 end as is_view,
+select key_id, name, grant_json, created_at, expires_at, revoked_at, {is_view_key(key_sha256)} as is_view,
   key_sha256, :cookie_sha256::text as cookie_sha256, :prefix_sha256::text as prefix_sha256
 from keys where key_id = :key_id;
 
@@ -116,7 +116,7 @@ from keys where key_id = :key_id;
 -- row: UiSessionRow
 -- Find the unexpired sessions whose cookies have the hashes in a JSON array.
 select k.key_id, k.name, k.grant_json, k.created_at, k.expires_at, k.revoked_at,
-  case when k.key_sha256 like '%.view' then 1 else 0 end as is_view, k.key_sha256, s.cookie_sha256, s.prefix_sha256
+  {is_view_key(k.key_sha256)} as is_view, k.key_sha256, s.cookie_sha256, s.prefix_sha256
 from ui_sessions s join keys k on k.key_id = s.key_id
 where s.cookie_sha256 in (select value from json_each(:hashes)) and s.expires_at > :now;
 

@@ -115,7 +115,7 @@ update events set data = :data where seq = :seq and data = :before;
 -- Find the tasks, schedules and undelivered inbox rows of a queue.
 select (select ready + leased + waiting + done + dead + cancelled from counts where queue = :queue) as tasks,
   (select min(name) from schedules where queue = :queue) as schedule,
-  (select count(*) from inbox where (action is not null or problem like 'needs %') and payload ->> 'queue' = :name) as inbox;
+  (select count(*) from inbox where {is_pending_in_inbox} and payload ->> 'queue' = :name) as inbox;
 
 -- name: count_dead_ends_of_queue
 -- row: Scalar
@@ -160,7 +160,7 @@ union select task_id from (
 union select task_id from (
   select distinct task_id from removed_owners where owner in (select value from json_each(:owners)) limit :limit) removed
 union select task_id from (
-  select task_id from events where data like '{"from_step":%' and data ->> 'rerun_of' in (select value from json_each(:task_ids))
+  select task_id from events where {is_rerun(data)} and data ->> 'rerun_of' in (select value from json_each(:task_ids))
   limit :limit) reruns;
 
 -- name: dependents_of_erased
@@ -192,7 +192,7 @@ delete from removed_owners where task_id in texts(:task_ids);
 
 -- name: clear_event_text
 -- Clear the names of mailboxes and steps in the events of the given tasks (a JSON array of ids).
-update events set data = null where ((type = 52 and data is not null) or data like '{"from_step":%')
+update events set data = null where {event_has_text}
   and task_id in texts(:task_ids);
 
 -- name: remove_idle_group

@@ -26,7 +26,7 @@ delete from object_heads where (bucket, key) in (select cast(:bucket as bigint),
 -- Find the tasks, schedules and undelivered inbox rows of a queue.
 select (select ready + leased + waiting + done + dead + cancelled from counts where queue = :queue) as tasks,
   (select min(name) from schedules where queue = :queue) as schedule,
-  (select count(*) from inbox where (action is not null or problem like 'needs %') and replace(payload, '\u0000', '\u0020')::json ->> 'queue' = :name) as inbox;
+  (select count(*) from inbox where {is_pending_in_inbox} and replace(payload, '\u0000', '\u0020')::json ->> 'queue' = :name) as inbox;
 
 -- name: exclude_other_transactions
 -- Wait for the transactions that may have read a queue's row, and hold back new ones until the commit. Each reads
@@ -49,7 +49,7 @@ union select task_id from (
 union select task_id from (
   select distinct task_id from removed_owners where owner = any (array(select json_array_elements_text(cast(:owners as json)))) limit :limit) removed
 union select task_id from (
-  select task_id from events where data like '{"from_step":%' and split_part(data, '"', -2) = any (array(select json_array_elements_text(cast(:task_ids as json))))
+  select task_id from events where {is_rerun(data)} and split_part(data, '"', -2) = any (array(select json_array_elements_text(cast(:task_ids as json))))
   limit :limit) reruns;
 
 -- name: dependents_of_erased

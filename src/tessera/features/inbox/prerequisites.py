@@ -24,7 +24,7 @@ from tessera.features.queue.define_queue import define_queue
 from tessera.features.queue.models import DefineQueue
 from tessera.storage.port import Transaction
 
-_PREFIX: Final = "needs "  # the statements look for it too
+_PREFIX: Final = "needs "  # also in `fragments.sql`
 
 
 class Prerequisites(Struct, frozen=True, omit_defaults=True):

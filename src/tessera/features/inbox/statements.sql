@@ -1,12 +1,12 @@
 -- name: inbox_start
 -- row: Scalar
 -- Get the number of the first row that needs an action, or null. See prerequisites.py for 'needs'.
-select (select number from inbox where (action is not null or problem like 'needs %') order by number limit 1) as value;
+select (select number from inbox where {is_pending_in_inbox} order by number limit 1) as value;
 
 -- name: inbox_end
 -- row: Scalar
 -- Get the number of the last row that needs an action, or null.
-select (select number from inbox where (action is not null or problem like 'needs %') order by number desc limit 1) as value;
+select (select number from inbox where {is_pending_in_inbox} order by number desc limit 1) as value;
 
 -- name: inbox_page
 -- row: InboxRow
@@ -14,7 +14,7 @@ select (select number from inbox where (action is not null or problem like 'need
 select number, task_id, payload, key_id, created_at, coalesce(action, 'enqueue') as action, problem from (
   select number, task_id, payload, key_id, created_at, action, problem,
     sum(length(cast(payload as blob))) over (order by number) - length(cast(payload as blob)) as bytes_before
-  from inbox where (action is not null or problem like 'needs %') order by number limit :limit) i
+  from inbox where {is_pending_in_inbox} order by number limit :limit) i
 where bytes_before < :bytes order by number;
 
 -- name: add_inbox_row

@@ -274,7 +274,7 @@ with recursive blocked (serial, parent, lane) as (
 )
 select l.kind, l.effect, coalesce(c.blocked, 0) as blocked,
   (select count(*) from (select 1 from tasks t where t.lane = l.lane and t.state in (0, 2)
-     and instr(coalesce(t.uses, ''), '"~ *') = 0 and t.serial not in (select serial from blocked) limit :limit) u) as upcoming
+     and {has_no_recipient(coalesce(t.uses, ''))} and t.serial not in (select serial from blocked) limit :limit) u) as upcoming
 from lanes l left join (select lane, count(*) as blocked from blocked group by lane) c on c.lane = l.lane
 where l.queue = :queue;
 

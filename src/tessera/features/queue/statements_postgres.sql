@@ -352,10 +352,10 @@ with recursive blocked (serial, parent, lane, uses) as (
 )
 select l.kind, l.effect, coalesce(c.blocked, 0) as blocked,
   (select count(*) from (select from tasks t where t.lane = l.lane and t.state in (0, 2)
-     and strpos(coalesce(t.uses, ''), '"~ *') = 0
+     and {has_no_recipient(coalesce(t.uses, ''))}
      limit coalesce(c.unaddressed, 0) + :limit) u) - coalesce(c.unaddressed, 0) as upcoming
 from lanes l left join (
-  select lane, count(*) as blocked, count(*) filter (where strpos(coalesce(uses, ''), '"~ *') = 0) as unaddressed
+  select lane, count(*) as blocked, count(*) filter (where {has_no_recipient(coalesce(uses, ''))}) as unaddressed
   from blocked group by lane) c on c.lane = l.lane
 where l.queue = :queue;
 

@@ -357,11 +357,11 @@ delete from budgets where budget in (
     with recursive removed as (select t.task_id, t.budget from json_each(:serials) j cross join tasks t on t.serial = j.value),
     paths (budget) as (
       select budget from removed
-      union select rtrim(rtrim(budget, replace(budget, '/', '')), '/') from paths where budget like '%/%')
+      union select {parent_budget(budget)} from paths where {is_nested_budget(budget)})
     select budget from paths
     union all select n.budget from removed r cross join budgets n on n.name = r.task_id and n.scope in ('task', 'family'))
   and not exists (
-    select 1 from tasks o where o.budget >= budgets.budget and o.budget < budgets.budget || '0' and o.serial not in (select value from json_each(:serials)));
+    select 1 from tasks o where o.budget >= budgets.budget and o.budget < {after_nested_budgets(budgets.budget)} and o.serial not in (select value from json_each(:serials)));
 
 -- name: cleanup_markers
 -- row: Text
@@ -372,7 +372,7 @@ select s.output as value from json_each(:serials) j cross join steps s on s.seri
 -- row: Text
 -- The given tasks (a JSON array of ids) that have a dead end, an event with text, or an owner.
 select key as value from record_heads where store = :tombstones and key in texts(:task_ids)
-union select task_id from events where ((type = 52 and data is not null) or data like '{"from_step":%')
+union select task_id from events where {event_has_text}
   and task_id in texts(:task_ids)
 union select task_id from removed_owners where task_id in texts(:task_ids);
 

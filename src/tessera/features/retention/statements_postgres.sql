@@ -119,10 +119,10 @@ delete from budgets where budget = any (array(
       select task_id, budget from tasks where serial = any (array(select json_array_elements_text(cast(:serials as json))::bigint))),
     paths (budget) as (
       select budget from removed
-      union select rtrim(rtrim(budget, replace(budget, '/', '')), '/') from paths where budget like '%/%')
+      union select {parent_budget(budget)} from paths where {is_nested_budget(budget)})
     select budget from paths
     union all select n.budget from removed r join budgets n on n.name = r.task_id and n.scope in ('task', 'family')))
-  and not exists (select 1 from tasks o where o.budget >= budgets.budget and o.budget < budgets.budget || '0'
+  and not exists (select 1 from tasks o where o.budget >= budgets.budget and o.budget < {after_nested_budgets(budgets.budget)}
     and o.serial <> all (array(select json_array_elements_text(cast(:serials as json))::bigint)));
 
 -- name: cleanup_markers

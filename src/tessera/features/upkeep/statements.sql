@@ -136,7 +136,7 @@ select 'resource ' || resource as thing,
   'has stored lease counts ' || kept || ' (shared, exclusive, nested), but the actual counts are ' || counted as says
 from (
   select s.resource, s.leased || ', ' || s.alone || ', ' || s.inside as kept,
-    coalesce(u.leased, 0) || ', ' || case when s.resource like ' *%' then s.alone else coalesce(u.alone, 0) end
+    coalesce(u.leased, 0) || ', ' || case when {is_recipient(s.resource)} then s.alone else coalesce(u.alone, 0) end
       || ', ' || coalesce(u.inside, 0) as counted
   from limit_states s left join (
     select t.queue, substr(j.value, 2) as resource, count(*) filter (where substr(j.value, 1, 1) = '+') as leased,
@@ -152,7 +152,7 @@ from (
 -- Ready tasks that no claim would find, because their group is missing or marked as empty.
 select 'task ' || t.task_id as thing, 'is ready, but cannot be claimed because its task group is missing or marked empty' as says
 from tasks t
-where t.state = 0 and t.due is null and t.uses is not null and instr(t.uses, '"~ *') = 0 and not exists (
+where t.state = 0 and t.due is null and t.uses is not null and {has_no_recipient(t.uses)} and not exists (
   select 1 from task_groups g
   where g.lane = t.lane and g.priority = t.priority and g.uses = t.uses and (g.held is null or g.held <> ''));
 
@@ -1009,7 +1009,7 @@ covered as (
   where b.scope = 'queue'
   union all
   select b.budget, t.serial, t.budget = b.budget and coalesce((select p.budget from tasks p where p.serial = t.parent), '') <> b.budget
-  from page b cross join tasks t on t.budget >= b.budget and t.budget < b.budget || '0' where b.scope = 'workflow')
+  from page b cross join tasks t on t.budget >= b.budget and t.budget < {after_nested_budgets(b.budget)} where b.scope = 'workflow')
 select c.budget, j.created_at / 86400000000 as first_day, j.updated_at / 86400000000 as last_day,
   (j.updated_at + :commit_us) / 86400000000 as commit_day,
   case when c.is_doubtful or j.created_at <= :imported_until then 1 else 0 end as is_doubtful,

@@ -236,7 +236,7 @@ select 'resource ' || resource as thing,
   'has stored lease counts ' || kept || ' (shared, exclusive, nested), but the actual counts are ' || counted as says
 from (
   select s.resource, s.leased || ', ' || s.alone || ', ' || s.inside as kept,
-    coalesce(u.leased, 0) || ', ' || case when s.resource like ' *%' then s.alone else coalesce(u.alone, 0) end
+    coalesce(u.leased, 0) || ', ' || case when {is_recipient(s.resource)} then s.alone else coalesce(u.alone, 0) end
       || ', ' || coalesce(u.inside, 0) as counted
   from limit_states s left join (
     select t.queue, substr(j.value, 2) as resource, count(*) filter (where substr(j.value, 1, 1) = '+') as leased,

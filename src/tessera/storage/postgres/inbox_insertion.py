@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.storage.app_connections import OWN_SQL, Endpoint, Exchange, Query, Reply, Visibility
+from tessera.storage.catalogue import fragment
 from tessera.storage.port import CommitSummary
 from tessera.storage.postgres import app_connection
 from tessera.storage.postgres.dsn import Dsn
@@ -29,6 +30,7 @@ READ_TABLES: Final = (
 )  # fmt: skip
 _GIVEN: Final = f"cast(cast({app_connection.PARAMETER} as text) as json)"
 _NOW: Final = "cast(extract(epoch from clock_timestamp()) * 1000000 as bigint)"
+_VIEW_HASH: Final = fragment("view_key_hash", "g.key_sha256")
 
 # The channel is that of the statement `session`.
 _STORES: Final = """
@@ -59,7 +61,7 @@ select cast(json_build_object(
   'now', {now},
   'queue', (select to_json(q) from {schema}.queues q where q.name = g.queue),
   'key', (select to_json(k) from (select *, cast(key_sha256 <> g.key_sha256 as int) as is_view
-    from {schema}.keys where key_sha256 in (g.key_sha256, g.key_sha256 || '.view')) k),
+    from {schema}.keys where key_sha256 in (g.key_sha256, {view_hash})) k),
   'signatures', (select r.value from {schema}.record_heads h
     join {schema}.records r using (store, key, version)
     where h.store = g.signatures ->> 0 and h.key = g.signatures ->> 1),
@@ -178,5 +180,5 @@ class PostgresInbox:
             "with a role that may insert into the store's table `inbox` and read `meta`. In a test, use "
             "tessera.testing.capture_tasks."
         )
-        text = OWN_SQL + sql.format(schema=schema, given=_GIVEN, now=_NOW)
+        text = OWN_SQL + sql.format(schema=schema, given=_GIVEN, now=_NOW, view_hash=_VIEW_HASH)
         return Query(text, msgspec.json.encode(given).decode(), advice)

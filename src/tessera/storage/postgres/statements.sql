@@ -56,7 +56,7 @@ select coalesce(:scripted::bigint, (extract(epoch from clock_timestamp()) * 1000
   (select generation from generation) as generation,
   case when current_setting('synchronous_standby_names') = '' then 0::bigint
   else (not exists (select from pg_stat_get_wal_senders()))::int::bigint end as unseen,
-  (select number from inbox where (action is not null or problem like 'needs %') and has_table_privilege('tasks'::regclass, 'insert')
+  (select number from inbox where {is_pending_in_inbox} and has_table_privilege('tasks'::regclass, 'insert')
    order by number desc limit 1) as inbox;
 
 -- name: inbox_address

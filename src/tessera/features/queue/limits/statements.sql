@@ -35,7 +35,7 @@ where queue = :queue and limited = 2
 -- name: add_limit_state
 -- Create the usage row of a queue, kind or resource, unless it exists.
 -- A recipient's row is locked (see `recipients.py`).
-insert into limit_states (queue, resource, kind, alone) values (:queue, :resource, :kind, :resource like ' *%')
+insert into limit_states (queue, resource, kind, alone) values (:queue, :resource, :kind, {is_recipient(:resource)})
 on conflict (queue, resource, kind) do nothing;
 
 -- name: queue_states
@@ -53,7 +53,7 @@ select s.* from json_each(:resources) j
 -- row: LimitStateRow
 -- List a queue's resources that are in use or paused, by name. For a shared resource, any queue counts.
 select * from limit_states s
-where queue = :queue and resource > :after and resource not like ' *%' and (leased > 0 or alone > 0 or paused_until > :now or (
+where queue = :queue and resource > :after and not {is_recipient(resource)} and (leased > 0 or alone > 0 or paused_until > :now or (
   exists (select 1 from shared_limits l
     where l.resource in (s.resource, substr(s.resource, 1, length(l.resource) - 1) || '*'))
   and exists (select 1 from limit_states o
@@ -641,7 +641,7 @@ where q.question_id = :question_id and q.answered_at is null and t.state < 3;
 -- row: Scalar
 -- List the delayed tasks of a budget, or of one inside it, that are suspended with this value of `awaited`.
 select t.serial as value from tasks t cross join task_waits w on w.serial = t.serial
-where t.budget >= :budget and t.budget < :budget || '0' and t.state = 0 and t.due is not null and w.suspended_attempt = t.attempts
+where t.budget >= :budget and t.budget < {after_nested_budgets(:budget)} and t.state = 0 and t.due is not null and w.suspended_attempt = t.attempts
   and w.awaited = :awaited
 order by t.serial;
 
@@ -786,7 +786,7 @@ where p.permit in texts(:permits) and p.ended_at is null and t.state <> 1;
 -- List the tasks that `wake_called` would wake, so that PostgreSQL can lock them.
 select w.serial as value from places w where w.due_at = :now and (
   select 1 from tasks t where t.serial = w.serial and t.due + 0 > :now
-    and t.attempts = (select x.suspended_attempt from task_waits x where x.serial = t.serial and x.awaited like '%"":"%')) = 1;
+    and t.attempts = (select x.suspended_attempt from task_waits x where x.serial = t.serial and {awaits_limit(x.awaited)})) = 1;
 
 -- name: wake_called
 -- End the timers of the tasks that a limit has suspended, if they were just called. One that needs other rows to
@@ -794,7 +794,7 @@ select w.serial as value from places w where w.due_at = :now and (
 update tasks set revision = revision + 1, not_before = null,
   due = case when state <> 0 or uses is not null then :now end
 where serial in (select w.serial from places w where w.due_at = :now) and due + 0 > :now
-  and attempts = (select x.suspended_attempt from task_waits x where x.serial = tasks.serial and x.awaited like '%"":"%');
+  and attempts = (select x.suspended_attempt from task_waits x where x.serial = tasks.serial and {awaits_limit(x.awaited)});
 
 -- name: places_due_between
 -- row: Scalar
@@ -827,7 +827,7 @@ where u.queue = :queue or :queue = 0 group by u.resource order by count(*) desc,
 -- `rtrim` shortens a path by one id.
 with recursive paths (budget) as (
   select budget from tasks where task_id = :task_id
-  union all select rtrim(rtrim(budget, replace(budget, '/', '')), '/') from paths where budget like '%/%')
+  union all select {parent_budget(budget)} from paths where {is_nested_budget(budget)})
 select p.budget as value from paths p
 where (select b.spent_usd >= b.allowed_usd * 0.999999 or b.spent_tokens >= b.allowed_tokens from budgets b where b.budget = p.budget)
 union all
@@ -932,19 +932,19 @@ select t.*, (select l.kind from lanes l where l.lane = t.lane) as kind,
   null as worker, null as key_id, null as claim_key, null::bigint as claimed_at,
   null::bigint as expires_at, null::bigint as hard_expires_at
 from tasks t
-where t.queue = :queue and t.state = 0 and t.due is null and instr(t.uses, '"~ *') > 0
-  and substr(t.uses, instr(t.uses, '"~ *')) = :key and t.lane * 1 in integers(:lanes)
+where t.queue = :queue and t.state = 0 and t.due is null and {has_recipient(t.uses)}
+  and {recipient_key(t.uses)} = :key and t.lane * 1 in integers(:lanes)
 order by t.priority desc, t.created_at, t.task_id limit :limit;
 
 -- name: ready_by_recipient
 -- row: RecipientCount
 -- Count a queue's ready tasks that have a recipient and no delay.
-select substr(uses, instr(uses, '"~ *')) as key, count(*) as tasks from tasks
-where queue = :queue and state = 0 and due is null and instr(uses, '"~ *') > 0 group by 1 order by 1;
+select {recipient_key(uses)} as key, count(*) as tasks from tasks
+where queue = :queue and state = 0 and due is null and {has_recipient(uses)} group by 1 order by 1;
 
 -- name: any_unaddressed
 -- row: Scalar
 -- Return a row if a queue has an unfinished task without a recipient.
 select 1 as value from lanes l where l.queue = :queue and (
-  select 1 from tasks t where t.lane = l.lane and t.state < 3 and instr(coalesce(t.uses, ''), '"~ *') = 0 limit 1) = 1
+  select 1 from tasks t where t.lane = l.lane and t.state < 3 and {has_no_recipient(coalesce(t.uses, ''))} limit 1) = 1
 limit 1;

@@ -3,7 +3,7 @@
 -- Create the usage row of a queue, kind or resource, unless it exists.
 -- A recipient's row is locked (see `recipients.py`).
 insert into limit_states (queue, resource, kind, alone)
-select :queue, :resource, :kind, :resource like ' *%' from given_rows j where true
+select :queue, :resource, :kind, {is_recipient(:resource)} from given_rows j where true
 on conflict (queue, resource, kind) do nothing;
 
 -- name: mark_group

@@ -4,7 +4,7 @@
 -- A recipient's row is locked (see `recipients.py`).
 with added as (
   insert into limit_states (queue, resource, kind, alone)
-  select distinct queue, resource, kind, (resource like ' *%')::int
+  select distinct queue, resource, kind, ({is_recipient(resource)})::int
   from unnest(:queue::bigint[], :resource::text[], :kind::text[]) v (queue, resource, kind)
   where (select 1 from limit_states s where s.queue = v.queue and s.resource = v.resource and s.kind = v.kind) is null
   order by 1, 2, 3
@@ -370,7 +370,7 @@ from json_array_elements_text(cast(:marked as json)) k (value);
 -- List ready tasks that no claim can find, because their group is missing or marked as empty.
 select 'task ' || t.task_id as thing, 'is ready, but cannot be claimed because its task group is missing or marked empty' as says
 from tasks t
-where t.state = 0 and t.due is null and t.uses is not null and strpos(t.uses, '"~ *') = 0 and (
+where t.state = 0 and t.due is null and t.uses is not null and {has_no_recipient(t.uses)} and (
   select coalesce(g.held <> '', true) from task_groups g where g.lane = t.lane and g.priority = t.priority
     and (md5(g.uses), g.uses) = (md5(t.uses), t.uses)) is not true;
 
@@ -479,7 +479,7 @@ where serial = any (array(
     select t.serial, t.revision from tasks t
     where t.serial = any (array(select w.serial from places w where w.due_at = coalesce(server_now, :now)))
       and coalesce(t.due, 0) > coalesce(server_now, :now)
-      and t.attempts = (select x.suspended_attempt from task_waits x where x.serial = t.serial and x.awaited like '%"":"%'))
+      and t.attempts = (select x.suspended_attempt from task_waits x where x.serial = t.serial and {awaits_limit(x.awaited)}))
   select a.serial from asleep a where 1 / coalesce((
     select 1 from tasks t where t.serial = a.serial and t.revision = a.revision for no key update skip locked), 0) = 1))
 returning pg_notify(current_setting('tessera.channel'),

@@ -23,7 +23,7 @@ from tessera.core.limits import SECOND_US, SESSION_SECONDS
 from tessera.core.runtime import Runtime
 from tessera.features.access import grants, ui_sessions
 from tessera.features.access.grants import Caller
-from tessera.features.access.key_lookup import digest, grant_of
+from tessera.features.access.key_lookup import VIEW_SUFFIX, digest, grant_of
 from tessera.features.access.rows import UiSessionRow
 from tessera.storage.port import AsyncEngine
 
@@ -115,7 +115,7 @@ def _derived(secret: str, purpose: str) -> str:
 
 def _session_of(row: UiSessionRow, secret: str) -> Session:
     caller = grants.caller_of(row.key_id, grant_of(row))
-    return Session(caller, row.key_sha256.removesuffix(".view"), row.name, secret, row.prefix_sha256)
+    return Session(caller, row.key_sha256.removesuffix(VIEW_SUFFIX), row.name, secret, row.prefix_sha256)
 
 
 def split_prefix(path: str) -> tuple[str, str]:

@@ -113,7 +113,7 @@ from (select name, bool_or(is_exclusive) as is_exclusive, count(*) over () as na
 -- A key is ["budget", id] or ["task", id], which stands for all budgets that cover the task.
 with recursive keys as (select k ->> 0 as type, k ->> 1 as name from json_array_elements(:keys::json) k),
 charged as (
-  select t.serial, t.task_id, t.parent, t.queue, string_to_array(t.budget, '/') as path,
+  select t.serial, t.task_id, t.parent, t.queue, {budget_path(t.budget)} as path,
     (select q.name from queues q where q.queue = t.queue) as queue_name
   from keys k join lateral (select serial, task_id, parent, queue, budget from tasks where task_id = k.name limit 1) t on true
   where k.type = 'task'),
