@@ -1,4 +1,4 @@
-"""Runs the commands of an earlier release, and of this version, on one store."""
+"""Runs the commands of an earlier release, and of this version with one more column, on one store."""
 
 import os
 import shutil
@@ -9,16 +9,17 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.storage.sqlite.migrate import newest_version
 from tests.support.last_release import released_source
 
 
 class Installations:
     """Starts `tessera` as the "old" or the "new" version."""
 
-    def __init__(self, directory, old_source):
+    def __init__(self, directory, old_source, new_source):
         self.directory = directory
         self.processes = []
-        self._sources = {"old": old_source, "new": Path(tessera.__file__).parents[1]}
+        self._sources = {"old": old_source, "new": new_source}
 
     def start(self, version, store, *arguments, **environment):
         """Start a command. Its output is in the file `process.log`."""
@@ -43,15 +44,25 @@ class Installations:
         return process.log.read_text()
 
 
-@pytest.fixture(params=["0781d31c", "03a7432c"], ids=["0.5", "0.6"])
+@pytest.fixture(params=["03a7432c", "6074eea0"], ids=["0.6", "0.7"])
 def old_source(request):
     return released_source(request.param)
 
 
+@pytest.fixture(scope="session")
+def new_source(tmp_path_factory):
+    """A copy of this version with a further migration, which adds a column to `tasks`."""
+    source = tmp_path_factory.mktemp("source")
+    package = shutil.copytree(Path(tessera.__file__).parent, source / "tessera")
+    migration = package / "storage" / "migrations" / f"{newest_version() + 1:04}_added_column.sql"
+    migration.write_text("alter table tasks add column added text;\n")
+    return source
+
+
 @pytest.fixture
-def installations(tmp_path, old_source):
+def installations(tmp_path, old_source, new_source):
     shutil.copy(Path(__file__).with_name("tasks.py"), tmp_path)
-    installations = Installations(tmp_path, old_source)
+    installations = Installations(tmp_path, old_source, new_source)
     yield installations
     for process in installations.processes:
         process.kill()

@@ -10,7 +10,8 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.storage.postgres.migrate import migrations, version_of
+from tessera.storage.postgres.migrate import version_of
+from tessera.storage.sqlite.migrate import newest_version
 from tests.support.waiting import until
 from tests.system.cloudflare.databases import SECRET, Databases
 
@@ -97,10 +98,10 @@ class Fleet:
                 load.result()
         self.await_results(client)
 
-    def assert_nothing_was_lost_or_repeated(self):
+    def assert_nothing_was_lost_or_repeated(self, node):
         expected = [f"{number}/{step}" for number in range(self.enqueued) for step in range(STEPS)]
         assert sorted(call for call, _ in self.calls()) == sorted(expected)
-        with tessera.open(self.store) as store:
+        with tessera.Client(self.url(node), self.key) as store:
             types, after = set(), 0
             while events := store.events(after=after):
                 types |= {event.type for event in events}
@@ -108,7 +109,7 @@ class Fleet:
             assert not types & {"lease_lapsed", "retry_scheduled", "dead_lettered"}
             for tenant in TENANTS:
                 assert store.budget("tenant", tenant).spent_usd == len(expected) / len(TENANTS)
-            assert store.verify().ok
+        self.installations.run("new", self.store, "verify")
 
 
 def test_a_rolling_upgrade_loses_no_lease_and_repeats_no_step(dsn, installations):
@@ -120,16 +121,15 @@ def test_a_rolling_upgrade_loses_no_lease_and_repeats_no_step(dsn, installations
         fleet.start_worker(worker, "old", node)
     client = tessera.Client(fleet.url("node-2"), fleet.key, retries=100)
     with client, psycopg.connect(dsn, autocommit=True) as server:
-        fleet.enqueue_for_each_tenant(client)  # 0.5 can miss a cost while it creates a tenant's budget
-        fleet.await_results(client)
         with fleet.under_load(client):
             fleet.await_calls_by(*workers)
             old_schema = version_of(server)
-            assert "research" in installations.run("new", dsn, "counts")
-            assert version_of(server) == old_schema < migrations()[-1][0]
+            assert "upgrade-store" in installations.run("new", dsn, "counts", fails=True)
+            assert version_of(server) == old_schema
 
             fleet.start_node("node-1", "new")
-            assert version_of(server) == migrations()[-1][0]
+            assert version_of(server) == newest_version() + 1
+            assert server.execute("select added from tasks").rowcount
             fleet.await_calls_by(*workers)
 
             # Old processes can reconnect, but cannot start.
@@ -141,7 +141,7 @@ def test_a_rolling_upgrade_loses_no_lease_and_repeats_no_step(dsn, installations
             for worker, node in workers.items():
                 fleet.start_worker(worker, "new", node)
                 fleet.await_calls_by(*workers)
-    fleet.assert_nothing_was_lost_or_repeated()
+    fleet.assert_nothing_was_lost_or_repeated("node-1")
 
 
 @pytest.mark.slow
@@ -165,4 +165,4 @@ def outlive_an_upgrade(installations, store):
         installations.run("new", store, "upgrade-store")
         assert "newer Tessera" in installations.run("old", store, "counts", fails=True)
         fleet.await_calls_by("direct")
-    fleet.assert_nothing_was_lost_or_repeated()
+    fleet.assert_nothing_was_lost_or_repeated("node")

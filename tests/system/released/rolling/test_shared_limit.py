@@ -29,9 +29,9 @@ def share_a_limit(installations, url):
     installations.run("old", url, "enqueue", "research", "research", '{"number": 0, "steps": 1}')
     installations.start("old", url, "work", "tasks:app", "--parallel", "12", WORKER="old")
     until(calls.exists)
-    for _ in range(2):
-        installations.start("new", url, "work", "tasks:app", "--parallel", "12", WORKER="new")
-    with tessera.open(url) as store:
+    with tessera.open(url) as store:  # before the workers add their column
+        for _ in range(2):
+            installations.start("new", url, "work", "tasks:app", "--parallel", "12", WORKER="new")
         until(lambda: all("worker started" in each.log.read_text() for each in installations.processes[-2:]))
         enqueue(range(1, TASKS + 1))
         until(lambda: store.counts().queues["research"].done == TASKS + 1)
