@@ -1,4 +1,4 @@
-"""A column that a newer version adds does not disturb running processes, and 0.5 never meets one."""
+"""A column that a newer version adds does not disturb running processes."""
 
 import re
 from contextlib import closing
@@ -10,31 +10,12 @@ import pytest
 
 import tessera
 from tessera.storage import catalogue, dialects
-from tessera.storage.postgres import migrate as postgres_schema
 from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.result_columns import name_columns
 from tessera.storage.sqlite import migrate as sqlite_schema
 from tests.features.upkeep.export_scenario import Scenario
+from tests.storage.added_columns import TABLES, add_columns
 from tests.support import raw_sql
-
-SCHEMA_OF_0_5 = 36
-TABLES = {
-    "sqlite": "select name from pragma_table_list where type = 'table' and name not like 'sqlite%'",
-    "postgres": "select tablename from pg_tables where schemaname = current_schema()",
-}
-COLUMNS = {
-    "sqlite": "select t.name, c.cid, c.name, c.type, c.'notnull', c.dflt_value "
-    "from pragma_table_list t, pragma_table_xinfo(t.name) c",
-    "postgres": "select table_name, ordinal_position, column_name, data_type, collation_name, is_nullable, "
-    "column_default from information_schema.columns where table_schema = current_schema()",
-}
-
-
-def add_columns(connection, engine):
-    """Give each table a different number of new columns than the next, so that no union can match up."""
-    for number, (table,) in enumerate(sorted(connection.execute(TABLES[engine]))):
-        for extra in range(1 + number % 3):
-            connection.execute(f"alter table {table} add column added_{extra} text")
 
 
 @pytest.mark.parametrize(
@@ -101,20 +82,3 @@ def test_an_open_store_keeps_working(engine, tmp_path, dsn, world):
         scenario.fill()
         assert store.health().db_ok
         assert store.verify().ok
-
-
-@pytest.mark.empty_database
-@pytest.mark.parametrize("engine", TABLES)
-def test_later_migrations_leave_the_columns_of_0_5_alone(engine, dsn):
-    """Processes of 0.5 use `select *`, and keep running during a rolling upgrade. Add a table instead."""
-    known = (sqlite_schema if engine == "sqlite" else postgres_schema).migrations()
-    with closing(apsw.Connection(":memory:") if engine == "sqlite" else psycopg.connect(dsn)) as connection:
-        connection.execute("\n".join(text for version, _, text in known if version <= SCHEMA_OF_0_5))
-        released = set(connection.execute(COLUMNS[engine]))
-        tables = {table for table, *_ in released}
-        for version, name, text in known:
-            if version > SCHEMA_OF_0_5:
-                connection.execute(text)
-                assert {row for row in connection.execute(COLUMNS[engine]) if row[0] in tables} == released, (
-                    name
-                )

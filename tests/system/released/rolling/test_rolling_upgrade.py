@@ -120,27 +120,26 @@ def test_a_rolling_upgrade_loses_no_lease_and_repeats_no_step(dsn, installations
     for worker, node in workers.items():
         fleet.start_worker(worker, "old", node)
     client = tessera.Client(fleet.url("node-2"), fleet.key, retries=100)
-    with client, psycopg.connect(dsn, autocommit=True) as server:
-        with fleet.under_load(client):
-            fleet.await_calls_by(*workers)
-            old_schema = version_of(server)
-            assert "upgrade-store" in installations.run("new", dsn, "counts", fails=True)
-            assert version_of(server) == old_schema
+    with client, psycopg.connect(dsn, autocommit=True) as server, fleet.under_load(client):
+        fleet.await_calls_by(*workers)
+        old_schema = version_of(server)
+        assert "upgrade-store" in installations.run("new", dsn, "counts", fails=True)
+        assert version_of(server) == old_schema
 
-            fleet.start_node("node-1", "new")
-            assert version_of(server) == newest_version() + 1
-            assert server.execute("select added from tasks").rowcount
-            fleet.await_calls_by(*workers)
+        fleet.start_node("node-1", "new")
+        assert version_of(server) == newest_version() + 1
+        assert server.execute("select added from tasks").rowcount
+        fleet.await_calls_by(*workers)
 
-            # Old processes can reconnect, but cannot start.
-            assert server.execute(f"select pg_terminate_backend(pid) {OTHERS}").rowcount
-            assert "newer Tessera" in installations.run("old", dsn, "work", "tasks:app", fails=True)
-            fleet.await_calls_by(*workers)
+        # Old processes can reconnect, but cannot start.
+        assert server.execute(f"select pg_terminate_backend(pid) {OTHERS}").rowcount
+        assert "newer Tessera" in installations.run("old", dsn, "work", "tasks:app", fails=True)
+        fleet.await_calls_by(*workers)
 
-            fleet.start_node("node-2", "new")
-            for worker, node in workers.items():
-                fleet.start_worker(worker, "new", node)
-                fleet.await_calls_by(*workers)
+        fleet.start_node("node-2", "new")
+        for worker, node in workers.items():
+            fleet.start_worker(worker, "new", node)
+            fleet.await_calls_by(*workers)
     fleet.assert_nothing_was_lost_or_repeated("node-1")
 
 
