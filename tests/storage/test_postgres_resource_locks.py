@@ -17,6 +17,7 @@ from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
 from tessera.storage.lock_order import Kind, Lock
 from tessera.storage.postgres.locks.held import LockBusy
+from tessera.storage.transfer_tables import tables
 from tessera.testing import World
 from tests.features.queue.limits.lock_interleaving import USAGE, run_between
 from tests.storage.paused_writes import job, leased, paused, start, writer_of
@@ -286,9 +287,14 @@ with tessera.open(sys.argv[1]) as store:
 """
 
 
+# Version 0.5 can read tasks, and so take locks, only until their table gains a column.
+READS_TASKS = {table.name: table.columns[-1] for table in tables()}["tasks"] == "labels"
+
+
 @pytest.mark.empty_database
-def test_a_process_of_version_0_5_is_excluded(dsn):
-    environment = os.environ | {"PYTHONPATH": str(released_source("0781d31c"))}
+@pytest.mark.parametrize("commit", ["0781d31c" if READS_TASKS else "03a7432c"])
+def test_a_process_of_the_oldest_version_that_can_run_is_excluded(dsn, commit):
+    environment = os.environ | {"PYTHONPATH": str(released_source(commit))}
     pipes = dict(stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def after(new, call):

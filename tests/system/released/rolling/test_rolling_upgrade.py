@@ -123,7 +123,8 @@ def test_a_rolling_upgrade_loses_no_lease_and_repeats_no_step(dsn, installations
     with client, psycopg.connect(dsn, autocommit=True) as server, fleet.under_load(client):
         fleet.await_calls_by(*workers)
         old_schema = version_of(server)
-        assert "upgrade-store" in installations.run("new", dsn, "counts", fails=True)
+        assert "research" in installations.run("new", dsn, "counts")
+        installations.run("new", dsn, "tasks", "list")  # reads the column that the store lacks
         assert version_of(server) == old_schema
 
         fleet.start_node("node-1", "new")
