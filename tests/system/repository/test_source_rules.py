@@ -159,6 +159,7 @@ def test_every_statement_is_used() -> None:
     names = [
         name
         for path in PACKAGE.rglob("statements*.sql")
+        if path.parent.name != "tables"  # generated for the tables that declare a need for them
         for name in re.findall(r"^-- name: (\w+)", path.read_text(encoding="utf-8"), re.MULTILINE)
     ]
 

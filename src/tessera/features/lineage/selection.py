@@ -344,7 +344,7 @@ class Selection:
     def _successor(self, source: TaskRow, brief: briefs.Brief) -> NewTask:
         task_id = self._runtime.new_id("t_")
         title = self._titles.get(source.serial)
-        new = new_tasks.copy_of(self._tx, source, brief, title, task_id=task_id, requeued_from=source.serial)
+        new = replace(new_tasks.copy_of(self._tx, source, task_id, brief, title), requeued_from=source.serial)
         if source.state != CANCELLED:
             return new
         not_before, cancel_at = (

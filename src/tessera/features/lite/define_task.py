@@ -50,15 +50,9 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
         requirements.capabilities_text(request.required_capabilities),
     )
     numbers, missing = requirements.numbered(tx, [requirement_key])
-    task = new_tasks.build(
-        tx,
-        queue,
-        task_facts.stored(request),
-        brief,
-        title=None,
-        task_id=request.task_id or runtime.new_id("task_"),
-        kind=LITE,
-        effect=READ,
+    task_id = request.task_id or runtime.new_id("task_")
+    task = msgspec.structs.replace(
+        new_tasks.build(tx, task_facts.stored(request), task_id, queue, LITE, READ, brief),
         depends_on=tuple(depends_on),
         pending_deps=sum(state not in ENDED for state in depends_on.values()),
         requirement=numbers[requirement_key],

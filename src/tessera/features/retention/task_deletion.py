@@ -60,8 +60,8 @@ class TaskDeletion:
         alerts.remove_quotes(tx, self._alerts)
         if "step_blobs" in self._with_rows:
             self._expire_blobs(tx, serials)
-        for name in [*self._with_rows, "budgets"]:
-            tx.save_any(f"remove_{name}", [SimpleNamespace(serials=serials)])
+        for statement in [*(f"remove_{name}" for name in self._with_rows), "remove_budgets"]:
+            tx.save_any(statement, [SimpleNamespace(serials=serials)])
         _unlink(tx, self._neighbours, self._lineages, {task.serial for task in self._tasks})
         tx.save_all("remove_task", self._tasks)
         for task in self._tasks:

@@ -129,8 +129,8 @@ class _Reader:
         If the caller's API key may not read that data, the reason is added to `self.left_out` instead.
         """
         what = self._request.what
-        if what in task_extras.PARTS:
-            yield from task_extras.exported(self._tx, what, self._numbers, self._request.after or "")
+        if (statement := f"exported_{what}") in task_extras.ENTRIES:
+            yield from task_extras.exported(self._tx, statement, self._numbers, self._request.after or "")
         elif what not in _NEED_STORE_SCOPE:
             yield from getattr(self, what)()
         elif "store" in self._caller.scopes:

@@ -239,7 +239,7 @@ class Tasks:
             cancel_reason=entry.cancel_reason,
             uses=turns.uses_in(self._tx, queue, resources.encode(entry.uses, entry.alone), labels),
             labels=labels,
-            **task_facts.stored(entry),
+            **dict(zip(task_facts.NAMES, task_facts.stored(entry), strict=True)),
         )
 
     def _state(self, entry: TaskEntry) -> tuple[int, int | None]:

@@ -19,27 +19,27 @@ from tessera.features.upkeep.import_plan import LeftOut, Plan, instant
 from tessera.storage.port import Transaction
 
 _ROWS_PER_READ: Final = 50
-# How rows become entries, for each part of an export. The statement `exported_PART` reads them.
-PARTS: Final[dict[str, Callable[..., Entry]]] = {
-    "messages": lambda value, sent_at, is_received, **fields: MessageEntry(
+# By the statement that reads them, how rows become entries.
+ENTRIES: Final[dict[str, Callable[..., Entry]]] = {
+    "exported_messages": lambda value, sent_at, is_received, **fields: MessageEntry(
         value=raw(value), sent_at=rfc3339(sent_at), is_received=bool(is_received), **fields
     ),
-    "budgets": lambda **fields: BudgetEntry(*(fields[name] for name in BudgetEntry.__struct_fields__)),
-    "step_inputs": lambda number, **fields: StepInputEntry(**fields),
+    "exported_budgets": lambda **fields: BudgetEntry(
+        *(fields[name] for name in BudgetEntry.__struct_fields__)
+    ),
+    "exported_step_inputs": lambda number, **fields: StepInputEntry(**fields),
 }
 
 
-def exported(tx: Transaction, part: str, queues: str, after: str) -> Pages:
-    """Yield the entries of one of `PARTS`, for the tasks in `queues` (a JSON array of numbers)."""
+def exported(tx: Transaction, statement: str, queues: str, after: str) -> Pages:
+    """Yield the entries that `statement` reads, for the tasks in `queues` (a JSON array of numbers)."""
     serial, number = map(cursor_number, after.partition("/")[::2])
-    while rows := tx.all(
-        f"exported_{part}", queues=queues, serial=serial, number=number, limit=_ROWS_PER_READ
-    ):
+    while rows := tx.all(statement, queues=queues, serial=serial, number=number, limit=_ROWS_PER_READ):
         for row in rows:
             fields: dict[str, Any] = asdict(row)
             serial = fields.pop("serial")
             number = row.number
-            yield f"{serial}/{number}", [PARTS[part](**fields)]
+            yield f"{serial}/{number}", [ENTRIES[statement](**fields)]
 
 
 def take(plan: Plan, entry: Extra) -> bool:

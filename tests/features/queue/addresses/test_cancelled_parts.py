@@ -158,15 +158,18 @@ def test_a_key_cancels_parts_in_queues_that_it_cannot_access(team):
     assert team.state("part") == "cancelled"
 
 
-def test_an_undo_retries_only_the_parts_that_were_named(team):
+def test_an_undo_restores_the_parts_with_their_children(team):
     team.leased(task_id="t")
-    delegate(team, "t", "named")
     delegate(team, "t", "part")
+    team.claim()
+    team.store.split("part", 1, [CHILD])
+    delegate(team, "t", "named")
     change = team.store.cancel_tasks(["t", "named"], "By mistake.")
 
     assert reasons(team, "named", "part") == ["By mistake.", part_of("t")]
-    assert list(team.store.undo_change(change.change_id).requeued) == ["t", "named"]
-    assert team.counts().ready == 2
+    undone = team.store.undo_change(change.change_id)
+    assert ({"t", "named", "part"} - undone.requeued.keys(), undone.passed_over) == (set(), {})
+    assert (team.counts().ready, team.counts().waiting) == (3, 1)
 
 
 def test_a_durable_part_is_cleaned_up_and_its_clean_up_is_not_a_part(team):

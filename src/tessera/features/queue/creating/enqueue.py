@@ -277,17 +277,11 @@ def _planned(
     depends_on, pending_deps = _dependencies(caller, spec, known) if spec.depends_on else ((), 0)
     uses = resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None
     labels = label_text.encode(labels_of(spec)) if spec.labels or spec.sender or spec.recipient else None
-    task = new_tasks.build(
-        tx,
-        queue,
-        task_facts.stored(spec),
-        brief,
-        spec.title,
-        uses,
-        labels,
-        task_id=spec.task_id or runtime.new_id("t_"),
-        kind=spec.kind,
-        effect=EFFECT_RANK[spec.effect_class],
+    task_id = spec.task_id or runtime.new_id("t_")
+    effect = EFFECT_RANK[spec.effect_class]
+    facts = task_facts.stored(spec)
+    task = replace(
+        new_tasks.build(tx, facts, task_id, queue, spec.kind, effect, brief, spec.title, uses, labels),
         depends_on=depends_on,
         pending_deps=pending_deps,
         not_before=tx.now + int(spec.delay_seconds * SECOND_US) if spec.delay_seconds else None,

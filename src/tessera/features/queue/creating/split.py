@@ -174,17 +174,10 @@ def _child(
         raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
     depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after)) if child.after else ()
     labels = _labels(parent, child) if child.labels or parent.labels else None
-    return new_tasks.build(
-        tx,
-        queue,
-        task_facts.stored(child, defaults=task_facts.stored(parent)),
-        brief,
-        child.title,
-        _uses(parent, child),
-        labels,
-        task_id=task_ids[index],
-        kind=kind,
-        effect=effect,
+    facts = task_facts.stored(child, parent)
+    uses = _uses(parent, child)
+    return replace(
+        new_tasks.build(tx, facts, task_ids[index], queue, kind, effect, brief, child.title, uses, labels),
         depends_on=depends_on,
         pending_deps=len(depends_on),
         parent=parent.serial,

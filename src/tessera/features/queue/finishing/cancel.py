@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
 
 from msgspec import Struct, structs
 
@@ -16,7 +17,7 @@ from tessera.core.limits import REASON_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATE_WORDS
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of
-from tessera.core.text import text_sizes
+from tessera.core.text import label_text, text_sizes
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.finishing import dependencies, target_moves
@@ -129,15 +130,12 @@ def add_branches(
 
 def _parts_of(tx: Transaction, cancelled: Collection[TaskRow | Descendant]) -> list[tuple[Cause, Descendant]]:
     """Return the unfinished tasks that were delegated for `cancelled`, and their unfinished descendants."""
-    causes = {
-        origin_of(task.task_id): (task.task_id, PART_CANCELLED.format(task.task_id))
-        for task in cancelled
-        if task.fencing_token  # only a holder delegates
-    }
-    if not causes:
+    held = [task for task in cancelled if task.fencing_token]  # only a holder delegates
+    if not held:
         return []
+    causes = {origin_of(task.task_id): (task.task_id, PART_CANCELLED.format(task.task_id)) for task in held}
     # A part is newer than its task. A forged label therefore cannot reach a parent that cancels its children.
-    oldest = min(task.serial for task in cancelled)
+    oldest = min(task.serial for task in held)
     rows = tx.all("unfinished_parts", origins=json_text([*causes]), key=ORIGIN, after=oldest)
     return [(causes[row.origin], row) for row in rows]
 
@@ -148,37 +146,43 @@ def write_cancellation(
     """Cancel the tasks in `planned`, and unblock the tasks that were waiting for them."""
     reasons: dict[int, str] = {}  # by serial
     for row in planned.roots:
-        own_reason = planned.reasons.get(row.task_id, reason)
+        own_reason = reasons[row.serial] = planned.reasons.get(row.task_id, reason)
         tasks.move(tx, row, transitions.cancelled(row, tx.now, own_reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
-            _cancel_under(tx, key_id, planned.under[row.serial], own_reason, root=row.task_id)
-        reasons |= dict.fromkeys(
-            [row.serial, *(task.serial for task in planned.under[row.serial])], own_reason
-        )
-    for (task_id, own_reason), branch in planned.branches.items():
-        _cancel_under(tx, key_id, branch, own_reason, root=task_id)
-        reasons |= dict.fromkeys((task.serial for task in branch), own_reason)
-    cleanup.write(
-        tx, [planned.cleanups[each] for each in reasons if each in planned.cleanups], reasons, key_id
-    )
+            reasons |= _cancel_all(tx, key_id, {(row.task_id, own_reason): planned.under[row.serial]}, {})
+    if planned.branches:
+        reasons |= _cancel_all(tx, key_id, planned.branches, data)
+    cleanups = [planned.cleanups[serial] for serial in reasons if serial in planned.cleanups]
+    cleanup.write(tx, cleanups, reasons, key_id)
     cancelled_jobs.request_stop(tx, planned.running, planned.family, key_id)
     budget_questions.pass_on(tx, planned.family.values())
     dependencies.release(tx, planned.waiters)
 
 
-def _cancel_under(
-    tx: Transaction, key_id: str | None, under: list[Descendant], reason: str, root: str
-) -> None:
-    """Cancel descendants or parts with bulk SQL statements, and record one event for each task."""
-    tx.write("cancel_tasks", serials=json_text([task.serial for task in under]), reason=reason, now=tx.now)
+def _cancel_all(
+    tx: Transaction, key_id: str | None, branches: dict[Cause, list[Descendant]], data: dict[str, object]
+) -> dict[int, str]:
+    """Cancel descendants or parts with bulk statements, and return their reasons by serial.
+
+    A part's event also gets `data`, so that undoing a bulk change restores it, and with it its descendants.
+    """
+    reasons: dict[int, str] = {}
+    for (root, reason), branch in branches.items():
+        serials = [task.serial for task in branch]
+        tx.write("cancel_tasks", serials=json_text(serials), reason=reason, now=tx.now)
+        reasons |= dict.fromkeys(serials, reason)
+        of_descendant = json_text({"under": root})
+        for task in branch:
+            is_part = data and label_text.value_of(task.labels, ORIGIN)
+            own = json_text({"under": root, **data}) if is_part else of_descendant
+            token = task.fencing_token or None
+            tx.event("cancelled", task.queue, task.task_id, task.worker, token, key_id, own)
+    under = list(chain.from_iterable(branches.values()))
     label_index.save(tx, under, CANCELLED)
-    if leased := [task.serial for task in under if task.state == LEASED]:
-        tx.write("end_leases", serials=json_text(leased))
-        task_groups.freed(tx, [task for task in under if task.state == LEASED])
+    if leased := [task for task in under if task.state == LEASED]:
+        tx.write("end_leases", serials=json_text([task.serial for task in leased]))
+        task_groups.freed(tx, leased)
     reservations.withdraw(tx, [task for task in under if task.state == READY and task.uses])
     for (queue, state), number in Counter((task.queue, task.state) for task in under).items():
         tx.count(queue, state, CANCELLED, number)
-    data = json_text({"under": root})
-    for task in under:
-        token = task.fencing_token or None
-        tx.event("cancelled", task.queue, task.task_id, task.worker, token, key_id, data)
+    return reasons

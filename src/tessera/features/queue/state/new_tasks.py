@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from tessera.features.queue.limits import turns
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.features.queue.state import briefs, task_facts, tasks, titles
@@ -13,40 +15,31 @@ from tessera.storage.port import Transaction
 
 def build(
     tx: Transaction,
+    facts: list[Any],
+    task_id: str,
     queue: QueueRow,
-    facts: dict[str, Any],
+    kind: str,
+    effect: int,
     brief: str,
-    title: str | None,
+    title: str | None = None,
     uses: str | None = None,
     labels: str | None = None,
-    **fields: Any,
 ) -> NewTask:
-    """Build a task. `facts` comes from `task_facts.stored`, and `fields` are those of `NewTask`."""
-    return NewTask(
-        queue=queue.queue,
-        brief=brief,
-        sha256=briefs.digest(brief),
-        title=titles.of_task(title, brief),
-        now=tx.now,
-        uses=turns.uses_in(tx, queue, uses, labels),
-        labels=labels,
-        **facts,
-        **fields,
-    )
+    """Build a task that has no links, timers or budget yet. `facts` comes from `task_facts.stored`."""
+    sha256 = briefs.digest(brief)
+    title = titles.of_task(title, brief)
+    uses = turns.uses_in(tx, queue, uses, labels)
+    # Keyword arguments would slow down a batch of enqueues by several percent.
+    return NewTask(*[*facts, task_id, queue.queue, kind, effect, brief, sha256, title, tx.now, uses, labels])
 
 
 def copy_of(
-    tx: Transaction, source: TaskRow, brief: briefs.Brief, title: str | None, **changes: Any
+    tx: Transaction, source: TaskRow, task_id: str, brief: briefs.Brief, title: str | None
 ) -> NewTask:
     """Build a task with the input and the settings of `source`, but without its links and timers."""
-    kept: dict[str, Any] = {
-        "kind": source.kind,
-        "effect": source.effect,
-        "uses": source.uses,
-        "labels": source.labels,
-        "budget": source.budget,
-        "requirement": source.requirement,
-        "traceparent": brief.traceparent,
-    }
+    facts = task_facts.stored(source)
     queue = tasks.queue_of(tx, source)
-    return build(tx, queue, task_facts.stored(source), brief.text, title, **kept | changes)
+    task = build(
+        tx, facts, task_id, queue, source.kind, source.effect, brief.text, title, source.uses, source.labels
+    )
+    return replace(task, budget=source.budget, requirement=source.requirement, traceparent=brief.traceparent)

@@ -8,19 +8,18 @@ from msgspec import UNSET
 
 from tessera.features.queue.rows import TaskFacts
 
-_NONE: Final[dict[str, Any]] = dict.fromkeys(TaskFacts.__struct_fields__)
+NAMES: Final = TaskFacts.__struct_fields__
 
 
-def given(source: object) -> dict[str, Any]:
-    """Return the facts for which a row or a model has a value, as arguments for a model."""
-    found = {}
-    for name in _NONE:
+def given(row: TaskFacts) -> dict[str, Any]:
+    """Return the facts that are not null, as keyword arguments for a model."""
+    return {name: value for name in NAMES if (value := getattr(row, name)) is not None}
+
+
+def stored(source: object, parent: TaskFacts | None = None) -> list[Any]:
+    """Return a model's or a row's facts, in the order of `NAMES`. `parent` fills any gaps."""
+    values = []
+    for name in NAMES:
         value = getattr(source, name, None)
-        if value is not None and value is not UNSET:
-            found[name] = value
-    return found
-
-
-def stored(source: object, defaults: dict[str, Any] = _NONE) -> dict[str, Any]:
-    """Return all facts, as arguments for a row. Those that `source` lacks come from `defaults`."""
-    return defaults | given(source)
+        values.append(getattr(parent, name, None) if value is None or value is UNSET else value)
+    return values

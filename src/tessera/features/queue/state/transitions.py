@@ -24,6 +24,8 @@ class NewTask(TaskFacts, frozen=True):
     sha256: str  # hash of the brief
     title: str
     now: int
+    uses: str | None = None  # in the format of `features/queue/limits/resources.py`
+    labels: str | None = None  # in the format of `core/text/label_text.py`
     depends_on: tuple[str, ...] = ()
     pending_deps: int = 0
     pending_children: int = 0  # only a requeued parent starts with any
@@ -32,7 +34,6 @@ class NewTask(TaskFacts, frozen=True):
     depth: int = 0
     requeued_from: int | None = None
     requirement: int | None = None  # the role and capabilities that a workspace task requires
-    uses: str | None = None  # in the format of `features/queue/limits/resources.py`
     traceparent: str | None = None  # trace context of the enqueue
     cancel_at: int | None = None  # when the task is cancelled if it is still unfinished
     unique_key: str | None = None
@@ -41,7 +42,6 @@ class NewTask(TaskFacts, frozen=True):
     budget: str | None = None  # the id of the budget that the task counts against
     budget_usd: float | None = None  # this amount and the next are set if that budget is new
     budget_tokens: int | None = None
-    labels: str | None = None  # in the format of `core/text/label_text.py`
 
     @property
     def created_at(self) -> int:

@@ -77,12 +77,8 @@ def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, 
     stopped_at = tx.now + tasks.queue_of(tx, row).heartbeat_seconds * SECOND_US
     labels = label_text.decode(row.labels)
     labels.pop(task_addresses.SENDER, None)  # the sender does not wait for a clean-up
-    return new_tasks.copy_of(
-        tx,
-        row,
-        brief,
-        f"Clean up: {title}"[:TITLE_CHARS_MAX],
-        task_id=task_id,
+    return replace(
+        new_tasks.copy_of(tx, row, task_id, brief, f"Clean up: {title}"[:TITLE_CHARS_MAX]),
         not_before=stopped_at if row.state == LEASED else None,
         labels=label_text.encode(labels),
         budget=None,
