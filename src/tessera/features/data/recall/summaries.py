@@ -39,13 +39,15 @@ def excerpt(title: str, text: str, terms: Sequence[Term]) -> Excerpt:
         return Excerpt(fitted(title, text))
     start = 0
     passage = text
+    room = _BYTES_MAX - _MARKS_BYTES - len(title.encode())
     # Logs and tables need more tokens per byte than prose, so the room shrinks until the passage is shown.
-    for room in range(_BYTES_MAX - _MARKS_BYTES - len(title.encode()), _ROOM_STEP_BYTES, -_ROOM_STEP_BYTES):
+    while room > _ROOM_STEP_BYTES:
         offset, passage = _best_passage(passage, terms, room)
         start += offset
         before = _context(text[:start], text[start + len(passage) :], room - len(passage.encode()))
         if _fits(title, f"{before}{passage}{_MARKS}"):
             break
+        room = min(room, len(f"{before}{passage}".encode())) - _ROOM_STEP_BYTES
     skips_start = len(before) < start and not _fits(title, text)
     summary = f"… {before}{text[start:]}" if skips_start else text
     return Excerpt(fitted(title, summary), passage.strip(), skips_start)

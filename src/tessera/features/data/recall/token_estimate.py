@@ -8,6 +8,7 @@ they are a little too high for prose and clearly too high for logs, tables and e
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final
 
 _PUNCTUATION: Final = r"[!-/:-@\[-`{-~]"
@@ -39,5 +40,9 @@ _COSTS: Final = {
 
 def estimate(text: str) -> float:
     """Return the number of tokens that `text` is unlikely to exceed."""
-    total = sum(cost * len(re.findall(pattern, text)) for pattern, cost in _COSTS.items())
-    return min(total, len(text.encode()))
+    return min(sum(map(_word_cost, text.split(" "))), len(text.encode()))
+
+
+@lru_cache(maxsize=8_192)  # a summary is fitted by estimating many overlapping texts
+def _word_cost(word: str) -> float:
+    return sum(cost * len(re.findall(pattern, f" {word}")) for pattern, cost in _COSTS.items())
