@@ -58,16 +58,16 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
     runtime.reach("note.written")
     return handover.note(
         NoteRow(
-            0,
-            note_id,
-            queue.name,
-            request.task_id,
-            worker,
-            caller.key_id,
-            request.text,
-            tx.now,
-            kind,
-            request.subject,
+            note=0,
+            note_id=note_id,
+            queue=queue.name,
+            task_id=request.task_id,
+            worker=worker,
+            key_id=caller.key_id,
+            text=request.text,
+            created_at=tx.now,
+            kind=kind,
+            subject=request.subject,
         )
     )
 

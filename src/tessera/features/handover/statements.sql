@@ -12,21 +12,21 @@ where note_id = :note_id and (cast(:queues as text) is null or queue in (select 
 -- name: notes_of_task
 -- row: NoteRow
 -- List a task's notes, oldest first.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
+select n.*, q.name as queue, t.task_id
 from notes n cross join queues q on q.queue = n.queue cross join tasks t on t.serial = n.serial
 where n.serial = :serial and n.note > :after order by n.note limit :limit;
 
 -- name: notes_page
 -- row: NoteRow
 -- List all notes on tasks and queues, oldest first.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
+select n.*, q.name as queue, t.task_id
 from notes n cross join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
 where n.note > :after order by n.note limit :limit;
 
 -- name: notes_page_of
 -- row: NoteRow
 -- List the notes in `queues` (a JSON array), oldest first, reading at most one page per queue.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
+select n.*, q.name as queue, t.task_id
 from notes n cross join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial
 where n.note in (
   select i.value from json_each(:queues) u cross join json_each((

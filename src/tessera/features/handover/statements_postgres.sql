@@ -1,7 +1,7 @@
 -- name: notes_page_of
 -- row: NoteRow
 -- List the notes in `queues` (a JSON array), oldest first, reading at most one page per queue.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
+select n.*, q.name as queue, t.task_id
 from json_array_elements_text(cast(:queues as json)) u (value)
   join lateral (select * from notes where queue = u.value::bigint and note > :after order by note limit :limit) n on true
   join queues q on q.queue = n.queue left join tasks t on t.serial = n.serial

@@ -452,13 +452,11 @@ class RemovedTask(LeafRow, frozen=True):
     found_by: str | None
 
 
-class NoteRow(Row, frozen=True):
-    """A note, with its queue name and task id."""
+class NoteColumns(Row, frozen=True):
+    """The columns of `notes` that both a response and an export show as they are stored."""
 
     note: int
     note_id: str
-    queue: str
-    task_id: str | None
     worker: str | None
     key_id: str | None
     text: str
@@ -467,8 +465,15 @@ class NoteRow(Row, frozen=True):
     subject: str | None
 
 
+class NoteRow(NoteColumns, frozen=True):
+    """A note, with its queue name and task id."""
+
+    queue: str
+    task_id: str | None
+
+
 class QuestionColumns(Row, frozen=True):
-    """The columns of `questions` that both a response and an export show as they are stored."""
+    """The columns of `questions` that most queries return as they are stored."""
 
     question_id: str
     serial: int

@@ -809,7 +809,7 @@ from json_rows(:keys) j cross join removed_tasks r
 -- name: newest_notes
 -- row: NoteRow
 -- List the latest notes on the tasks in `serials` (a JSON array) and on a queue, oldest first.
-select n.note, n.note_id, q.name as queue, t.task_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
+select n.*, q.name as queue, t.task_id
 from (
   select note from (
     select note from notes where serial in integers(:serials)

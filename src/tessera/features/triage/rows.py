@@ -59,12 +59,8 @@ class HandledTasks(Row, frozen=True):
     number: int
 
 
-class EditRow(Row, frozen=True):
-    """A task's values before an edit, saved so that the edit can be undone.
-
-    `brief` and `title` are set only if the edit changed them. `edited_since` is nonzero if the task has a
-    later edit that was not undone.
-    """
+class EditColumns(Row, frozen=True):
+    """The columns of `task_edits` that hold a task's earlier values."""
 
     serial: int
     queue: int
@@ -75,6 +71,15 @@ class EditRow(Row, frozen=True):
     brief: str | None
     title: str | None
     attempts: int | None
+
+
+class EditRow(EditColumns, frozen=True):
+    """A task's values before an edit, saved so that the edit can be undone.
+
+    `brief` and `title` are set only if the edit changed them. `edited_since` is nonzero if the task has a
+    later edit that was not undone.
+    """
+
     edited_since: int
 
 

@@ -109,7 +109,7 @@ from briefs b where b.serial = :serial;
 -- The values that a change replaced, for the tasks in the JSON array `serials`. Later edits are ignored if
 -- the task is back to its state before the first of them, and its title to that before the first one that
 -- changed the brief. Changes of `not_before` count only since the last claim.
-select e.serial, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief, e.title, e.attempts,
+select e.*,
   (select count(*) from task_edits l join tasks t on t.serial = l.serial join briefs b on b.serial = l.serial
    where l.serial = e.serial and (
      l.edit = (select min(n.edit) from task_edits n where n.serial = e.serial and n.edit > e.edit)

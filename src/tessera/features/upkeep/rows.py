@@ -6,10 +6,11 @@ from tessera.core.rows import Row
 from tessera.features.data.files.rows import ObjectRow
 from tessera.features.data.records.rows import RecordHeadRow, RecordRow
 from tessera.features.queue.limits.rows import BudgetRow
-from tessera.features.queue.rows import InputRow, QuestionColumns, StoredResultRow
+from tessera.features.queue.rows import InputRow, NoteColumns, QuestionColumns, StoredResultRow
 from tessera.features.queue.waits.rows import ListedMessage
 from tessera.features.steps.rows import StepBlobRow, StepRow
 from tessera.features.transcripts.rows import TranscriptRow
+from tessera.features.triage.rows import EditColumns
 
 
 class ProblemRow(Row, frozen=True):
@@ -150,19 +151,11 @@ class ExportedMember(Row, frozen=True):
     child_id: str | None
 
 
-class ExportedNote(Row, frozen=True):
+class ExportedNote(NoteColumns, frozen=True):
     """A note about a task, or about a queue."""
 
-    note: int
     serial: int | None
     queue: int
-    note_id: str
-    worker: str | None
-    key_id: str | None
-    text: str
-    created_at: int
-    kind: str | None
-    subject: str | None
 
 
 class ExportedRecord(RecordRow, frozen=True):
@@ -206,21 +199,12 @@ class ExportedLink(Row, frozen=True):
     created_at: int
 
 
-class ExportedEdit(Row, frozen=True):
+class ExportedEdit(EditColumns, frozen=True):
     """One edit of a task, with the task's previous queue, priority, input and other settings."""
 
-    serial: int
     change_id: str
     key_id: str | None
     edited_at: int
-    queue: int
-    priority: int
-    not_before: int | None
-    cancel_at: int | None
-    sha256: str
-    brief: str | None
-    title: str | None
-    attempts: int | None
 
 
 class ExportedLeaf(Row, frozen=True):

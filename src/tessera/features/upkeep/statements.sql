@@ -473,7 +473,7 @@ limit 1;
 -- name: exported_notes
 -- row: ExportedNote
 -- The notes on the given tasks (a JSON array of serials).
-select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
+select n.*, n.serial, n.queue
 from json_each(:serials) j cross join notes n on n.serial = j.value::bigint order by n.serial, n.note;
 
 -- name: exported_jobs
@@ -487,7 +487,7 @@ from json_each(:serials) j cross join jobs m on m.serial = j.value::bigint
 -- name: exported_queue_notes
 -- row: ExportedNote
 -- A page of the queue-level notes of the given queues (a JSON array of numbers).
-select n.note, n.serial, n.queue, n.note_id, n.worker, n.key_id, n.text, n.created_at, n.kind, n.subject
+select n.*, n.serial, n.queue
 from notes n where n.serial is null and n.note > :after and n.queue in (select value::bigint from json_each(:queues))
 order by n.note limit :limit;
 
@@ -588,8 +588,7 @@ select n.serial, n.role, n.other, n.task_id, n.queue, n.created_at from (
 -- name: exported_edits
 -- row: ExportedEdit
 -- The edits of the given tasks (a JSON array of serials), in order.
-select e.serial, e.change_id, e.key_id, e.edited_at, e.queue, e.priority, e.not_before, e.cancel_at, e.sha256, e.brief,
-  e.title, e.attempts
+select e.*, e.change_id, e.key_id, e.edited_at
 from json_each(:serials) j cross join task_edits e on e.serial = j.value::bigint order by e.serial, e.edit;
 
 -- name: exported_leaves

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from types import SimpleNamespace
 from typing import Final
-
-from msgspec import structs
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
@@ -62,9 +59,7 @@ class QuestionChanges:
         if self._toggled:
             tx.write("toggle_questions", questions=json_text([row.question for row in self._toggled]))
         if self.new:
-            shared = dict(serial=task.serial, worker=task.worker, now=tx.now)
-            rows = [SimpleNamespace(**structs.asdict(row), **shared) for row in self.new]
-            tx.save_all("insert_keyed_question", rows)
+            tx.save_all("insert_keyed_question", self.new)
         reopened = [row for row in self._toggled if row.is_withdrawn and row.answered_at is None]
         for row in (*reopened, *self.new):
             if row is not parked_with:
@@ -127,7 +122,11 @@ def _new_question(
         question_id=runtime.new_id("q_"),
         wait_key=question.key,
         park=park,
+        serial=task.serial,
+        fencing_token=task.fencing_token,
+        worker=task.worker,
         key_id=task.key_id,
+        asked_at=tx.now,
         text=question.text,
         answer_schema=schema_text.stored(question.schema, f"{where}.schema"),
         expires_at=None
@@ -136,4 +135,7 @@ def _new_question(
         is_withdrawn=0,
         answer=None,
         answered_at=None,
+        purpose="general",
+        subject=None,
+        closed_as=None,
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tessera.core.rows import Row
+from tessera.features.queue.rows import QuestionColumns
 
 
 class WaitsRow(Row, frozen=True):
@@ -24,20 +25,12 @@ class MemberRow(Row, frozen=True):
     updated_at: int
 
 
-class KeyedQuestion(Row, frozen=True):
+class KeyedQuestion(QuestionColumns, frozen=True):
     """A question that was asked with `update_waits`."""
 
     question: int
-    question_id: str
     wait_key: str
     park: int
-    key_id: str | None
-    text: str
-    answer_schema: str | None
-    expires_at: int | None
-    is_withdrawn: int
-    answer: str | None
-    answered_at: int | None
 
 
 class MessageRow(Row, frozen=True):

@@ -68,22 +68,19 @@ where child in (select value from json_each(:serials)) and wake_set is not null;
 -- name: listed_questions
 -- row: KeyedQuestion
 -- List the questions that a task waits for.
-select q.question, q.question_id, q.wait_key, q.park, q.key_id, q.text, q.answer_schema, q.expires_at, q.is_withdrawn,
-  q.answer, q.answered_at
+select q.*, q.question
 from questions q where q.serial = :serial and q.is_withdrawn = 0 and coalesce(q.wait_key, '') <> '' order by q.question;
 
 -- name: questions_keyed
 -- row: KeyedQuestion
 -- Get a task's questions with the keys in `keys` (a JSON array).
-select q.question, q.question_id, q.wait_key, q.park, q.key_id, q.text, q.answer_schema, q.expires_at, q.is_withdrawn,
-  q.answer, q.answered_at
+select q.*, q.question
 from json_each(:keys) j cross join questions q on q.serial = :serial and q.wait_key = j.value;
 
 -- name: open_keyed_question
 -- row: KeyedQuestion
 -- Get a task's open question with the number `park`, or its oldest open question if `park` is null.
-select q.question, q.question_id, q.wait_key, q.park, q.key_id, q.text, q.answer_schema, q.expires_at, q.is_withdrawn,
-  q.answer, q.answered_at
+select q.*, q.question
 from questions q where q.serial = :serial and q.is_withdrawn = 0 and coalesce(q.wait_key, '') <> ''
   and coalesce(q.answered_at, 0) = 0 and (q.expires_at is null or q.expires_at > :now) and q.park = coalesce(:park, q.park)
 order by q.question limit 1;
@@ -98,8 +95,8 @@ where question in integers(:questions);
 -- Insert a question of `update_waits`.
 insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
                        wait_key, expires_at, purpose)
-select :question_id, t.serial, t.queue, :park, t.fencing_token, :worker, :key_id, :text, :answer_schema, :now,
-  :wait_key, :expires_at, 'general'
+select :question_id, t.serial, t.queue, :park, t.fencing_token, :worker, :key_id, :text, :answer_schema, :asked_at,
+  :wait_key, :expires_at, :purpose
 from given_rows j cross join tasks t where t.serial = :serial;
 
 -- name: needing_cleanup

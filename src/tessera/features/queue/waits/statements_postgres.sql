@@ -58,8 +58,7 @@ where child = any (array(select json_array_elements_text(cast(:serials as json))
 -- name: questions_keyed
 -- row: KeyedQuestion
 -- Get a task's questions with the keys in `keys` (a JSON array).
-select q.question, q.question_id, q.wait_key, q.park, q.key_id, q.text, q.answer_schema, q.expires_at, q.is_withdrawn,
-  q.answer, q.answered_at
+select q.*, q.question
 from json_array_elements_text(cast(:keys as json)) j (value)
   join lateral (select * from questions where serial = :serial and wait_key = j.value offset 0) q on true;
 
@@ -82,8 +81,8 @@ where not exists (select 1 from steps c where c.serial = t.serial and c.key = 'c
 -- Insert a question of `update_waits`.
 insert into questions (question_id, serial, queue, park, fencing_token, worker, key_id, text, answer_schema, asked_at,
                        wait_key, expires_at, purpose)
-select :question_id, t.serial, t.queue, :park, t.fencing_token, :worker, :key_id, :text, :answer_schema, :now,
-  :wait_key, :expires_at, 'general'
+select :question_id, t.serial, t.queue, :park, t.fencing_token, :worker, :key_id, :text, :answer_schema, :asked_at,
+  :wait_key, :expires_at, :purpose
 from tasks t where t.serial = :serial;
 
 -- name: insert_cancelled_step
