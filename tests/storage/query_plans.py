@@ -15,9 +15,10 @@ GROWING = ("tasks", "leases", "results", "jobs", "task_deps", "events", "briefs"
 # Partial indexes of in-progress rows. They stay small, so scanning them is fine.
 OPEN = ("claims_reserved", "claims_pending", "jobs_uncounted")
 # Maintenance statements scan whole tables by design.
-UPKEEP = set(
-    re.findall(r"-- name: (\w+)", (catalogue.PACKAGE / "features/upkeep/statements.sql").read_text())
-)
+UPKEEP = {
+    "not_exported",  # generated from the declarations of the tables
+    *re.findall(r"-- name: (\w+)", (catalogue.PACKAGE / "features/upkeep/statements.sql").read_text()),
+}
 # Full-text queries need a bitmap scan.
 SEARCHES = {name for name in STATEMENTS if name.startswith("find_")}
 

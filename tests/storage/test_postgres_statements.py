@@ -106,7 +106,7 @@ def test_only_the_recount_scans_a_growing_table(session: psycopg.Connection[Any]
     """Only the recount scans a growing table, even without statistics. Lock statements are checked too."""
     walkers = {
         name: tables
-        for name in sorted(STATEMENTS.keys() - UPKEEP - {"not_exported"})
+        for name in sorted(STATEMENTS.keys() - UPKEEP)
         for item in (STATEMENTS[name], STATEMENTS[name].locks)
         if item and (tables := sorted(walked(_plan(session, item))))
     }

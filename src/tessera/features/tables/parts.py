@@ -44,7 +44,7 @@ class Exported(Struct, frozen=True):
 
 
 class Omitted(Struct, frozen=True):
-    """An export lacks the table's rows, and tells the user so under `name`, which a table must count."""
+    """An export lacks the table's rows, and reports that under `name`, which a table must count."""
 
     name: str
 
