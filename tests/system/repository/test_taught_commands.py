@@ -36,6 +36,8 @@ SOURCE_EXCEPTIONS = {
     "features/data/files/buckets.py": {"buckets"},
     # Only these commands page through a history that is too long for `logs`.
     "cli/tasks/history.py": {"notes", "questions"},
+    # Only this command shows a worker's expired leases.
+    "library/attention.py": {"workers"},
 }
 # Guides about stored files, and those whose examples act as a worker by hand.
 GUIDE_EXCEPTIONS = {

@@ -22,7 +22,7 @@ from tessera.core.names import CLEANUP_PREFIX
 from tessera.core.states import DEAD, LEASED
 from tessera.core.text import label_text
 from tessera.features.queue.rows import TaskRow
-from tessera.features.queue.state import briefs, new_tasks, removed_tasks, tasks
+from tessera.features.queue.state import briefs, removed_tasks, tasks
 from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
@@ -73,6 +73,8 @@ def write(
 
 
 def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, title: str) -> NewTask:
+    from tessera.features.queue.state import new_tasks  # deferred: claims and submits also load this module
+
     # A running worker learns of the cancellation from its next heartbeat.
     stopped_at = tx.now + tasks.queue_of(tx, row).heartbeat_seconds * SECOND_US
     labels = label_text.decode(row.labels)
