@@ -28,3 +28,4 @@ class WorkerSpec(Struct, frozen=True):
     provenance: Provenance = Provenance(publish=False)
     state: str = ""  # the state directory, in which a supervised worker logs
     drains: bool = False  # the command is meant to end by itself, perhaps with no person at hand
+    addresses: tuple[str, ...] = ()  # it also takes the tasks that have one of these recipients

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from functools import cache, partial
 from importlib import import_module
+from itertools import product
 from typing import Any, Final, TypeVar, cast
 
 from msgspec import Struct
@@ -21,6 +22,7 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, KEY_REMINDER_SECONDS, SECOND_US
 from tessera.core.network.trace_context import carrying, current
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import RECIPIENT
 from tessera.features.queue.models import Counts, Empty, Lease, Leases, QueueCounts
 from tessera.library import Tessera
 from tessera.worker.activity import has_too_many_threads
@@ -57,6 +59,7 @@ class Settings(Struct, frozen=True):
     wait_seconds: float
     poll_seconds: float
     grace_seconds: float
+    addresses: tuple[str, ...] = ()
     once: bool = False  # exit after one task
     drain: bool = False  # exit when the queues are empty
     claim_once: bool = False  # claim once without waiting, process the task if there is one, and exit
@@ -94,6 +97,13 @@ class WorkerRun:
         self._handlers = handlers
         self._is_async = cache(lambda kind: is_async(handlers[kind]))
         self._kinds = None if ANY in handlers else sorted(handlers)
+        self._refill_fields: dict[str, object] = {
+            "queues": settings.queues,
+            "worker": settings.name,
+            "kinds": self._kinds,
+            "effect_classes": settings.effect_classes,
+            **({"addresses": settings.addresses} if settings.addresses else {}),  # unknown to older services
+        }
         self._listener = listener
         self._runtime = runtime
         self._clock = StoreClock()
@@ -129,9 +139,7 @@ class WorkerRun:
             find_unreceived=self._find_unreceived,
             survives_pauses=settings.survives_pauses,
         )
-        self.watchdog = Watchdog(
-            store, self._link, self._attempts, (settings.queues, settings.name), settings.on_stuck
-        )
+        self.watchdog = Watchdog(store, self._link, self._attempts, self._leases_under, settings.on_stuck)
         self.problem = self.watchdog.problem
 
     async def work(self, slots: int) -> Report | None:
@@ -314,7 +322,7 @@ class WorkerRun:
         settings = self._settings
         if isinstance(response, Empty) and response.retry_after_seconds > max(1, settings.poll_seconds):
             transport = cast("LoopTransport", self._async_store.door)
-            line.join((self._wanted_kinds(), settings.effect_classes, transport.key_id))
+            line.join((self._wanted_kinds(), settings.effect_classes, transport.key_id, *settings.addresses))
         else:
             line.leave()
 
@@ -395,13 +403,21 @@ class WorkerRun:
         store = self._async_store
         name = self._settings.name
         effects = self._settings.effect_classes
+        addresses = self._settings.addresses
         kinds = self._wanted_kinds() if kinds is None else kinds
         if self._dispatched[0].size > 1:  # even for one task: an earlier claim with this key may have more
             return await store.claim_batch_or_wait(
-                queues, name, limit, kinds, effects, idempotency_key=key, wait_seconds=wait_seconds
+                queues,
+                name,
+                limit,
+                kinds,
+                effects,
+                idempotency_key=key,
+                wait_seconds=wait_seconds,
+                addresses=addresses,
             )
         response = await store.claim_or_wait(
-            queues, name, kinds, effects, idempotency_key=key, wait_seconds=wait_seconds
+            queues, name, kinds, effects, idempotency_key=key, wait_seconds=wait_seconds, addresses=addresses
         )
         return Leases([response]) if isinstance(response, Lease) else response
 
@@ -425,17 +441,12 @@ class WorkerRun:
         limit = sum(map(Slot.pass_on, finished))
         if not limit:
             return None
-        settings = self._settings
         key = self._new_key()
         sent_us = self._runtime.elapsed_us()
-        fields = {
-            "queues": settings.queues,
-            "worker": settings.name,
-            "kinds": self._wanted_kinds(),
-            "effect_classes": settings.effect_classes,
-            "limit": limit,
-            "idempotency_key": key,
-        }
+        fields = self._refill_fields.copy()
+        fields["kinds"] = self._wanted_kinds()
+        fields["limit"] = limit
+        fields["idempotency_key"] = key
         answered = partial(self._refilled, key, limit, sent_us)
         return Refill(fields, answered, lambda: self._spawn(self._repeat_claim(key, limit, answered)))
 
@@ -499,17 +510,22 @@ class WorkerRun:
 
     async def _find_unreceived(self, store: AsyncTessera) -> list[Lease]:
         """Return the leases that the open claims have obtained. Raise only temporary errors."""
-        queues = self._settings.queues
-        name = self._settings.name
         leases: list[Lease] = []
         for key in sorted(self.watchdog.open_claims):
-            try:  # without kinds, nothing new is leased
-                leases += await store.claim_batch(queues, name, 1, [], idempotency_key=key)
+            try:
+                leases += await self._leases_under(store, key)
             except TRANSIENT_ERRORS:
                 raise
             except TesseraError as error:  # the claim itself reports it
                 log.debug("could not repeat a claim: %r", error)
         return leases
+
+    async def _leases_under(self, store: AsyncTessera, key: str) -> list[Lease]:
+        """Return the leases of the claim with this idempotency key. Without kinds, nothing new is leased."""
+        settings = self._settings
+        return await store.claim_batch(
+            settings.queues, settings.name, 1, [], idempotency_key=key, addresses=settings.addresses
+        )
 
     async def _has_drained(self, slots: Slots) -> bool:
         """Return True if `drain` is set and the queues have no unfinished tasks that this worker may get."""
@@ -530,7 +546,7 @@ class WorkerRun:
         return not (waiting or any(counts.ready for counts in named))
 
     async def _is_all_addressed(self, before: Counts) -> bool:
-        """Return True if tasks remain in the worker's queues, but each of them has a recipient."""
+        """Return True if tasks remain in the worker's queues, but each of them is addressed to others."""
         counts = {name: before.queues[name] for name in self._settings.queues if name in before.queues}
         remaining = [name for name, each in counts.items() if each.ready or each.waiting]
         if not remaining:
@@ -538,12 +554,20 @@ class WorkerRun:
         try:
             for name in remaining:
                 backlog = await self._async_store.backlog(name, by_recipient=True)
-                if not backlog.only_addressed:
+                if not backlog.only_addressed or await self._has_own_tasks(name):
                     return False
         except InvalidRequest:  # an older service has no recipients
             return False
         after = await self._async_store.counts()  # work may have moved between the queues meanwhile
         return counts.items() <= after.queues.items()
+
+    async def _has_own_tasks(self, queue: str) -> bool:
+        """Return True if a queued, delayed or waiting task is addressed to this worker."""
+        for address, state in product(self._settings.addresses, ("ready", "waiting")):
+            page = await self._async_store.tasks(queue, state, labels={RECIPIENT: address}, limit=1)
+            if page.tasks:
+                return True
+        return False
 
     def _new_key(self) -> str:
         key = self._runtime.new_id("work:")

@@ -7,15 +7,17 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from math import inf
 from typing import Final
 
 from msgspec.structs import replace
 
+from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
+from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.worker import activity, error_text
 from tessera.worker.attempt import SHUTDOWN_SECONDS, TIMED_OUT, Attempt
@@ -47,15 +49,15 @@ class Watchdog:
         store: Tessera,
         link: Link,
         attempts: dict[Attempt, None],
-        claimant: tuple[list[str], str],
+        leases_under: Callable[[AsyncTessera, str], Awaitable[list[Lease]]],
         on_stuck: Callable[[str], object] | None,
     ) -> None:
-        """Watch `attempts`. `claimant` has the worker's queues and name."""
+        """Watch `attempts`. `leases_under` returns the leases of the claim with an idempotency key."""
         self.open_claims: set[str] = set()
         self._store = store
         self._link = link
         self._attempts = attempts
-        self._claimant = claimant
+        self._leases_under = leases_under
         self._loop = asyncio.get_running_loop()
         self._thread = threading.current_thread()
         self._responded = threading.Event()
@@ -170,8 +172,8 @@ class Watchdog:
         while True:
             for key in () if link.clock.is_unknown else sorted(self.open_claims):
                 with suppress(TesseraError, TimeoutError):
-                    async with asyncio.timeout(QUERY_SECONDS):  # without kinds, nothing new is leased
-                        leases = await link.store.claim_batch(*self._claimant, 1, [], idempotency_key=key)
+                    async with asyncio.timeout(QUERY_SECONDS):
+                        leases = await self._leases_under(link.store, key)
                     found |= {each.task_id: HeldLease(link, each) for each in leases} | found
             await asyncio.sleep(CLAIMS_SECONDS)
 

@@ -71,6 +71,7 @@ class Worker:
         name: str | None = None,
         parallel: int = 1,
         effect_classes: Iterable[str] | None = None,
+        addresses: Iterable[str] | None = None,
         wait_seconds: float = 20,
         poll_seconds: float = 1,
         grace_seconds: float = 5,
@@ -89,6 +90,8 @@ class Worker:
             parallel: The maximum number of handlers that run concurrently.
             effect_classes: Claim only tasks with these kinds of side effects, such as `["read"]`. Defaults to
                 all that the API key allows.
+            addresses: Also claim the tasks whose `recipient` is one of these names, and none whose `sender`
+                is. At most 8. By default, the worker claims only tasks without a recipient.
             wait_seconds: How long each claim waits for a task (long polling), from 0 to 30. Applies only when
                 the store is a service.
             poll_seconds: The longest pause between claims when not long polling. With SQLite or PostgreSQL,
@@ -125,6 +128,7 @@ class Worker:
             wait_seconds=wait_seconds,
             poll_seconds=poll_seconds,
             grace_seconds=grace_seconds,
+            addresses=(addresses,) if isinstance(addresses, str) else tuple(sorted({*(addresses or ())})),
         )
 
     def handles(self, *kinds: str) -> Callable[[AnyHandler], AnyHandler]:

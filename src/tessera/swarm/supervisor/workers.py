@@ -95,6 +95,7 @@ def agent_worker(
         name=spec.name,
         parallel=1 if agents.live else agents.count,
         effect_classes=agents.effect_classes or None,
+        addresses=spec.addresses,
         wait_seconds=0 if agents.live else LONG_POLL_SECONDS,  # a long poll would leave a session unattended
         poll_seconds=spec.poll_seconds,
         grace_seconds=GRACE_SECONDS + 1,
