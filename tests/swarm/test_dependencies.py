@@ -159,6 +159,13 @@ def test_a_dependent_gets_the_corrected_work(project: Project, swarm: Swarm) -> 
     assert "Corrected." in swarm.prompts("b")[0]
 
 
+def test_an_agent_worker_takes_the_tasks_for_its_address(project: Project, cli: InProcess) -> None:
+    for to in ("codex", "claude"):
+        project.store.enqueue(queue="fixes", kind="code", brief={}, task_id=to, title="Do it", recipient=to)
+    cli.run("work", "fixes", "--address", "codex", "--drain", "--worktree", "--", "true")
+    assert [project.store.task(to).state for to in ("codex", "claude")] == ["done", "ready"]
+
+
 def test_a_worker_drains_and_resumes(project: Project, cli: InProcess) -> None:
     work = ("work", "fixes", "--worker", "w", "--drain", "--worktree", "--", "true")
     project.task("a")

@@ -95,3 +95,28 @@ def test_an_agent_that_uses_another_url_of_the_store_is_local(here, store, tmp_p
     Home(tmp_path / "here", "http://127.0.0.1:1", store).join("pc.api-codex-1")
     agents = here.roster().agents()
     assert list(map(agents.is_local, agents.running)) == [True]
+
+
+def test_workers_are_listed_after_the_released_columns(here, store, world):
+    own = here.join("pc.api-claude-1")
+    store.define_queue("other")
+    store.announce_worker("plain", ["q"], 1)
+    store.announce_worker("unrelated", ["other"], 1)
+    store.announce_worker("named", ["other"], 1, addresses=["codex", "worktree:codex"])
+    store.enqueue("q", "Review tax.py")
+    store.claim("q", "plain")
+
+    listed = here.roster().peers(own)
+    assert listed.text.splitlines() == ["You are pc.api-claude-1.", "No other agent has joined."]
+    assert listed.further_text.splitlines()[:-1] == [
+        "named is a worker (idle; queues: other), so it takes tasks but no mail.",
+        "named also takes the tasks for: codex",
+        "plain is a worker (busy; queues: q), so it takes tasks but no mail.",
+        "plain has the task: Review tax.py",
+    ]
+    assert here.roster().absence("q", "codex", own.name)
+    assert here.roster().absence("other", "codex", "codex")
+    assert here.roster().absence("other", "worktree:codex", own.name) is None
+
+    world.pass_seconds(60)
+    assert "worker" not in here.roster().peers(own).further_text

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+import tessera
 from tessera.library import Tessera
+from tessera.testing_postgres import database
 from tessera.worker import Worker
+from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("parallel", [1, 3])
@@ -57,3 +61,21 @@ def test_every_claim_has_the_addresses_or_no_such_field(store, outage, addresses
 
     assert {verb for verb, _ in claims} >= {"claim", "submit_and_claim"}
     assert all(sent == (addresses or "absent") for _, sent in claims)
+
+
+@pytest.mark.external
+def test_workers_on_postgres_take_their_own_tasks(postgres) -> None:
+    with database(postgres) as url, tessera.open(url) as store, ThreadPoolExecutor() as threads:
+        store.define_queue("q")
+        workers = [Worker("q", url, name=to, addresses=[to], parallel=2) for to in ("claude", "codex")]
+        for worker in workers:
+            worker.handles()(lambda lease, context: None)
+            threads.submit(worker.run)
+        try:
+            until(lambda: len(store.agents_and_workers().workers or ()) == 2)
+            task_ids = {store.enqueue("q", "Review it", recipient=to): to for to in ["codex", "claude"] * 4}
+            until(lambda: store.counts().queues["q"].done == len(task_ids))
+        finally:
+            for worker in workers:
+                worker.stop()
+        assert {each: store.results(each)[0].worker for each in task_ids} == task_ids

@@ -768,7 +768,9 @@ class AsyncVerbs:
             )
         ).tasks
 
-    async def announce_worker(self, worker: str, queues: list[str], slots: int) -> models.Announced:
+    async def announce_worker(
+        self, worker: str, queues: list[str], slots: int, *, addresses: Iterable[str] | None = None
+    ) -> models.Announced:
         """Report that a worker is running. `Worker` does this automatically.
 
         The web UI then shows whether the worker is alive, and its claims keep crashed tasks apart.
@@ -777,6 +779,7 @@ class AsyncVerbs:
             worker: The name that the worker uses in its claims.
             queues: The queues that it serves.
             slots: The number of tasks that it runs concurrently.
+            addresses: The addresses that it uses in its claims.
 
         Returns:
             The `interval_seconds` after which to call this again.
@@ -784,7 +787,13 @@ class AsyncVerbs:
         Raises:
             NotFound: A queue does not exist.
         """
-        return await self._call("announce_worker", worker=worker, queues=queues, slots=slots)
+        return await self._call(
+            "announce_worker",
+            worker=worker,
+            queues=queues,
+            slots=slots,
+            **_only_set(addresses=_listed(addresses)),
+        )
 
     async def heartbeat_batch(
         self, heartbeats: Iterable[Mapping[str, Any]]
@@ -3983,6 +3992,15 @@ class AsyncVerbs:
             The agents, sorted by name. One that has not reported for five minutes has the state `gone`.
         """
         return (await self._call("joined_agents")).agents
+
+    async def agents_and_workers(self) -> models.JoinedAgents:
+        """List the joined agents and the running workers, with one request.
+
+        Returns:
+            The `agents` of the last week, and the `workers` that have announced themselves in the last
+            minute. A service older than version 0.8 reports no workers.
+        """
+        return await self._call("joined_agents")
 
     async def announce_agent(
         self,

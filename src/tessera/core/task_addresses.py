@@ -16,6 +16,7 @@ RECIPIENT: Final = "tessera:to"  # an agent's name, or a program such as `codex`
 ORIGIN: Final = "tessera:origin"  # a digest of the task or conversation that a task was delegated from
 DEPTH: Final = "tessera:depth"  # how many delegations led to a task; children inherit only this label
 KEYS: Final = (SENDER, RECIPIENT, ORIGIN, DEPTH)
+WORKTREE_PREFIX: Final = "worktree:"  # of the recipients that are reserved for the swarm's workers
 PART_CANCELLED: Final = "It was part of {}, which was cancelled"  # the reason, given the origin's task id
 
 
@@ -27,6 +28,11 @@ def sender_of(labels: object) -> str | None:
 def recipient_of(labels: object) -> str | None:
     """Return the recipient of a task with these labels, which may be None or unset."""
     return labels.get(RECIPIENT) if isinstance(labels, Mapping) else None
+
+
+def is_reserved(address: str) -> bool:
+    """Return True if only the swarm's workers may have this address. Lists do not show it."""
+    return address.startswith(WORKTREE_PREFIX)
 
 
 def origin_of(name: str) -> str:

@@ -46,7 +46,7 @@ class AgentReasons:
                 f"its agents are busy: {', '.join(each.name for each in members)}", needs_user=False
             )
             return next(filter(None, map(self.problem_of, members)), busy)
-        return None if has_workers else self._why_no_taker(queue)
+        return None if has_workers or self.listed.has_worker(queue) else self._why_no_taker(queue)
 
     def _why_no_taker(self, queue: str) -> Reason | None:
         if any(queue in each.queues for each in self.listed.running):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import RECIPIENT, SENDER, barred_agent, recipient_of, sender_of
+from tessera.core.task_addresses import RECIPIENT, SENDER, barred_agent, is_reserved, recipient_of, sender_of
 from tessera.core.times.timestamps import instant_us
 
 if TYPE_CHECKING:
@@ -104,7 +104,7 @@ def _waiting(
             yield Waiting(queue, f"an agent other than {barred}", count, f"{SENDER}={original}", absence)
             remaining[to or ""] -= count
     for to, count in remaining.items():
-        if count > 0:
+        if count > 0 and not is_reserved(to):
             yield Waiting(queue, to, count, f"{RECIPIENT}={to}", agents.absence(queue, to))
 
 

@@ -888,7 +888,9 @@ class Tessera(
             **_only_set(addresses=_listed(addresses)),
         ).tasks
 
-    def announce_worker(self, worker: str, queues: list[str], slots: int) -> models.Announced:
+    def announce_worker(
+        self, worker: str, queues: list[str], slots: int, *, addresses: Iterable[str] | None = None
+    ) -> models.Announced:
         """Report that a worker is running. `Worker` does this automatically.
 
         The web UI then shows whether the worker is alive, and its claims keep crashed tasks apart.
@@ -897,6 +899,7 @@ class Tessera(
             worker: The name that the worker uses in its claims.
             queues: The queues that it serves.
             slots: The number of tasks that it runs concurrently.
+            addresses: The addresses that it uses in its claims.
 
         Returns:
             The `interval_seconds` after which to call this again.
@@ -904,7 +907,13 @@ class Tessera(
         Raises:
             NotFound: A queue does not exist.
         """
-        return self._call("announce_worker", worker=worker, queues=queues, slots=slots)
+        return self._call(
+            "announce_worker",
+            worker=worker,
+            queues=queues,
+            slots=slots,
+            **_only_set(addresses=_listed(addresses)),
+        )
 
     def heartbeat_batch(self, heartbeats: Iterable[Mapping[str, Any]]) -> list[models.Lease | TesseraError]:
         """Extend up to 100 leases. Each heartbeat succeeds or fails independently.

@@ -401,6 +401,15 @@ class TriageMethods:
         """
         return self._call("joined_agents").agents
 
+    def agents_and_workers(self) -> models.JoinedAgents:
+        """List the joined agents and the running workers, with one request.
+
+        Returns:
+            The `agents` of the last week, and the `workers` that have announced themselves in the last
+            minute. A service older than version 0.8 reports no workers.
+        """
+        return self._call("joined_agents")
+
     def announce_agent(
         self,
         name: str,

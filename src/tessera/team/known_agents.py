@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tessera.core.errors import TesseraError
 from tessera.core.system import machine_id
 from tessera.features.triage.agent_list import GONE, AgentList
-from tessera.features.triage.models import AgentView
+from tessera.features.triage.models import AgentView, JoinedAgents
 from tessera.wake.reporting.presence import Member, Presence
 
 if TYPE_CHECKING:
@@ -20,10 +20,11 @@ if TYPE_CHECKING:
 
 
 def read(presence: Presence, store_id: str, store: Callable[[], Tessera] | None) -> AgentList:
-    """List a store's agents. If it is unreachable or an older service, list only this machine's."""
-    reported: list[AgentView] = []
+    """List a store's agents and workers. If it is unreachable or too old, list only this machine's agents."""
+    found = JoinedAgents([])
     with suppress(TesseraError):
-        reported = store().joined_agents() if store else []
+        found = store().agents_and_workers() if store else found
+    reported = found.agents
     machine = machine_id.of_directory(presence.directory)
     remote = [agent for agent in reported if agent.machine != machine]
     # They may reach the same store under another URL, such as that of its service.
@@ -33,7 +34,7 @@ def read(presence: Presence, store_id: str, store: Callable[[], Tessera] | None)
         for member in presence.all(Member)
         if member.store == store_id or (member.name, member.process.pid) in processes
     ]
-    return AgentList([*local, *remote], machine)
+    return AgentList([*local, *remote], machine, found.workers or ())
 
 
 def on_this_machine(presence: Presence) -> AgentList:

@@ -11,9 +11,10 @@ from msgspec.structs import asdict, replace
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import AGENT_KEEP_ALIVE_SECONDS, SECOND_US
 from tessera.core.system import machine_id
+from tessera.core.task_addresses import is_reserved
 from tessera.core.text.safe_text import shortened
 from tessera.features.triage.agent_list import GONE, AgentList
-from tessera.features.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask
+from tessera.features.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask, RunningWorker
 from tessera.library import Tessera
 from tessera.mcp.protocol import Result
 from tessera.team import known_agents, user_address
@@ -21,6 +22,7 @@ from tessera.team.sessions.conversation import Host
 from tessera.wake.reporting.presence import Member
 
 RETRY_SECONDS: Final = 30
+WORKERS_SHOWN_MAX: Final = 20
 _TITLE_CHARS: Final = 100
 
 
@@ -47,12 +49,12 @@ class Roster:
         return self.agents().resolve(to)
 
     def absence(self, queue: str, recipient: str | None, sender: str | None) -> str | None:
-        """Return a sentence on why no agent other than `sender` would take a task, or None if one would."""
+        """Return a sentence on why no worker or other agent would take the task of `sender`, or None."""
         reason = self.agents().absence(queue, recipient, sender)
         return reason and f"The task waits, because {reason}."
 
     def peers(self, own: Member) -> Result:
-        """List the other agents. The columns are released, so details follow in a second block."""
+        """List the other agents. The columns are released, so a second block has details and workers."""
         agents = self.agents()
         others = [each for each in agents.running if each.name != own.name or not agents.is_local(each)]
         held: dict[str, list[HeldTask]] = {}
@@ -60,6 +62,11 @@ class Roster:
             held = {worker.worker: worker.tasks for worker in self._store().workers()}
         lines = list(map(_line, others)) or ["No other agent has joined."]
         details = [line for each in others for line in _details(agents, each, held.get(each.name, []))]
+        workers = [each for each in agents.workers if each.addresses or {*each.queues} & {*own.queues}]
+        for worker in workers[:WORKERS_SHOWN_MAX]:
+            details += _worker_details(worker, held.get(worker.name, []))
+        if len(workers) > WORKERS_SHOWN_MAX:
+            details.append(f"These are {WORKERS_SHOWN_MAX} of {len(workers):,} workers.")
         details.append(f"The user is {user_address.NAME}, and takes mail but no tasks.")
         return Result("\n".join([f"You are {own.name}.", *lines]), further_text="\n".join(details))
 
@@ -98,9 +105,21 @@ def _line(agent: AgentView) -> str:
 
 
 def _details(agents: AgentList, agent: AgentView, tasks: list[HeldTask]) -> Iterator[str]:
-    for task in tasks:
-        yield f"{agent.name} has the task: {shortened(task.title or task.kind, _TITLE_CHARS)}"
+    yield from _task_lines(agent.name, tasks)
     if remark := agents.remark(agent):
         yield f"{agent.name} {remark}."
     if not agents.is_local(agent):
         yield f"{agent.name} is on another machine, so it gets tasks but no mail."
+
+
+def _worker_details(worker: RunningWorker, tasks: list[HeldTask]) -> Iterator[str]:
+    state = "busy" if tasks else "idle"
+    queues = ", ".join(worker.queues)
+    yield f"{worker.name} is a worker ({state}; queues: {queues}), so it takes tasks but no mail."
+    if addresses := [each for each in worker.addresses if not is_reserved(each)]:
+        yield f"{worker.name} also takes the tasks for: {', '.join(addresses)}"
+    yield from _task_lines(worker.name, tasks)
+
+
+def _task_lines(name: str, tasks: list[HeldTask]) -> list[str]:
+    return [f"{name} has the task: {shortened(task.title or task.kind, _TITLE_CHARS)}" for task in tasks]

@@ -23,7 +23,7 @@ from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, KEY_REMI
 from tessera.core.network.trace_context import carrying, current
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import RECIPIENT
-from tessera.features.queue.models import Counts, Empty, Lease, Leases, QueueCounts
+from tessera.features.queue.models import Announced, Counts, Empty, Lease, Leases, QueueCounts
 from tessera.library import Tessera
 from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
@@ -43,6 +43,10 @@ RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_aft
 LAST_CLAIM_SECONDS: Final = 1.0  # time allowed for a non-waiting claim to finish during shutdown
 ORPHAN_SECONDS: Final = 4.0  # time allowed for releasing a lease that a cancelled claim obtained
 ANY: Final = "*"
+_NO_ADDRESSES: Final = (
+    "cannot take addressed tasks, because the service is older than version 0.7. "
+    "Upgrade the service, or start the worker without addresses"
+)
 T = TypeVar("T")
 MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the queues to claim from
 # For the metrics of this process:
@@ -228,7 +232,9 @@ class WorkerRun:
 
     async def _begin(self) -> None:
         await self._sync_clock()
-        if not self._is_single and (seconds := await self._unless_stopped(self._announce())):
+        settings = self._settings
+        is_awaited = settings.once and settings.addresses  # senders must know that their recipient runs
+        if (is_awaited or not self._is_single) and (seconds := await self._unless_stopped(self._announce())):
             self._announcing = asyncio.create_task(self._keep_announcing(seconds))
         self._idle_line = self._new_idle_line()
         for slots in self._dispatched:
@@ -248,16 +254,23 @@ class WorkerRun:
 
     async def _announce(self) -> float:
         """Tell the store that this worker is alive. Return the seconds until that is due again."""
-        settings = self._settings
-        slots = sum(slots.size for slots in self._dispatched)
         try:
-            announced = await self._async_store.announce_worker(settings.name, settings.queues, slots)
+            announced = await self._send_announcement()
         except TesseraError as error:  # an older service, or an error that the claims will report
             return RETRY_SECONDS if isinstance(error, TRANSIENT_ERRORS) else ANNOUNCE_SECONDS
         if announced.key_warning and (now_us := self._runtime.elapsed_us()) >= self._next_key_warning_us:
             self._next_key_warning_us = now_us + KEY_REMINDER_SECONDS * SECOND_US
             log.warning("%s", announced.key_warning)
         return announced.interval_seconds
+
+    async def _send_announcement(self) -> Announced:
+        settings = self._settings
+        slots = sum(slots.size for slots in self._dispatched)
+        announce = partial(self._async_store.announce_worker, settings.name, settings.queues, slots)
+        if settings.addresses:
+            with suppress(InvalidRequest):  # version 0.7 accepts addresses only in claims
+                return await announce(addresses=settings.addresses)
+        return await announce()
 
     async def _keep_announcing(self, seconds: float) -> None:
         while True:
@@ -285,6 +298,10 @@ class WorkerRun:
                 response = 0.0
                 if self._stopping.is_set() and not error.definite:
                     await self._release_orphans(key)
+            except InvalidRequest as error:
+                if error.detail.startswith("Unknown field 'addresses'"):
+                    raise InvalidRequest(_NO_ADDRESSES) from None
+                raise
             if isinstance(response, list):
                 self._start(response, slots, key)
                 key = self._new_key()

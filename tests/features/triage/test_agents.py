@@ -6,7 +6,7 @@ from msgspec.structs import replace
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.features.triage.agent_list import AgentList
-from tessera.models import AgentView
+from tessera.models import AgentView, RunningWorker
 from tests.features.erasure.conftest import url  # noqa: F401
 from tests.support.engines import ENGINES
 from tests.support.refusals import refused
@@ -37,6 +37,27 @@ def test_reports_are_listed_until_they_expire(url, world):  # noqa: F811
         store.announce_agent("c", ["q"], "codex", "idle", "m")
         assert store.remove_queue("q").contents == {"agents": 1}
         assert listed(store) == []
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("url", ENGINES, indirect=True)
+def test_workers_are_listed_for_a_minute(url, world):  # noqa: F811
+    with tessera.open(url, runtime=world.runtime()) as store:
+        store.define_queue("q")
+        store.define_queue("r")
+        limited = store.as_key(store.issue_key(queues=["q"]).key)
+        store.announce_worker("a", ["q", "r"], 1, addresses=["codex"])
+        store.announce_worker("b", ["r"], 1)
+        assert store.agents_and_workers().workers == [
+            RunningWorker("a", ["q", "r"], ["codex"]),
+            RunningWorker("b", ["r"], []),
+        ]
+        assert limited.agents_and_workers().workers == [RunningWorker("a", ["q"], ["codex"])]
+        assert listed(store) == []
+
+        world.pass_seconds(60)
+        store.announce_worker("a", ["q"], 1)
+        assert store.agents_and_workers().workers == [RunningWorker("a", ["q"], [])]
 
 
 def test_refusals(harness, store):

@@ -122,7 +122,8 @@ def _awaited_agent(store: Tessera, task: TaskView) -> str | None:
         return absence
     if absence:
         return f"it is for {recipient}: {absence}"
-    is_busy = all(agent.state == "busy" for agent in agents.takers(task.queue, recipient, sender))
+    takers = agents.takers(task.queue, recipient, sender)
+    is_busy = {agent.state for agent in takers} == {"busy"}
     return f"it is for {recipient}, which {'is busy' if is_busy else 'has not claimed it yet'}"
 
 

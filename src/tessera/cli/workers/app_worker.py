@@ -20,6 +20,7 @@ from tessera.worker.reports import log
 
 _CLAIM_OPTIONS: Final = {"queue", "app_queues", "worker", "effect_classes", "parallel", "poll_seconds"}
 _APPLICABLE: Final = _CLAIM_OPTIONS | {
+    "addresses",
     "command",
     "once",
     "drain",
@@ -62,6 +63,7 @@ def work_on_app(address: str, queues: tuple[str, ...], runtime: Runtime) -> None
                 name=params["worker"],
                 poll_seconds=params["poll_seconds"],
                 effect_classes=params["effect_classes"] or None,
+                addresses=params["addresses"],
                 listener=reporter,
                 **options.given(grace_seconds=params["grace"]),
             ),

@@ -107,6 +107,14 @@ def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, 
     return command
 
 
+def _check_addresses(ctx: click.Context, param: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
+    from tessera.core.task_addresses import WORKTREE_PREFIX, is_reserved
+
+    if any(map(is_reserved, names)):
+        raise click.BadParameter(f"names that start with {WORKTREE_PREFIX!r} are reserved. Choose another")
+    return names
+
+
 def _runnable(program: str, *arguments: str) -> list[str] | None:
     """Return the command that was probably meant, if `program` is a local script or a quoted command line."""
     if shutil.which(f"./{program}"):
@@ -136,6 +144,14 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     metavar="QUEUE",
     shell_complete=options.complete_queues,
     help="Also claim from this queue. Repeatable.",
+)
+@click.option(
+    "--address",
+    "addresses",
+    multiple=True,
+    metavar="NAME",
+    callback=_check_addresses,
+    help="Also take tasks sent --to NAME. Repeatable.",
 )
 @options.kinds
 @click.option(
@@ -261,6 +277,7 @@ def work(
     kinds: tuple[str, ...],
     effect_classes: tuple[str, ...],
     also: tuple[str, ...],
+    addresses: tuple[str, ...],
     command: tuple[str, ...],
     parallel: int,
     poll_seconds: float,
@@ -288,6 +305,7 @@ def work(
     \b
     Example:
       tessera work jobs -- claude -p
+      tessera work jobs --address codex -- codex exec -
       tessera work builds --parallel 4 -- ./compile.sh --fast
       tessera work pipeline:app --processes 4
       tessera work fixes --agent claude --parallel 4 --land
@@ -322,6 +340,7 @@ def work(
             grace_seconds=GRACE_SECONDS + 1,
             listener=reporter,
             effect_classes=effect_classes or None,
+            addresses=addresses,
         )
         advice = None
         if _is_watched():
@@ -345,6 +364,7 @@ def work(
             command,
             parallel=parallel,
             effect_classes=effect_classes,
+            addresses=addresses,
             poll_seconds=poll_seconds,
         )
         runtime = options.awake_runtime()

@@ -59,6 +59,7 @@ def for_agents(
     *,
     parallel: int,
     effect_classes: tuple[Any, ...],
+    addresses: tuple[str, ...],
     poll_seconds: float,
 ) -> WorkerSpec:
     """Build the `WorkerSpec` for running coding agents from the flags of `tessera work`.
@@ -98,6 +99,7 @@ def for_agents(
         argv=command,
         resumes=resumes,
         lands=flags.land,
+        addresses=addresses,
         budgets=_budgets(flags, queues),
         poll_seconds=poll_seconds,
         **sections(flags.config, flags.sandbox, into=flags.base),

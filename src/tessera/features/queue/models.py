@@ -794,6 +794,8 @@ class AnnounceWorker(Model, frozen=True):
     queues: QueueNames
     slots: Annotated[int, Meta(ge=1, le=limits.INTEGER_MAX)]
     """The number of tasks that the worker runs concurrently."""
+    addresses: Annotated[list[LabelValue], Meta(max_length=ADDRESSES_PER_CLAIM_MAX)] | UnsetType = UNSET
+    """The `addresses` that the worker uses in its claims."""
 
 
 class Announced(Answer, frozen=True):

@@ -8,7 +8,7 @@ from typing import Final
 
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
-from tessera.features.triage.models import AgentView
+from tessera.features.triage.models import AgentView, RunningWorker
 
 GONE: Final = "gone"
 PROGRAMS: Final = ("claude", "codex", "opencode")  # those that can join
@@ -17,9 +17,15 @@ _PRODUCT_NAMES: Final = {"claude-code": "claude", "codex-cli": "codex", "open-co
 
 
 class AgentList:
-    """A snapshot of a store's agents, as seen from `machine`. It includes those that have exited."""
+    """A snapshot of a store's agents, as seen from `machine`. It includes those that have exited.
 
-    def __init__(self, agents: Iterable[AgentView], machine: str = "") -> None:
+    The running `workers` take tasks too, but no mail or wakes, so they are not among the agents.
+    """
+
+    def __init__(
+        self, agents: Iterable[AgentView], machine: str = "", workers: Sequence[RunningWorker] = ()
+    ) -> None:
+        self.workers = workers
         self.known = sorted(agents, key=lambda agent: agent.name)
         self.running = [agent for agent in self.known if agent.state != GONE]
         self._machine = machine
@@ -40,6 +46,9 @@ class AgentList:
         Raises:
             InvalidRequest: It stands for several agents.
         """
+        worker_addresses = {address for worker in self.workers for address in worker.addresses}
+        if to in worker_addresses:
+            return to
         wanted = _normalized(to)
         if self._is_program(wanted):
             return wanted
@@ -48,7 +57,7 @@ class AgentList:
         for agents in (self.running, self.known):
             if names := {agent.name for agent in agents if wanted in _addresses(agent)}:
                 return only_name(to, names)
-        return wanted if wanted.rpartition("-")[0].endswith(PROGRAMS) else to
+        return wanted if wanted in worker_addresses or wanted.rpartition("-")[0].endswith(PROGRAMS) else to
 
     def takers(self, queue: str, recipient: str | None = None, sender: str | None = None) -> list[AgentView]:
         """Return the running agents that are meant to be woken for a task."""
@@ -58,8 +67,19 @@ class AgentList:
             if agent.name != sender and agent.takes_tasks and queue in agent.queues
         ]
 
+    def has_worker(self, queue: str, recipient: str | None = None, sender: str | None = None) -> bool:
+        """Return True if a running worker would take a task, now or after its current ones."""
+        return any(
+            queue in worker.queues
+            and recipient in (None, *worker.addresses)
+            and sender not in worker.addresses
+            for worker in self.workers
+        )
+
     def absence(self, queue: str, recipient: str | None, sender: str | None = None) -> str | None:
-        """Return why no running agent other than `sender` would take a task, or None if one would."""
+        """Return why no worker and no agent other than `sender` would take a task, or None if one would."""
+        if self.has_worker(queue, recipient, sender):
+            return None
         takers = self.takers(queue, recipient, sender)
         if any(agent.problem is None for agent in takers):
             return None

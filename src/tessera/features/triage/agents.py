@@ -8,6 +8,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import asdict
 
 from tessera.core.limits import AGENT_KEEP_ALIVE_SECONDS, SECOND_US
@@ -16,6 +17,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
 from tessera.features.queue.models import Announced
 from tessera.features.queue.state import tasks
+from tessera.features.triage import workers
 from tessera.features.triage.agent_list import GONE
 from tessera.features.triage.models import AgentView, AnnounceAgent, JoinedAgents
 from tessera.features.triage.rows import AgentReport
@@ -45,18 +47,20 @@ def announce_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: A
 def joined_agents(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> JoinedAgents:
     """List the agents that have joined the caller's queues in the last week, sorted by name.
 
-    An agent that has not reported for five minutes has the state `gone`.
+    An agent that has not reported for five minutes has the state `gone`. The running workers are listed too.
     """
+    queues = tasks.all_covered(tx, caller)
     rows: list[AgentReport] = tx.all(
         "joined_agents",
         since=tx.now - AGENT_KEPT_SECONDS * SECOND_US,
-        queues=tasks.all_covered(tx, caller),
+        queues=queues,
         limit=AGENT_ROWS_MAX,
     )
     by_agent: dict[tuple[str, str], list[AgentReport]] = {}
     for row in rows:
         by_agent.setdefault((row.name, row.machine), []).append(row)
-    return JoinedAgents([_view(by_agent[key], tx.now) for key in sorted(by_agent)])
+    agents = [_view(by_agent[key], tx.now) for key in sorted(by_agent)]
+    return JoinedAgents(agents, workers.running(tx, queues) or UNSET)
 
 
 def _view(rows: list[AgentReport], now_us: int) -> AgentView:

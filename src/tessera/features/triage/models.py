@@ -488,11 +488,23 @@ class AgentView(Answer, frozen=True):
     """Why the agent is not working, as the rest of a sentence about it."""
 
 
+class RunningWorker(Answer, frozen=True):
+    """A worker that has announced itself in the last minute."""
+
+    name: str
+    """The name that the worker uses in its claims."""
+    queues: list[str]
+    addresses: list[str]
+    """The recipients whose tasks it takes, besides the tasks without a recipient."""
+
+
 class JoinedAgents(Answer, frozen=True):
     """The agents that have joined queues, on all machines."""
 
     agents: list[AgentView]
     """The agents, sorted by name."""
+    workers: list[RunningWorker] | UnsetType = UNSET
+    """The running workers, if there are any, sorted by name."""
 
 
 class AskCosts(Model, frozen=True):

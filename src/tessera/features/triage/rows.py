@@ -170,6 +170,13 @@ class Announcement(Row, frozen=True):
     seen_at: int
 
 
+class AnnouncedAddress(Row, frozen=True):
+    """When a worker last announced an address. See `worker_addresses` for the format of `name`."""
+
+    name: str
+    seen_at: int
+
+
 class AgentReport(Row, frozen=True):
     """What a joined agent last reported for one of its queues."""
 

@@ -273,6 +273,23 @@ delete from workers where seen_at < :before;
 select w.worker, q.name as queue, w.seen_at from workers w cross join queues q on q.queue = w.queue
 where w.seen_at >= :since order by w.seen_at desc limit :limit;
 
+-- name: running_workers
+-- row: Announcement
+-- List the announcements after a time, latest first. Null `queues` matches all.
+select w.worker, q.name as queue, w.seen_at from workers w cross join queues q on q.queue = w.queue
+where w.seen_at > :after and (:queues::text is null or w.queue in integers(:queues))
+order by w.seen_at desc limit :limit;
+
+-- name: worker_addresses
+-- row: AnnouncedAddress
+-- List the addresses that workers have announced after a time.
+select name, value as seen_at from meta
+where name > 'worker_address ' and name < 'worker_address!' and value > :after order by name;
+
+-- name: forget_worker_addresses
+-- Delete old announcements of addresses.
+delete from meta where name > 'worker_address ' and name < 'worker_address!' and value < :before;
+
 -- name: announce_agent
 -- Record the state of an agent that has joined a queue.
 insert into joined_agents (queue, name, machine, pid, program, state, directory, takes_tasks, problem, seen_at)

@@ -23,7 +23,8 @@ from tessera.features.queue.models import Announced, AnnounceWorker
 from tessera.features.queue.rows import EventRow, TaskRow
 from tessera.features.queue.state import tasks
 from tessera.features.queue.state.event_search import first_event_at
-from tessera.features.triage.models import AskWorkers, HeldTask, Workers, WorkerView
+from tessera.features.triage import worker_addresses
+from tessera.features.triage.models import AskWorkers, HeldTask, RunningWorker, Workers, WorkerView
 from tessera.features.triage.search import overview_rows, titles
 from tessera.storage.port import Transaction
 
@@ -46,6 +47,10 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     tx.save_any("forget_workers", [SimpleNamespace(before=tx.now - WORKER_KEPT_SECONDS * SECOND_US)])
     for queue in sorted(queues):
         tx.write("announce_worker", worker=request.worker, queue=queue, slots=request.slots, now=tx.now)
+    if request.addresses:
+        gone = SimpleNamespace(before=tx.now - WORKER_GONE_SECONDS * SECOND_US)
+        tx.save_any("forget_worker_addresses", [gone])
+        worker_addresses.save(tx, request.worker, request.queues, request.addresses)
     if warning:
         tx.write("note_key_use", key_id=caller.key_id, now=tx.now)
     runtime.reach("announce_worker.written")
@@ -105,6 +110,18 @@ def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorke
         }
         or UNSET,
     )
+
+
+def running(tx: Transaction, queues: str | None) -> list[RunningWorker]:
+    """List the workers that are alive and serve one of `queues`, a JSON array or None for all."""
+    after = tx.now - WORKER_GONE_SECONDS * SECOND_US
+    addresses_of = worker_addresses.by_announcement(tx, after)
+    served: dict[tuple[str, ...], list[str]] = {}  # workers that share a name may have different addresses
+    for row in tx.all("running_workers", after=after, queues=queues, limit=LEASES_SCANNED_MAX):
+        served.setdefault((row.worker, *addresses_of.get(row, ())), []).append(row.queue)
+    return [
+        RunningWorker(name, sorted(names), addresses) for (name, *addresses), names in sorted(served.items())
+    ]
 
 
 def _lapses(tx: Transaction) -> Sequence[EventRow]:

@@ -14,7 +14,8 @@ from tessera.service.pages.page_request import PageActions, PageRequest
 async def read_agents(actions: PageActions, request: PageRequest) -> AgentList:
     """List the agents. Those that ran on the service's own system count as gone as soon as they exit."""
     found: models.JoinedAgents = await actions.read(request, "joined_agents", Nothing())
-    return AgentList(
+    agents = (
         replace(agent, state=GONE) if has_exited(agent.machine, agent.pid) else agent
         for agent in found.agents
     )
+    return AgentList(agents, workers=found.workers or ())

@@ -1,0 +1,136 @@
+"""`tessera work --address`, and how commands report the tasks that workers will take."""
+
+import os
+import subprocess
+import sys
+from contextlib import contextmanager
+
+import pytest
+
+import tessera
+from tessera.wake.paths import state_directory
+from tests.cli.team_commands import LEAD, attention
+from tests.service.running import serving
+from tests.support.agent_homes import Home
+from tests.support.last_release import LAST_RELEASE, released_source
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.costly
+
+VERSION_0_6 = "03a7432c"
+WORK = ("work", "q", "--worker", "w", "--address", "codex")
+APP = """
+import tessera
+
+app = tessera.App(queue="q")
+
+@app.task
+def review():
+    pass
+"""
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        ("q", "--once", "--text", "--", "cat"),
+        ("q", "--drain", "--parallel", "2", "--text", "--", "cat"),
+        ("q", "--drain", "--processes", "2", "--text", "--", "cat"),
+        ("jobs:app", "--drain"),
+    ],
+)
+def test_each_form_takes_only_its_own_addressed_tasks(cli, store, tmp_path, form):
+    (tmp_path / "jobs.py").write_text(APP)
+    other, own = (store.enqueue(queue="q", kind="review", brief={}, recipient=to) for to in ("a", "codex"))
+    with cli.process("work", "--address", "b", "--address", "codex", *form) as worker:
+        log = worker.communicate(timeout=120)[1]
+
+    assert (store.task(own).state, store.task(other).state) == ("done", "ready"), log
+    assert {(*each.addresses,) for each in store.agents_and_workers().workers} == {("b", "codex")}
+
+
+@pytest.mark.parametrize(
+    ("names", "problem"),
+    [(["worktree:codex"], "reserved"), (["a,b"], "no commas"), ([""], "1 to 128"), ("abcdefghi", "8")],
+)
+def test_unusable_addresses(cli, store, names, problem):
+    flags = [f"--address={name}" for name in names]
+    code = 2 if problem == "reserved" else 1
+    assert problem in cli("work", "q", *flags, "--drain", "--", "cat", code=code).stderr
+
+
+def test_a_worker_counts_only_for_its_addresses(cli, store, url, tmp_path, monkeypatch):
+    cli.env["XDG_STATE_HOME"] = str(tmp_path / "state")
+    monkeypatch.setenv("XDG_STATE_HOME", cli.env["XDG_STATE_HOME"])
+    Home(state_directory(), url, store).join(LEAD)
+    store.enqueue("q", "Anyone", sender=LEAD)
+    store.announce_worker("codex", ["q"], 1)
+    assert "no codex agent is running" in cli("enqueue", "q", "Review it", "--to", "codex").stderr
+    assert [each["summary"] for each in attention(cli)] == [
+        "1 task waits for codex: no codex agent is running"
+    ]
+
+    store.announce_worker("w", ["q"], 1, addresses=["codex", "worktree:codex"])
+    store.enqueue("q", "Hidden", recipient="worktree:codex")
+    waited = cli("enqueue", "q", "Next", "--to", "Codex", "--wait", "--timeout", "0", code=1)
+    assert "it is for codex, which has not claimed it yet" in waited.stderr
+    assert not attention(cli)
+    assert [agent["name"] for agent in cli.json("status")["agents"]] == [LEAD]
+    assert "worktree:" not in cli("status").stdout
+
+
+@contextmanager
+def released_service(cli, tmp_path, release):
+    """Point `cli` at a released service that has its own store, and yield a client."""
+    environment = os.environ | {"PYTHONPATH": str(released_source(release))}
+    path = str(tmp_path / "old.db")
+    script = (
+        f"import tessera; store = tessera.open({path!r}); store.define_queue('q'); "
+        "print(store.issue_key(queues=['q'], scopes=['admin']).key)"
+    )
+    key = subprocess.check_output([sys.executable, "-Pc", script], env=environment, text=True).strip()
+    command = [sys.executable, "-Pm", "tessera.cli.main", "serve", "--store", path, "--port", "0"]
+    with subprocess.Popen(command, env=environment, text=True, stdout=subprocess.PIPE) as service:
+        try:
+            url = service.stdout.readline().strip()
+            cli.env |= {"TESSERA_STORE": url, "TESSERA_KEY": key}
+            with tessera.open(url, key=key) as client:
+                yield client
+        finally:
+            service.kill()
+
+
+def test_a_service_without_addresses_is_named_as_the_problem(cli, tmp_path):
+    with released_service(cli, tmp_path, VERSION_0_6):
+        assert "Upgrade the service" in cli(*WORK, "--drain", "--", "cat", code=1).stderr
+
+
+def test_version_0_7_gives_it_the_tasks_and_knows_that_it_is_alive(cli, tmp_path):
+    with released_service(cli, tmp_path, LAST_RELEASE) as client:
+        task_id = client.enqueue("q", "Review it", recipient="codex")
+        cli(*WORK, "--drain", "--", "cat")
+        assert client.task(task_id).state == "done"
+        assert client.workers_page().alive == {"w": True}
+
+
+def test_version_0_7_sees_no_agent_and_leaves_no_stale_addresses(store, url):
+    store.announce_worker("w", ["q"], 1, addresses=["codex"])
+    script = (
+        f"import tessera; store = tessera.open({url!r}); store.announce_worker('w', ['q'], 1); "
+        "print(store.joined_agents(), store.workers_page().alive, store.verify().findings)"
+    )
+    environment = os.environ | {"PYTHONPATH": str(released_source())}
+    assert subprocess.check_output([sys.executable, "-Pc", script], env=environment) == b"[] {'w': True} []\n"
+    assert [each.addresses for each in store.agents_and_workers().workers] == [[]]
+
+
+def test_an_idle_worker_of_a_service_gets_a_new_task(cli, store, tmp_path):
+    key = store.issue_key(queues=["q"]).key
+    with serving(tmp_path) as service:
+        cli.env |= {"TESSERA_STORE": f"http://127.0.0.1:{service.port}", "TESSERA_KEY": key}
+        with cli.process(*WORK, "--once", "--", "cat"):
+            until(lambda: store.agents_and_workers().workers)
+            added = cli("enqueue", "q", "Review it", "--to", "codex", "--wait", "--timeout", "60")
+
+    assert added.stdout.strip() == "Review it"
+    assert "will wait" not in added.stderr
