@@ -305,7 +305,6 @@ def work(
     \b
     Example:
       tessera work jobs -- claude -p
-      tessera work jobs --address codex -- codex exec -
       tessera work builds --parallel 4 -- ./compile.sh --fast
       tessera work pipeline:app --processes 4
       tessera work fixes --agent claude --parallel 4 --land
