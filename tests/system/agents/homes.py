@@ -28,9 +28,13 @@ KEY = "a-key-that-the-scripted-model-does-not-read"
 
 
 class Home:
-    """A temporary home with a git repository, `api`, registered in gita. Its path is short, for sockets."""
+    """A temporary home with a git repository, `api`, registered in gita. Its path is short, for sockets.
 
-    def __init__(self, model: Model) -> None:
+    With `default_codex`, Codex uses its default model's settings: it calls tools from JavaScript, and defers
+    those of MCP servers. Otherwise it gets plain function tools.
+    """
+
+    def __init__(self, model: Model, *, default_codex: bool = False) -> None:
         self.model = model
         self.path = Path(tempfile.mkdtemp(prefix="ta", dir="/tmp")).resolve()
         self.project = self.path / "api"
@@ -45,7 +49,7 @@ class Home:
         registry.parent.mkdir(parents=True)
         registry.write_text(f"{self.project},api,,\r\n", newline="")
         self._configure_claude()
-        self._configure_codex()
+        self._configure_codex(default_codex)
         self._configure_opencode()
 
     def _environment(self) -> dict[str, str]:
@@ -110,12 +114,12 @@ class Home:
         self.write(".claude.json", json.dumps(settings))
         return keys
 
-    def _configure_codex(self) -> None:
+    def _configure_codex(self, has_default_model: bool) -> None:
+        model = "" if has_default_model else 'model = "scripted"\n'
         self.write(
             ".codex/config.toml",
             f"""\
-model = "scripted"
-model_provider = "scripted"
+{model}model_provider = "scripted"
 check_for_update_on_startup = false
 
 [analytics]

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
-from tests.system.agents import wire
+from tests.system.agents import code_mode, wire
 from tests.system.agents.network import loopback_only
 from tests.system.agents.scripts import Call, Refuse, Say, Script, Step, say
 
@@ -82,6 +82,13 @@ class Model:
         """The conversation requests. Requests without tools ask for titles or summaries and are omitted."""
         return [request for request in self.requests if request.tools]
 
+    def conversation(self, text: str) -> list[wire.Request]:
+        """Return the requests, including look-ups but not titles, that have `text` in one of their prompts.
+
+        With a part of a conversation's first prompt, these are all of that conversation's requests.
+        """
+        return [request for request in self.turns if any(text in prompt for prompt in request.prompts)]
+
     def times_seen(self, text: str) -> int:
         """Return how many prompts in a conversation contain `text`.
 
@@ -117,6 +124,9 @@ class Model:
                 query = f"+tessera {step.tool}" if step.tool.islower() else step.tool
                 step = Call(SEARCH, {"query": query, "max_results": 20})
                 turn = replace(turn, searches=turn.searches + 1)
+            elif code_mode.LOOK_UP in request.tools and not turn.searches:
+                step = Call(code_mode.LOOK_UP, {"pattern": f"tessera|{step.tool}$"})
+                turn = replace(turn, searches=1)
             else:
                 return call_id, Say(f"There is no tool {step.tool} among {', '.join(request.tools)}.")
             with self._lock:

@@ -22,7 +22,11 @@ from tests.system.agents.waiting import Found, until
 
 PROMPT = "shell>"
 # Patterns that show a program is ready for input. Codex draws its composer before it is ready.
-READY = {"claude": r"\u2500\n\u276f", "codex": r"(?m)^ *scripted default", "opencode": r"ctrl\+p commands"}
+READY = {
+    "claude": r"\u2500\n\u276f",
+    "codex": r"(?mi)^ *(scripted|gpt-\S+) (default|low|medium|high)",
+    "opencode": r"ctrl\+p commands",
+}
 OPTIONS = {"opencode": ("--port", "0")}  # opencode is unreachable without a port
 # What Codex and Claude Code ask once after an installation, with the key that selects the answer.
 DIALOGS = {

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from tests.support import tool_rules
+from tests.system.agents import code_mode
 from tests.system.agents.scripts import Say, Step
 
 Document = dict[str, Any]
@@ -23,7 +24,7 @@ class Request:
     """A model request in an API-independent form."""
 
     api: str
-    tools: tuple[str, ...]
+    tools: tuple[str, ...]  # those whose definitions the model has seen
     prompts: tuple[str, ...]  # messages to the model from users, other sessions and the program itself
     call_id: str | None  # the tool call whose result is new in this request
     answer: str  # the result of that call
@@ -138,10 +139,21 @@ class Messages:
 class Responses:
     """OpenAI's Responses API. Codex puts the tools of each MCP server in a namespace."""
 
+    def _definitions(self, payload: Document) -> list[Document]:
+        """Return the tools and namespaces. Codex's default model gets them as a part of its input."""
+        return [tool for part in (payload, *payload["input"]) for tool in part.get("tools", [])]
+
+    def _nested_tools(self, payload: Document) -> list[str]:
+        """Return the tools that the model can call from JavaScript without a further look-up."""
+        if code_mode.EXEC not in self._tools(payload):
+            return []
+        results = [item for item in payload["input"] if item.get("type") == "custom_tool_call_output"]
+        return [*code_mode.declared(json.dumps([self._definitions(payload), results])), code_mode.LOOK_UP]
+
     def _tools(self, payload: Document) -> dict[str, tuple[str | None, str]]:
         """Map each tool's qualified name to its namespace and short name."""
         found: dict[str, tuple[str | None, str]] = {}
-        for tool in payload.get("tools", []):
+        for tool in self._definitions(payload):
             if tool["type"] == "namespace":
                 found |= {
                     f"{tool['name']}__{member['name']}": (tool["name"], member["name"])
@@ -160,7 +172,7 @@ class Responses:
             kind = item.get("type", "message")
             if kind.endswith("call_output"):
                 call_id = item["call_id"]
-                answer = text_of(item["output"])
+                answer = code_mode.printed(text_of(item["output"]))
             elif kind == "message" and item["role"] == "user":
                 prompts.append(text_of(item["content"]))
                 if prompts[-1].startswith("<turn_aborted>"):  # what follows is a new prompt
@@ -169,13 +181,26 @@ class Responses:
             elif item.get("role") != "developer":  # Codex's own notices can follow a tool's result
                 call_id = None
                 answer = ""
-        return Request("responses", tuple(self._tools(payload)), tuple(prompts), call_id, answer, payload)
+        # The default model gets its tools even when it is asked for a title.
+        is_title = "title" in payload.get("text", {}).get("format", {}).get("schema", {}).get("required", ())
+        tools = () if is_title else (*self._nested_tools(payload), *self._tools(payload))
+        return Request("responses", tools, tuple(prompts), call_id, answer, payload)
 
     def response(self, payload: Document, call_id: str, step: Step) -> Document:
         item: Document
         if isinstance(step, Say):
             content = [{"type": "output_text", "text": step.text, "annotations": []}]
             item = {"type": "message", "role": "assistant", "id": new_id("m_"), "content": content}
+        elif step.tool not in self._tools(payload):
+            namespace, name = self._tools(payload)[code_mode.EXEC]
+            item = {
+                "type": "custom_tool_call",
+                "id": new_id("ctc_"),
+                "call_id": call_id,
+                "namespace": namespace,
+                "name": name,
+                "input": code_mode.source(step),
+            }
         else:
             namespace, name = self._tools(payload)[step.tool]
             item = {
