@@ -139,8 +139,9 @@ def test_bad_input_changes_nothing(run, home, monkeypatch):
 
 def test_the_tool_list_has_under_3000_tokens():
     listed = tool_server.list_file("joined").read_bytes()
+    for_the_model = listed.replace(b',"_meta":{"anthropic/alwaysLoad":true}', b"")
 
-    assert len(listed) / 4 < 3_000
+    assert len(for_the_model) / 4 < 3_000
     assert {"put_record", "peers", "send_mail", "read_mail"} < {tool["name"] for tool in json.loads(listed)}
 
 

@@ -38,6 +38,8 @@ def test_a_server_lists_its_tools_as_released(server, tmp_path) -> None:
     released = listed(PYTHONPATH=str(released_source()))
 
     assert b'"inputSchema"' in released
+    if server == "swarm":  # `report`, its last tool, has gained a hint that only Claude Code reads
+        released = released.removesuffix(b"}]}}") + b',"_meta":{"anthropic/alwaysLoad":true}}]}}'
     assert listed() == released
 
 

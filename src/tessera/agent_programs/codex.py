@@ -16,6 +16,8 @@ from tessera.agent_programs.record import (
     table,
 )
 
+# In an MCP server's settings, this puts its tools in the prompt. It cannot be set for single tools.
+LOADED_TOOLS: Final = {"omit_tools_from": ["deferred"]}
 _OPENAI: Final = Provider(
     (
         *("CODEX_ACCESS_TOKEN", "CODEX_API_KEY", "CODEX_REFRESH_TOKEN_URL_OVERRIDE", "OPENAI_API_KEY"),

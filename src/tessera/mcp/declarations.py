@@ -21,6 +21,7 @@ class Declaration(Struct, frozen=True, kw_only=True):
         takes: The input schema.
         gives: The output schema, or nothing for a tool that returns text.
         is_short: True for the compact tools, whose entries have the annotations before the schemas.
+        is_always_loaded: True if Claude Code should put the tool in every prompt, which saves a look-up.
     """
 
     name: str
@@ -32,6 +33,7 @@ class Declaration(Struct, frozen=True, kw_only=True):
     title: str = ""
     annotations: dict[str, bool] = {}
     is_short: bool = False
+    is_always_loaded: bool = False
 
     def listed(self) -> dict[str, Any]:
         """Return the tool's entry in `tools/list`. Even its order is stable, because prompts are cached."""
@@ -39,6 +41,7 @@ class Declaration(Struct, frozen=True, kw_only=True):
         schemas = {"inputSchema": self.takes, "outputSchema": self.gives}
         behaviour = {"annotations": self.annotations}
         entry = texts | behaviour | schemas if self.is_short else texts | schemas | behaviour
+        entry["_meta"] = {"anthropic/alwaysLoad": True} if self.is_always_loaded else {}
         return {name: value for name, value in entry.items() if value}
 
     def adapted(

@@ -35,19 +35,28 @@ def test_in_a_terminal_it_looks_up_the_tools_once(home: Home, model: Model) -> N
     assert len(requests) == 5  # the look-up, claim, submit, claim and the final message
 
 
-def test_it_works_in_a_swarm(home: Home, model: Model) -> None:
+@pytest.mark.parametrize("sandbox", [["--no-sandbox"], pytest.param([], marks=pytest.mark.slow)])
+@pytest.mark.parametrize("program", ["codex", "claude"])
+def test_an_agent_in_a_swarm_reports_without_a_look_up(
+    home: Home, model: Model, program: str, sandbox: list[str]
+) -> None:
+    text = f"Print the number in {home.path}."
+
     def script() -> Steps:
-        output = yield tool_calls.shell("codex", "echo $((6 * 7))")
+        output = yield tool_calls.shell(program, "echo 40 2 | tr -d ' 0'")
         yield from report("no_change", output)
 
     model.script = script
     home.env["TESSERA_PORT"] = "0"
-    home.run("tessera", "init", "--no-sandbox", "--count", "1", "--agent", "codex")
+    home.run("tessera", "init", *sandbox, "--count", "1", "--agent", program)
     with tessera.open(home.project / "tessera.db") as store:
         store.define_queue("tasks")
-        store.enqueue(queue="tasks", kind="code", brief={"text": "Multiply."}, task_id="one")
+        store.enqueue(queue="tasks", kind="code", brief={"text": text}, task_id="one")
 
         home.run("tessera", "up", "--drain")
 
-        assert "Process exited with code 0\\n42" in str(store.results("one")[0].output)
-    assert len(model.conversation("Multiply.")) == 4  # the command, the look-up, report and the final message
+        assert store.results("one")[0].output["answer"].strip().endswith("42")
+        transcript = str(store.transcript("one"))
+    assert "echo 40 2" in transcript
+    assert "_startup" not in transcript  # the adapter's notice that Codex already has the server
+    assert len(model.conversation(text)) == 3  # the command, report and the final message

@@ -37,6 +37,7 @@ from tessera.swarm.runners.handler import (
     progress_line,
 )
 from tessera.swarm.runners.launching.choices import Choice, choices_of
+from tessera.swarm.runners.launching.codex_tools import with_loaded_tools
 from tessera.swarm.runners.launching.opencode_usage import with_usage_plugin
 from tessera.swarm.runners.launching.program_access import user_environment
 from tessera.swarm.runners.launching.programs import Program, program_for
@@ -165,6 +166,7 @@ class AcpHandler(TaskHandler):
                 env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
                 env |= lease_environment(context.lease)
                 program = with_usage_plugin(agent.program, scratch, user_environment(self._workspaces))
+                program = with_loaded_tools(program, tools.command, launcher.environment())
                 access = Access(read=(scratch,))  # has the tools and the plugin
                 conversation = Conversation(
                     agent.program,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Final
 
-from msgspec import Meta
+from msgspec import Meta, structs
 
 from tessera.core.models import After, KnownId, Model, Reason
 from tessera.mcp.delegate_tools import TASK_CHARS_MAX, WAIT_SECONDS_MAX
@@ -49,7 +49,7 @@ class Cancel(Model, frozen=True):
 
 Request = Delegate | Status | Tell | Cancel
 # Each function takes the agent's `Sender`, the request and the tasks that the agent holds, and returns text.
-TOOLS: Final = (
+_TOOLS: Final = (
     own_tool(
         "delegate",
         Delegate,
@@ -83,3 +83,4 @@ TOOLS: Final = (
         "Cancel a task that you delegated.",
     ),
 )
+TOOLS: Final = tuple(structs.replace(tool, is_always_loaded=True) for tool in _TOOLS)

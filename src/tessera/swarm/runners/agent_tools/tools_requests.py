@@ -67,6 +67,7 @@ _REPORT: Final = Declaration(
         },
         "required": ["outcome", "message"],
     },
+    is_always_loaded=True,
 )
 log = get_logger("tessera.mcp")
 
