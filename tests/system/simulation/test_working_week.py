@@ -5,7 +5,7 @@ from collections import Counter
 from contextlib import closing
 from random import Random
 
-from tessera.cli.mcp.set_up import CRASHES_MAX
+from tessera.cli.mcp.set_up_plans import CRASHES_MAX
 from tessera.core.task_addresses import recipient_of, sender_of
 from tessera.team.leases import heartbeats
 from tessera.team.sessions import joining

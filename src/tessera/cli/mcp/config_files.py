@@ -14,7 +14,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
-from tessera.agent_programs.codex import CODEX
+from tessera.agent_programs.codex import CODEX, LOADED_TOOLS
 from tessera.agent_programs.record import table
 from tessera.core.documents.agent_files import json_object, program, text_of, with_json
 from tessera.core.errors import InvalidRequest
@@ -26,6 +26,10 @@ _NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _TABLE: Final = "mcp_servers"
 # If `mcpServers` was empty before installation, our entry starts right after its opening brace.
 _WAS_EMPTY: Final = re.compile(r'\n\s*"mcpServers"\s*:\s*\{"')
+# By default, Codex starts its first turn without a server that needs more than a second. Marking the server
+# as `required` would instead keep Codex from starting whenever the server fails.
+_WAIT_KEY: Final = "mcp_optional_startup_grace_ms"
+_WAIT_LINE: Final = f"{_WAIT_KEY} = 10000  # Written by Tessera, so that the first prompt has its tools"
 
 Entry = dict[str, Any]
 
@@ -73,6 +77,25 @@ def joining_entry(
     """
     joins = [word for queue in queues for word in ("--queue", queue)]
     return _entry(client, [*joins, "--name", name, *_tool_set(wide)], url, key_file)
+
+
+def ready_entry(client: str, server: Entry, *, wide: bool) -> Entry:
+    """Return a server's entry with the options that let a client call its tools without a dialog or look-up.
+
+    Only Codex has such options. It asks only about destructive tools, which only the wide set has.
+    """
+    approval = {"default_tools_approval_mode": "approve"} if wide else {}
+    return server | LOADED_TOOLS | approval if client == "codex" else server
+
+
+def with_startup_wait(text: str, path: Path) -> str:
+    """Make Codex's configuration wait for MCP servers before the first turn, unless the user set a time."""
+    return text if _WAIT_KEY in _toml(text, path) else f"{_WAIT_LINE}\n{text}"
+
+
+def without_startup_wait(text: str) -> str:
+    """Undo `with_startup_wait`."""
+    return re.sub(rf"(?m)^{_WAIT_LINE}\r?\n?", "", text)
 
 
 def servers_in(client: str, path: Path, project: Path | None = None) -> Mapping[str, Any]:

@@ -12,13 +12,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.cli.mcp import config_files
+from tessera.cli.mcp import claude_permission, config_files
 from tessera.cli.mcp.config_files import Entry
 from tessera.core.documents.agent_files import text_of
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
 
 CHECKOUT_FILES: Final = {"codex": Path(".codex/config.toml"), "opencode": Path(".opencode/opencode.json")}
+EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": claude_permission.FILE}
 
 
 def files(client: str, repository: Repository, environ: Mapping[str, str]) -> list[Path]:
@@ -58,12 +59,13 @@ def exclude_file(repository: Repository) -> Path:
     return repository.state.parent / "info" / "exclude"
 
 
-def exclude_text(client: str, repository: Repository, *, excludes: bool) -> str:
-    """Return the private ignore rules, with or without the one for a client's file."""
-    rule = f"# Written by `tessera mcp install {client}`\n/{CHECKOUT_FILES[client]}\n"
+def exclude_text(clients: list[str], repository: Repository, *, excludes: bool) -> str:
+    """Return the private ignore rules, with or without those for the files of `clients`."""
     text = text_of(exclude_file(repository))
-    if not excludes:
-        return text.replace(rule, "")
-    if rule in text:
-        return text
-    return text + ("\n" if text and not text.endswith("\n") else "") + rule
+    for client in clients:
+        rule = f"# Written by `tessera mcp install {client}`\n/{EXCLUDED_FILES[client]}\n"
+        if not excludes:
+            text = text.replace(rule, "")
+        elif rule not in text:
+            text += ("\n" if text and not text.endswith("\n") else "") + rule
+    return text

@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from tessera.cli.mcp.claude_permission import Before
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import SET_UP, Repository
 from tessera.core.system.atomic_write import atomic_write
@@ -20,6 +21,8 @@ class Installed(Struct, frozen=True):
     queues: list[str]
     files: list[str]
     settings: bool = False  # the user has chosen the file
+    allows_tools: bool = False  # the client needs no permission and no look-up for the tools
+    before_permission: Before | None = None  # set if the set-up has added a rule to Claude Code's settings
 
 
 class SetUp(Struct, frozen=True):

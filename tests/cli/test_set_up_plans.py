@@ -1,0 +1,129 @@
+"""Setting up several clients with one plan, so that they may use the tools, and undoing that."""
+
+import json
+import tomllib
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from tessera.cli.mcp import set_up, set_up_plans
+from tessera.errors import InvalidRequest
+from tests.cli.test_mcp_set_up import files, git, home, install, run  # noqa: F401
+from tests.support import allowed_set_up
+
+pytestmark = pytest.mark.usefixtures("home")
+CLIENTS = ["claude", "codex", "opencode"]
+CLAUDE = Path(".claude/settings.local.json")
+CODEX = Path(".codex/config.toml")
+
+
+def allow(*args):
+    return CliRunner().invoke(allowed_set_up.command, args, catch_exceptions=False).stdout.splitlines()
+
+
+def remove(*clients):
+    set_up_plans.removal(set_up.current_repository(), clients).apply()
+
+
+def write(path, text):
+    path.parent.mkdir(exist_ok=True)
+    path.write_bytes(text.encode())
+
+
+def everything():
+    return files(Path.home())
+
+
+def test_a_plan_names_each_file_once_and_writes_nothing():
+    before = everything()
+    paths = [line for line in allow(*CLIENTS, "--dry-run") if line]
+
+    assert len(paths) == len(set(paths))
+    assert {str(Path(name).absolute()) for name in (CLAUDE, CODEX, ".git/info/exclude")} < set(paths)
+    assert set_up_plans.removal(set_up.current_repository(), CLIENTS).changes == []
+    assert everything() == before
+    assert not Path(".git/tessera").exists()
+
+
+def test_several_clients_are_set_up_from_a_worktree_and_removed(monkeypatch):
+    before = everything()
+    monkeypatch.chdir("../wt")
+    allow(*CLIENTS)
+
+    assert allow(*CLIENTS) == []
+    assert json.loads(("../api" / CLAUDE).read_text()) == {"permissions": {"allow": ["mcp__tessera"]}}
+    assert git("status", "--short") == git("status", "--short", cwd="../api") == ""
+    remove("claude", "codex")
+    assert [set_up.is_installed(client, "tessera") for client in CLIENTS] == [False, False, True]
+    remove(*CLIENTS)
+    assert everything() == before
+    assert not Path("../api/.claude").exists()
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        (CLAUDE, ""),
+        (CLAUDE, "{}\n"),
+        (CLAUDE, "{\n}"),
+        (CLAUDE, '{"permissions": {}}'),
+        (CLAUDE, '{\n  "permissions": {\n    "allow": [],\n    "deny": []\n  }\n}\n'),
+        (CLAUDE, '{\r\n\t"permissions": {"allow": ["Read"]}\r\n}'),
+        (CLAUDE, '{"permissions": {"allow": ["mcp__tessera"]}}'),
+        (CODEX, '# Mine\r\nmodel = "a"\r\n\r\n[tui]\r\n'),
+        (CODEX, "mcp_optional_startup_grace_ms = 10000\n"),
+    ],
+)
+def test_removal_restores_the_users_settings(path, text):
+    write(path, text)
+    before = everything()
+    allow(*CLIENTS)
+    allow(*CLIENTS)
+    assert json.loads(CLAUDE.read_text())["permissions"]["allow"].count("mcp__tessera") == 1
+    assert tomllib.loads(CODEX.read_text())["mcp_optional_startup_grace_ms"] == 10_000
+    remove(*CLIENTS)
+
+    assert everything() == before
+
+
+def test_removal_keeps_what_the_user_added():
+    allow(*CLIENTS)
+    write(CLAUDE, '{"permissions": {"allow": ["mcp__tessera", "Read"]}}')
+    write(CODEX, f'model = "a"\n{CODEX.read_text()}')
+    remove(*CLIENTS)
+
+    assert CLAUDE.read_text() == '{"permissions": {"allow": ["Read"]}}'
+    assert tomllib.loads(CODEX.read_text()) == {"model": "a"}
+
+
+def test_mcp_install_keeps_the_settings_and_removes_them(run):  # noqa: F811
+    before = everything()
+    allow(*CLIENTS)
+    for client in CLIENTS:
+        install(run, client, "--queue", "other", "--tools", "all")
+    server = tomllib.loads(CODEX.read_text())["mcp_servers"]["tessera"]
+
+    assert (server["omit_tools_from"], server["default_tools_approval_mode"]) == (["deferred"], "approve")
+    assert "mcp__tessera" in CLAUDE.read_text()
+    for client in CLIENTS:
+        run("mcp", "install", client, "--remove", "--yes")
+    assert everything() == before
+
+
+def test_tracked_settings_get_no_permission():
+    write(CLAUDE, "{}")
+    git("add", "--force", CLAUDE)
+
+    assert "claude --allowedTools mcp__tessera" in allow("claude")[-1]
+    assert CLAUDE.read_text() == "{}"
+
+
+@pytest.mark.parametrize("text", ['{"permissions": []}', '{"permissions": {"allow": "Read"}}'])
+def test_unexpected_settings_change_nothing(text):
+    write(CLAUDE, text)
+    before = everything()
+    with pytest.raises(InvalidRequest, match="must be a list"):
+        allow(*CLIENTS)
+
+    assert everything() == before

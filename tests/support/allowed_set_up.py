@@ -1,0 +1,24 @@
+"""A command that sets up the current repository with `allows_tools`, for the clients in its arguments."""
+
+from __future__ import annotations
+
+import click
+
+from tessera.cli.common import options
+from tessera.cli.mcp import set_up, set_up_plans
+
+
+@click.command()
+@click.argument("clients", nargs=-1)
+@click.option("--dry-run", is_flag=True)
+@options.takes_url
+def command(url: str, clients: tuple[str, ...], dry_run: bool) -> None:
+    plan = set_up_plans.installation(set_up.current_repository(), clients, ["jobs"], url, allows_tools=True)
+    for line in [*(change.path for change in plan.changes), *plan.warnings]:
+        click.echo(line)
+    if not dry_run:
+        plan.apply()
+
+
+if __name__ == "__main__":
+    command()
