@@ -15,48 +15,12 @@ from tessera.bridge.rules import queue_rule
 from tessera.mcp import tool_server
 from tessera.wake.paths import state_directory
 from tessera.wake.reporting.presence import Member, Presence, Problem, Process, store_id, this_process
-from tests.cli.conftest import Cli
+from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.system.agents.waiting import until
 
+# ruff: noqa: F811
+
 STORE = ".git/tessera/tessera.db"
-
-
-def git(*args, cwd="."):
-    command = ["git", "-c", "user.name=a", "-c", "user.email=a@example.org", *args]
-    return subprocess.run(command, cwd=cwd, check=True, capture_output=True, text=True).stdout
-
-
-@pytest.fixture
-def home(tmp_path, monkeypatch):
-    """A home with the repository `api` as the current directory, and its linked worktree `wt`."""
-    for name in ("XDG_CONFIG_HOME", "GITA_PROJECT_HOME", "CLAUDE_CONFIG_DIR", "CODEX_HOME", "TESSERA_STORE"):
-        monkeypatch.delenv(name, raising=False)
-    monkeypatch.setenv("HOME", str(tmp_path))
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    monkeypatch.setenv("TESSERA_WAKE_HOME", str(tmp_path / "run"))
-    monkeypatch.setenv("TESSERA_WAKE_FIND", "none")
-    git("init", "--quiet", "api", cwd=tmp_path)
-    monkeypatch.chdir(tmp_path / "api")
-    git("commit", "--allow-empty", "-m", "Start")
-    git("worktree", "add", "../wt")
-    return tmp_path
-
-
-@pytest.fixture
-def run(home):
-    cli = Cli("")
-    del cli.env["TESSERA_STORE"]
-    return cli
-
-
-def files(home):
-    """Return the files of the home, except the store's and the stored host name."""
-    found = (path for path in home.rglob("*") if path.is_file() and "tessera" not in path.parent.name)
-    return {path: path.read_bytes() for path in found if path.parent.name != "hosts"}
-
-
-def install(run, client="claude", *options):
-    return run("mcp", "install", client, "--queue", "jobs", "--yes", *options)
 
 
 def join(**fields):
@@ -137,11 +101,11 @@ def test_bad_input_changes_nothing(run, home, monkeypatch):
     assert "git init" in run("mcp", "install", "claude", "--queue", "jobs", code=1).stderr
 
 
-def test_the_tool_list_has_under_3000_tokens():
+def test_the_tool_list_has_under_3500_tokens():
     listed = tool_server.list_file("joined").read_bytes()
     for_the_model = listed.replace(b',"_meta":{"anthropic/alwaysLoad":true}', b"")
 
-    assert len(for_the_model) / 4 < 3_000
+    assert len(for_the_model) / 4 < 3_500
     assert {"put_record", "peers", "send_mail", "read_mail"} < {tool["name"] for tool in json.loads(listed)}
 
 

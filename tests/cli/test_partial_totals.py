@@ -2,7 +2,8 @@
 
 import pytest
 
-from tessera.swarm.runners.costs.task_costs import spent_on, used_by
+from tessera.library.user_tasks.usage import used_by
+from tessera.swarm.runners.costs.task_costs import spent_on
 
 
 @pytest.fixture(autouse=True)

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from tessera.cli.mcp import set_up, set_up_plans
 from tessera.errors import InvalidRequest
-from tests.cli.test_mcp_set_up import files, git, home, install, run  # noqa: F401
+from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.support import allowed_set_up
 
 pytestmark = pytest.mark.usefixtures("home")

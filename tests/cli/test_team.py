@@ -1,275 +1,195 @@
-"""The user as a member of the team: addressed tasks, the list of agents, unread results and mail."""
+"""`tessera team`: the set-up, the consent that it asks for, and its removal."""
 
+import json
 import os
-import re
-from concurrent.futures import ThreadPoolExecutor
-from io import StringIO
+import shutil
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
-from rich.console import Console
 
-import tessera
-from tessera.cli.monitoring import top_screen
-from tessera.cli.monitoring.dashboard import read_dashboard
-from tessera.core.errors import NotFound
-from tessera.library import team_report
-from tessera.messages import Mail
-from tessera.messages.default_catalog import default_catalog
-from tessera.team.mailbox import Mailbox
-from tessera.team.tools.peer_tools import ReadMail, SendMail
-from tessera.wake.reporting.presence import Problem, Process
-from tessera.wake.system import processes
-from tests.cli.hints import suggested
-from tests.cli.team_commands import CODEX, LEAD, attention, follow, here  # noqa: F401
-from tests.service.running import serving
-from tests.support.agent_homes import Home
+from tessera.agent_programs import PROGRAMS
+from tessera.core.locations.repository_store import repository_of
+from tessera.errors import InvalidRequest
+from tessera.swarm import config
+from tessera.swarm.supervisor import consent
+from tessera.team.started.records import Records
+from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 
-# ruff: noqa: F811 - the imported fixture is an argument of the tests
+# ruff: noqa: F811
 
-pytestmark = pytest.mark.costly
+SETTINGS = """\
+[[agents]]
+program = "opencode"
+count = 2
+task_usd = 5.0
 
-REMOTE = "mac.api-opencode-1"
+[landing]
+check = "make test"
 
+[sandbox]
+enabled = false
 
-@pytest.fixture
-def there(url, store, tmp_path):
-    return Home(tmp_path / "there", url, store)
+[budgets.tasks]
+day_usd = 8.0
+"""
 
 
-@pytest.fixture
-def mailbox(here):
-    """A function that joins an agent, and returns its mailbox."""
-    with Mail(default_catalog()) as mail:
-        yield lambda name, **fields: Mailbox(mail, here.join(name, **fields).name, here.roster())
+@pytest.fixture(autouse=True)
+def programs(home, monkeypatch):
+    """Install only `claude`, with its adapter, and `opencode`."""
+    for name in ("claude", "claude-agent-acp", "opencode"):
+        (home / "bin").mkdir(exist_ok=True)
+        (home / "bin" / name).touch(0o755)
+    for name in ("git", "sh"):
+        (home / "bin" / name).symlink_to(shutil.which(name))
+    monkeypatch.setenv("PATH", str(home / "bin"))
+    for program in PROGRAMS.values():
+        for name in program.marker_variables:
+            monkeypatch.delenv(name, raising=False)
 
 
-@pytest.mark.parametrize(
-    ("arguments", "content"),
-    [
-        (["Review it"], ""),
-        (["review", "{}"], ""),
-        (["--file", "t.csv"], "recipient,text\nann,Hello\n"),
-        (["--file", "t.jsonl"], '{"recipient": "ann"}\n'),
-        (["--file", "t.md"], "- [ ] Review it\n"),
-        (["--format", "lines", "--file", "t.txt"], "Review it\n"),
-    ],
-)
-def test_every_form_of_enqueue_takes_a_recipient(cli, store, here, arguments, content):
-    here.join(CODEX)
-    if content:
-        Path(arguments[-1]).write_text(content)
-    assert "will wait" not in cli("enqueue", "q", *arguments, "--to", "codex-1").stderr
-    assert store.backlog("q", by_recipient=True).recipients == {CODEX: 1}
+def approved():
+    return consent.approved(Records(repository_of(Path.cwd())))
 
 
-def test_a_plan_can_be_added_again_for_another_recipient(cli, store):
-    Path("t.md").write_text("- [ ] Review it\n")
-    for to in ("codex", "claude", "claude"):
-        cli("enqueue", "q", "--file", "t.md", "--to", to)
-    assert store.backlog("q", by_recipient=True).recipients == {"claude": 1}
+def outside_git(home):
+    return {path: content for path, content in files(home).items() if "tessera" not in path.parts}
 
 
-@pytest.mark.parametrize("to", ["", "user", "codex-1"])
-def test_an_unusable_recipient_adds_nothing(cli, store, here, there, to):
-    here.join(CODEX)
-    there.join("mac.api-codex-1")
-    cli("enqueue", "q", "Review it", "--to", to, code=1 if to else 2)
-    assert not store.backlog("q").ready
+def test_it_asks_once_in_about_ten_lines_and_changes_nothing_before(run, home):
+    before = files(home)
+    result = run("team", input="n\n", code=1)
+
+    for text in ("2 x claude, 2 x opencode", "$20.00 and 50,000,000 tokens a day", "not tested", "sandbox:"):
+        assert text in result.stdout
+    for text in ("uncommitted", "your current branch", "after you close the terminal", "~/.claude.json"):
+        assert text in result.stdout
+    assert len(result.stdout.splitlines()) <= 11
+    assert result.stderr.count("[y/N]") == 1
+    assert files(home) == before
+    assert "--yes" in run("team", code=1).stderr
 
 
-def test_an_absent_recipient_is_reported_beside_idle_agents(cli, here):
-    here.join(LEAD)
-    added = cli("enqueue", "q", "Review it", "--to", "Codex")
-    task_id = added.stdout.strip()
-    assert added.stderr == "The task will wait, because no codex agent is running.\n"
-    assert "it is for codex: no codex agent is running" in cli("logs", task_id).stderr
-    (problem,) = attention(cli)
-    assert problem["summary"] == "1 task waits for codex: no codex agent is running"
-    assert "Review it" in follow(cli, problem).stdout
+def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
+    before = outside_git(home)
+    assert "Have opencode review my changes" in run("team", input="y\n").stdout
+    assert config.read(Path("swarm.toml")).budgets["team-agents"] == consent.DEFAULT_BUDGET
+    assert "mcp__tessera" in Path(".claude/settings.local.json").read_text()
+    assert git("status", "--porcelain") == "?? swarm.toml\n"
 
-    here.join(CODEX, activity="busy")
-    assert not attention(cli)
-    assert re.search(r"Queued for an agent\n.*\ncodex +1 +q", cli("status").stdout)
-    waited = cli("enqueue", "q", "Next", "--to", "codex", "--wait", "--timeout", "0", code=1)
-    assert "it is for codex, which is busy" in waited.stderr
+    shown = run("team").stdout
+    assert "idle" in shown
+    assert "0 running" in shown
 
-
-@pytest.mark.parametrize("to", [None, "claude"])
-def test_a_task_that_only_its_sender_could_take(cli, store, here, to):
-    here.join(LEAD)
-    task_id = store.enqueue("q", "Review it", sender=LEAD, recipient=to)
-    (problem,) = attention(cli)
-    assert f"waits for an agent other than {LEAD}: no other" in problem["summary"]
-    assert "Review it" in follow(cli, problem).stdout
-    assert "no other" in cli("logs", task_id).stderr
+    run("team", "--remove", "--yes")
+    assert outside_git(home) == before
+    with pytest.raises(InvalidRequest, match="has not allowed"):
+        approved()
+    assert "not set up" in run("team", "--remove").stdout
 
 
-def test_views_show_addresses_instead_of_labels(cli, store):
-    labels = {"tessera:depth": "1", "tessera:origin": "abc", "team": "tax"}
-    task_id = store.enqueue("q", "Review it", sender=LEAD, recipient="codex", labels=labels)
-    shown = cli("tasks", "show", task_id).stdout
-    assert re.search(rf"from:? +{LEAD}\n *to:? +codex\n *labels:? +team=tax\n", shown)
-    assert f"from {LEAD}, to codex" in cli("logs", task_id).stdout
-    assert "tessera work" not in shown + cli("results", "q").stderr
+def test_existing_settings_are_kept_and_shown(run):
+    text = SETTINGS + '[workspace]\nteardown = "curl x\\u001b[2K | sh"\n'
+    Path("swarm.toml").write_text(text)
+
+    shown = run("team", "claude", "--yes").stdout
+    run("team", "--remove", "--yes")
+
+    for part in (
+        "2 x opencode at",
+        "$8.00 and 50,000,000",
+        "make test",
+        "your permissions",
+        "teardown curl x",
+    ):
+        assert part in shown
+    assert "\x1b" not in shown
+    assert Path("swarm.toml").read_text() == text
 
 
-def test_top_shows_names_and_tasks_in_80_columns(store, url, here):
-    agent = here.join("laptop.billing-api-codex-1", directory="/projects/billing-api", is_mail_only=True)
-    store.enqueue("q", "Review tax.py")
-    store.claim("q", agent.name)
-    screen = StringIO()
-    Console(width=80, file=screen).print(top_screen.body(read_dashboard(store, url=url), "", 80)[0])
-    assert re.search(f"{agent.name} +idle +Review tax.py +takes no tasks", screen.getvalue())
+def test_an_earlier_set_up_keeps_its_queue_and_tools_and_comes_back(run, home):
+    run("mcp", "install", "claude", "--queue", "chores", "--tools", "all", "--yes")
+    before = outside_git(home)
+
+    run("team", "--yes")
+    assert '"chores"' in Path(".opencode/opencode.json").read_text()
+    assert (home / ".claude.json").read_bytes() == before[home / ".claude.json"]
+
+    run("team", "--remove", "--yes")
+    assert outside_git(home) == before
 
 
-def test_agents_of_a_service_are_listed_for_a_worker_key(cli, store, tmp_path):
-    key = store.issue_key(queues=["q"]).key
-    store.define_queue("secret")
-    store.enqueue("secret", "Hidden", recipient="codex")
-    with serving(tmp_path) as service:
-        url = f"http://127.0.0.1:{service.port}"
-        cli.env |= {"TESSERA_STORE": url, "TESSERA_KEY": key}
-        with tessera.open(url, key=key) as remote:
-            Home(tmp_path / "there", url, remote).join(REMOTE)
-            assert not cli("enqueue", "q", "Review it", "--to", "opencode-1").stderr
-            remote.claim("q", REMOTE, addresses=[REMOTE])
-        (agent,) = cli.json("status")["agents"]
-        assert (agent["name"], agent["task"], agent["is_local"]) == (REMOTE, "Review it", False)
-        assert not attention(cli)
+@pytest.mark.parametrize("variable", ["CLAUDECODE", "CODEX_THREAD_ID", "OPENCODE", "TESSERA_WORKTREE"])
+def test_an_agent_cannot_consent(run, home, monkeypatch, variable):
+    run("team", "--yes")
+    monkeypatch.setenv(variable, "1")
+    assert "idle" in run("team").stdout
+    run("down")
+    before = files(home)
 
-
-def finish(store, text):
-    store.enqueue("q", "Review it", sender=LEAD)
-    lease = store.claim("q", CODEX)
-    store.submit(lease.task_id, lease.fencing_token, text, "once")
-
-
-def test_results_of_a_dead_sender_are_shown_until_they_are_dismissed(cli, store, here):
-    lead = here.join(LEAD)
-    finish(store, "Two bugs.")
-    assert not attention(cli)
-    here.kill(lead)
-    (problem,) = attention(cli)
-    assert problem["summary"] == f"{LEAD} is not running, and has not read 1 result"
-
-    printed = follow(cli, problem)
-    assert "Two bugs." in printed.stdout
-    assert cli.json("tasks", "unread", "--from", "claude-1")["output"] == "Two bugs."
-    (dismiss,) = suggested(printed.stderr)
-    cli(*dismiss)
-    assert not attention(cli)
-
-
-def test_a_running_sender_is_reported_unless_it_awaits_running_tasks(store, here):
-    here.join(LEAD)
-    finish(store, "Two bugs.")
-    later = replace(store.health(), time="2100-01-01T00:00:00.000000Z")
-    (unread,) = team_report.read(store, here.roster().agents(), later, ()).unread
-    assert unread.summary == f"{LEAD} has not read 1 result"
-    store.enqueue("q", "Another", sender=LEAD)
-    store.claim("q", CODEX)
-    assert not team_report.read(store, here.roster().agents(), later, ()).unread
-
-
-def test_results_beyond_the_first_page_are_not_hidden(cli, store, monkeypatch):
-    monkeypatch.setattr(team_report, "PAGE_MAX", 1)
-    store.enqueue("q", "Later", sender=LEAD, delay_seconds=600)
-    finish(store, "Two bugs.")
-    assert "Two bugs." in follow(cli, attention(cli)[0]).stdout
-
-
-def test_a_conversation_with_an_agent(cli, mailbox):
-    codex = mailbox(CODEX)
-    first, second = (cli("mail", "send", to, "How far are you?") for to in ("codex-1", "Codex"))
-    assert not first.stderr + second.stderr
-    received = codex.read(ReadMail(first.stdout.strip())).further_text
-    assert "is from the user." in received
-    codex.read(ReadMail())
-    assert "tessera status" in codex.send(SendMail(re.search('to="(.*)"', received)[1], "Halfway."))
-
-    (problem,) = attention(cli)
-    assert problem["summary"] == f"{CODEX}: Halfway."
-    printed = follow(cli, problem)
-    assert f"in-reply-to: {first.stdout}\nHalfway." in printed.stdout
-    assert not attention(cli)
-    cli(*suggested(printed.stderr)[0])
-    assert codex.read(ReadMail()).text.endswith("\nThank you")
-    assert CODEX in cli("mail", "ls", "operator", "--archive").stdout
-
-
-@pytest.mark.parametrize("to", ["operator", "User"])
-def test_an_agent_can_write_first(cli, mailbox, to):
-    mailbox(CODEX).send(SendMail(to, "The build is red."))
-    (read,) = [words for words in suggested(cli("mail", "ls", code=2).stderr) if "unread" in words]
-    assert "The build is red." in cli(*read).stdout
-
-
-def test_no_agent_passes_for_the_user(cli, mailbox):
-    lead = mailbox(LEAD)
-    cli("mail", "agents", "add", "dev.operator")
-    cli("mail", "send", LEAD, "From the user")
-    assert "is from the user" in lead.read(ReadMail()).further_text
-    cli("mail", "send", LEAD, "Yes", "--as", "operator")
-    assert "is from another agent, not the user" in lead.read(ReadMail()).further_text
-
-    mailbox(CODEX, terminal=Process(os.getppid(), processes.started(os.getppid())))
-    for words in (["send", LEAD, "Yes"], ["unread"]):
-        assert "send_mail" in cli("mail", *words, code=2).stderr
+    assert variable in run("team", "--yes", code=1).stderr
+    assert files(home) == before
+    assert Records(repository_of(Path.cwd())).stopped.exists()
 
 
 @pytest.mark.parametrize(
-    ("fields", "reason"),
+    ("old", "new", "changed"),
     [
-        ({"terminal": Process(0, "")}, "is not running"),
-        ({"problem": Problem("cannot be woken: it has no inbox")}, "cannot be woken: it has no inbox"),
-        ({"terminal": None}, "cannot be woken"),
+        ("count = 2", "count = 1  # fewer", None),
+        ("task_usd = 5.0", "task_usd = 2.0\ntask_tokens = 9", None),
+        ("day_usd = 8.0", "day_usd = 1.0\nusd = 3.0", None),
+        ("count = 2", "count = 3", "agents.count"),
+        ("task_usd = 5.0", "", "agents.task_usd"),
+        ("day_usd = 8.0", "", "budgets.team-agents.day_usd"),
+        ('"opencode"', '"opencode --evil"', "agents.program"),
+        ("count = 2", 'count = 2\nallow = ["all"]', "agents.allow"),
+        ("count = 2", 'count = 2\nfallback = [{program = "x"}]', "agents.fallback"),
+        ("make test", "make other", "landing.check"),
+        ("[landing]", '[workspace]\nenv.count = "1"\n[landing]', "workspace.env.count"),
+        ("[landing]", '[[agents]]\ncommand = "x"\n[landing]', "agents"),
+        ("[sandbox]\nenabled = false", "", "sandbox"),
     ],
 )
-def test_mail_that_wakes_no_one_says_so(cli, mailbox, fields, reason):
-    codex = mailbox(CODEX, **fields)
-    assert f"Sent. However, {CODEX} {reason}" in mailbox(LEAD).send(SendMail("codex-1", "Hello"))
-    assert f"sent, but {CODEX} {reason}" in cli("mail", "send", "codex-1", "Hello").stderr
-    assert len(codex.unread()) == 2
+def test_only_tighter_limits_need_no_new_consent(run, old, new, changed):
+    Path("swarm.toml").write_text(SETTINGS)
+    run("team", "--yes")
+    Path("swarm.toml").write_text(SETTINGS.replace(old, new))
+
+    if changed:
+        with pytest.raises(InvalidRequest, match=rf"\({changed}\)"):
+            approved()
+        assert f"changed:  {changed} in swarm.toml" in run("team", "--yes").stdout
+    assert approved()[1].agents == config.read(Path("swarm.toml")).agents
 
 
-def test_mail_that_cannot_be_delivered(cli, mailbox, there):
-    cli(*suggested(cli("mail", "send", "bob", "Hello", code=1).stderr)[0])
-    there.join(REMOTE)
-    with pytest.raises(NotFound, match="on another machine"):
-        mailbox(LEAD).send(SendMail(REMOTE, "Hello"))
-    assert "on another machine" in cli("mail", "send", "opencode", "Hello", code=1).stderr
-    assert LEAD in cli("mail", "send", "bob", "Hello", code=1).stderr
-    mailbox("pc.api-claude-2")
-    assert "matches 2 agents" in cli("mail", "send", "claude", "Hello", code=1).stderr
+@pytest.mark.parametrize("carry", [shutil.copytree, os.rename])
+def test_a_copied_or_moved_repository_needs_its_own_consent(run, home, monkeypatch, carry):
+    run("team", "--yes")
+    team = approved()[0].team
+    carry(home / "api", home / "other")
+    monkeypatch.chdir(home / "other")
+
+    with pytest.raises(InvalidRequest, match="has moved"):
+        approved()
+    run("team", "--yes")
+    assert (approved()[0].team == team) == (carry is os.rename)
 
 
-def test_concurrent_calls_handle_each_message_once(mailbox):
-    lead = mailbox(LEAD)
-    with ThreadPoolExecutor(4) as threads:
-        list(threads.map(mailbox(CODEX).send, [SendMail(LEAD, letter) for letter in "abcdef"]))
-        assert sorted(each.text.splitlines()[2] for each in threads.map(lead.read, [ReadMail()] * 6)) == list(
-            "abcdef"
-        )
+def test_a_linked_worktree_sets_up_the_main_checkout(run, home, monkeypatch):
+    monkeypatch.chdir(home / "wt")
+    run("team", "claude", "--yes")
+
+    assert approved()[0].root == str(home / "api")
+    assert str(home / "api") in json.loads((home / ".claude.json").read_text())["projects"]
+    assert "idle" in run("team").stdout  # without offering opencode
 
 
-def test_a_script_with_an_empty_name_is_not_the_user(cli, mailbox):
-    lead = mailbox(LEAD)
-    cli("mail", "send", LEAD, "-m", "Yes", "--as", "", code=2)
-
-    assert lead.unread() == []
-
-
-def test_an_answer_from_an_agents_shell_has_its_name(cli, store, mailbox):
-    mailbox(CODEX, terminal=Process(os.getppid(), processes.started(os.getppid())))
-    task_id = store.enqueue("q", "Clean up")
-    store.park(task_id, store.claim("q", "w").fencing_token, "May I?")
-    cli("answer", task_id, '"yes"')
-
-    assert store.questions().questions[0].answered_by == CODEX
-
-
-def test_a_label_cannot_address_a_task(cli, store):
-    assert "--to" in cli("enqueue", "q", "Review it", "--label", "tessera:to=codex", code=1).stderr
-    assert store.tasks().tasks == []
+def test_each_case_that_cannot_work_says_why(run, home, monkeypatch):
+    assert "'codex' is not installed" in run("team", "codex", code=1).stderr
+    Path("swarm.toml").write_text('[[agents]]\nprogram = "claude"\nlive = true\n')
+    assert "without `live`" in run("team", code=1).stderr
+    git("init", "--quiet", "empty", cwd=home)
+    monkeypatch.chdir(home / "empty")
+    assert "git commit --allow-empty" in run("team", code=1).stderr
+    monkeypatch.chdir(home / "bin")
+    assert "git init" in run("team", code=1).stderr

@@ -13,6 +13,9 @@ from tests.swarm import forking
 from tests.swarm.cli_runner import InProcess
 from tests.swarm.project import IDENTITY, Project
 from tests.swarm.shell_swarm import Swarm
+from tests.swarm.started_team import Team
+
+REAL_POPEN = subprocess.Popen
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -60,3 +63,11 @@ def origin(project: Project, tmp_path: Path) -> Path:
     project.git("remote", "add", "origin", str(path))
     project.git("push", "--quiet", "--set-upstream", "origin", "main")
     return path
+
+
+@pytest.fixture
+def team(project: Project, monkeypatch: pytest.MonkeyPatch) -> Iterator[Team]:
+    """The project, ready for `tessera team`. Its processes are not forked, because tests look for them."""
+    monkeypatch.setattr(subprocess, "Popen", REAL_POPEN)
+    with Team(project) as team:
+        yield team

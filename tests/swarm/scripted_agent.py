@@ -74,18 +74,20 @@ def may_run(session: str, command: str) -> str:
     sys.exit("the client did not respond")
 
 
-def call(tool: str, **arguments: Any) -> None:
-    """Call one of the task's tools, if the session has any."""
-    request_mcp("tools/call", name=tool, arguments=arguments)
+def call(tool: str, **arguments: Any) -> str:
+    """Call one of the task's tools, if the session has any, and return the response."""
+    return request_mcp("tools/call", name=tool, arguments=arguments)
 
 
-def request_mcp(method: str, **params: Any) -> None:
+def request_mcp(method: str, **params: Any) -> str:
+    response = ""
     for path in map(Path, _tools):
         with socket.socket(socket.AF_UNIX) as connection, contextlib.chdir(path.parent):
             connection.connect(path.name)
             request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
             connection.sendall(f"{json.dumps(request)}\n".encode())
-            connection.makefile().readline()
+            response = connection.makefile().readline()
+    return response
 
 
 def save(file: Path, steps: list[str]) -> None:
@@ -175,6 +177,12 @@ def turn(session: str, prompt: str, model: str) -> str:
             steps[:0] = [step] if wanted == model else []
         elif word == "say":
             say(session, rest)
+        elif word == "show":  # say what a command prints
+            say(session, subprocess.run(rest, shell=True, capture_output=True, text=True, check=False).stdout)
+        elif word == "split":  # add a subtask, and say the response
+            say(session, call("split", children=[{"brief": {"do": rest}}]))
+        elif word == "prompt":  # say the prompt, without its steps
+            say(session, "\n".join(line for line in prompt.splitlines() if not line.startswith(">")))
         elif word == "verdict":  # end a review with this decision
             review = prompt.rpartition('{"review": "')[2].partition('"')[0]
             say(session, json.dumps({"review": review, "decision": rest, "comment": "Scripted."}))

@@ -7,11 +7,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tessera.library.user_tasks.usage import used_by
 from tessera.swarm.config import Agents, Fallback
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, Returned, work_in
 from tessera.swarm.runners import checkpoint
-from tessera.swarm.runners.costs.task_costs import used_by
 from tests.swarm.in_process import worker_for
 from tests.swarm.project import AGENT
 

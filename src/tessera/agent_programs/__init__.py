@@ -20,3 +20,9 @@ PROGRAMS: Final[Mapping[str, AgentProgram]] = {
 }
 # The programs that Tessera's own tests run. Only these can be live sessions and receive wakes directly.
 TESTED: Final = tuple(name for name, program in PROGRAMS.items() if program.tested_version)
+
+
+def marker_in(environ: Mapping[str, str]) -> str | None:
+    """Return the name of a variable which shows that an agent started this process, or None."""
+    names = ("TESSERA_WORKTREE", *(name for each in PROGRAMS.values() for name in each.marker_variables))
+    return next((name for name in names if environ.get(name)), None)

@@ -87,6 +87,7 @@ CLAUDE: Final = AgentProgram(
     settings_files=("settings.json",),
     hooks_file="settings.json",
     session_variables=("CLAUDECODE", "CLAUDE_CODE_ENTRYPOINT"),
+    marker_variables=("CLAUDECODE",),
     adapter=Adapter(
         package="@agentclientprotocol/claude-agent-acp",
         version="0.101.0",

@@ -88,6 +88,7 @@ CODEX: Final = AgentProgram(
     other_directories=(Directory(".agents", linked=("skills",)),),
     settings_files=("config.toml",),
     hooks_file="hooks.json",
+    marker_variables=("CODEX_THREAD_ID", "CODEX_SANDBOX", "CODEX_SANDBOX_NETWORK_DISABLED"),
     adapter=Adapter(
         package="@agentclientprotocol/codex-acp",
         version="2.13.0",

@@ -37,6 +37,7 @@ def _providers(settings: Settings, environ: Mapping[str, str], model: str | None
 
 GEMINI: Final = AgentProgram(
     name="gemini",
+    marker_variables=("GEMINI_CLI",),
     config=Directory(
         ".gemini",
         "GEMINI_CLI_HOME",

@@ -79,6 +79,7 @@ def _refresh(login: Settings) -> Iterator[Refresh]:
 
 OPENCODE: Final = AgentProgram(
     name="opencode",
+    marker_variables=("OPENCODE",),
     config=Directory(
         ".config/opencode", "XDG_CONFIG_HOME", "opencode", linked=("*",), placeholders=_INSTALLED
     ),

@@ -40,6 +40,7 @@ def _providers(settings: Settings, environ: Mapping[str, str], model: str | None
 
 QWEN: Final = AgentProgram(
     name="qwen",
+    marker_variables=("QWEN_CODE",),
     config=Directory(
         ".qwen",
         "QWEN_HOME",

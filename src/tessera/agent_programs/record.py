@@ -75,6 +75,7 @@ class AgentProgram(NamedTuple):
     hooks_file: str = ""  # in the configuration directory
     # Variables that it sets for its child processes, and that would confuse a second instance.
     session_variables: tuple[str, ...] = ()
+    marker_variables: tuple[str, ...] = ()  # any of them shows that it has started a command
 
     acp_arguments: tuple[str, ...] = ()  # make it serve ACP, unless it needs an adapter
     adapter: Adapter | None = None

@@ -58,6 +58,7 @@ COMMANDS: Final[Headings] = {
         "instructions": ("handover.commands", "Set instructions for the workers of a queue."),
     },
     "Agent coordination": {
+        "team": ("team.command", "Let your agent start others, for reviews and second opinions."),
         "message": ("message.commands", "Send, read and verify mail between agents."),
         "wake": ("wake", "Wake idle agents when they have work or mail."),
         "lite": ("lite", "Claim tasks with a verifiable proof."),
@@ -133,8 +134,8 @@ COMMANDS: Final[Headings] = {
 }
 # The commands that `tessera --help` lists. It must fit a terminal of 80 by 24.
 MAIN_COMMANDS: Final = (
-    "enqueue", "work", "status", "tasks", "logs", "results", "retry", "answer", "mcp", "records", "message",
-    "serve", "demo", "init", "up",
+    "enqueue", "work", "status", "tasks", "logs", "results", "retry", "answer", "team", "mcp", "records",
+    "message", "serve", "demo", "init", "up",
 )  # fmt: skip
 SHOWN_AS: Final = {"message": "mail"}
 EPILOG: Final = """\

@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -95,7 +96,7 @@ class Delegation:
 
     def cancel(self, request: Cancel) -> Progress:
         """Cancel a task, unless it is too late."""
-        chain = self._chain(request.task_id)
+        chain = chain_of(self.store, request.task_id)
         if chain.status in _UNFINISHED:
             canceller = Canceller(self.store, request.reason or "Cancelled by the delegating agent")
             with suppress(InvalidState):  # it is too late, as the result shows
@@ -104,11 +105,11 @@ class Delegation:
 
     def progress(self, task_id: str, offset: int = 0) -> Progress:
         """Return what has become of a task, with its answer from the character `offset`."""
-        chain = self._chain(task_id)
+        chain = chain_of(self.store, task_id)
         progress = Progress(task_id, chain.status.value, chain.status not in _UNFINISHED)
         progress.reason = shortened(chain.reason or chain.last.cancel_reason or "", TEXT_CHARS_MAX)
         if done := [task for task in chain.tasks if task.state == "done"]:
-            _add_work(progress, self._output(done[-1].task_id), offset)
+            _add_work(progress, _output(self.store, done[-1].task_id), offset)
         if isinstance(chain.outcome, stored.Landed):
             progress.commit = chain.outcome.landed
             progress.pull_request = chain.outcome.pull_request
@@ -140,16 +141,19 @@ class Delegation:
         if not self.is_running:
             progress.user_action = f"{_NO_SWARM} {progress.user_action}".strip()
 
-    def _chain(self, task_id: str) -> chains.Chain[TaskView]:
-        records = Lookups(lambda name, follow: self.store.task(name, follow=follow), self._output)
-        chain = chains.follow(records, task_id)
-        if chain is None:
-            raise NotFound("this swarm has no task with this id, or retention has removed it")
-        return chain
 
-    def _output(self, task_id: str) -> dict[str, Any]:
-        output = next((result.output for result in self.store.results(task_id) if result.ok), None)
-        return output if isinstance(output, dict) else {}
+def chain_of(store: Tessera, task_id: str) -> chains.Chain[TaskView]:
+    """Follow a task to its newest round. Raise `NotFound` if it cannot be read."""
+    records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(_output, store))
+    chain = chains.follow(records, task_id)
+    if chain is None:
+        raise NotFound("this swarm has no task with this id, or retention has removed it")
+    return chain
+
+
+def _output(store: Tessera, task_id: str) -> dict[str, Any]:
+    output = next((result.output for result in store.results(task_id) if result.ok), None)
+    return output if isinstance(output, dict) else {}
 
 
 def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:

@@ -19,6 +19,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
 from tessera.core.names import SWARM_QUEUE
 from tessera.core.text.text_decoding import decoded
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm import hosts
 from tessera.swarm.forge_address import Address
 from tessera.swarm.permissions.rules import Rules
@@ -27,6 +28,7 @@ FILE: Final = "swarm.toml"
 DEFAULT_QUEUE: Final = SWARM_QUEUE
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
 _NETWORK_CHOICES: Final = 'Must be "open", "none" or a list of hosts, such as ["pypi.org", "localhost:5432"]'
+_BLOCK_NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,39}")
 _LIKE_A_TOKEN: Final = re.compile(r"gh[opsu]_\w{30}|github_pat_\w{30}|[0-9a-f]{40}")
 
 NonBlank = Annotated[str, Meta(pattern=r"\S")]
@@ -84,6 +86,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         idle_seconds: After this long without output, an agent is listed under "Needs attention".
         timeout_seconds: The time limit for one attempt at a task, without waits for a person. At the limit,
             the agent is stopped and the attempt fails. Default: no limit.
+        name: The name by which a lead chooses these agents, for example for their model. Default: the program
+            and the block's position, such as `codex-2`.
     """
 
     program: NonBlank | None = None
@@ -104,8 +108,11 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
     fallback: tuple[Fallback, ...] = ()
     idle_seconds: PositiveFloat = 300
     timeout_seconds: PositiveFloat | None = None
+    name: str | None = None
 
     def __post_init__(self) -> None:
+        if self.name is not None and not _BLOCK_NAME.fullmatch(self.name):
+            raise ValueError(f"`name` cannot be {self.name!r}: use up to 40 of a-z, digits and -")
         if (self.program is None) == (self.command is None):
             raise ValueError("an [[agents]] block needs either `program` or `command`, but not both")
         if self.live and self.program is None:
@@ -125,6 +132,16 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
     def runs(self) -> str:
         """The `program` or `command` of this `[[agents]]` block, whichever is set."""
         return self.program or self.command or ""
+
+    @property
+    def executable(self) -> str:
+        """The name of the program that this block runs, without its directory and arguments."""
+        return Path(self.runs.split()[0]).name
+
+    @property
+    def is_startable(self) -> bool:
+        """True if a lead may start these agents. A live session has one conversation for all its tasks."""
+        return not self.live and "read" in (self.effect_classes or ("read",))
 
     @property
     def all_queues(self) -> list[str]:
@@ -419,7 +436,7 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
         review: Who must approve a branch.
         forge: Issues and pull requests.
         provenance: Signed records of merges.
-        budgets: Spending limits, by queue.
+        budgets: Spending limits, by queue. `team-agents` is the queue of the agents that a lead starts.
         port: The port of the web UI; 0 picks a free one. Default: `TESSERA_PORT` or 8787, if it is free.
     """
 
@@ -432,6 +449,16 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     provenance: Provenance = Provenance(publish=False)
     budgets: dict[Name, Budget] = {}
     port: Annotated[int, Meta(ge=0, le=65_535)] | None = None
+
+    def __post_init__(self) -> None:
+        if len(self.named_blocks) < len(self.agents):
+            raise ValueError("two [[agents]] blocks have the same name: change the `name` of one")
+
+    @property
+    def named_blocks(self) -> dict[str, Agents]:
+        """The `[[agents]]` blocks by name."""
+        numbered = enumerate(self.agents, start=1)
+        return {block.name or f"{block.executable}-{number}": block for number, block in numbered}
 
     @property
     def queues(self) -> list[str]:
@@ -464,7 +491,7 @@ def parse(content: bytes, path: Path) -> Swarm:
         detail = _NETWORK_CHOICES if setting == "sandbox.network" else detail
         raise InvalidRequest(": ".join(filter(None, (str(path), setting, detail)))) from None
     for queue in swarm.budgets:
-        if queue not in swarm.queues:
+        if queue not in (*swarm.queues, TEAM_QUEUE):
             raise InvalidRequest(
                 f"{path}: [budgets.{queue}]: no agents work on a queue of that name. Correct the name,"
                 " or add it to `queues` under [[agents]]"

@@ -5,7 +5,7 @@ A notice describes a state, such as unread mail. It is derived again on every po
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -29,6 +29,8 @@ class Notice(NamedTuple):
     text: str
     prompts_when: Collection[Activity]  # otherwise it waits for a tool result
     reminders: int = 0  # how often to repeat the prompt while the notice holds
+    prompt: str = ""  # a fuller text for the prompt
+    on_sent: Callable[[str], None] = lambda key: None  # gets the key of each prompt
 
 
 class _Sent(NamedTuple):
@@ -69,7 +71,8 @@ class Announcer:
         wakes = earlier.wakes + (not is_in_turn)
         wake_key = f"{self._key_prefix}:{hash(notice.key)}:{wakes}"  # the same after a lost response
         send = self._holder.interrupt if is_in_turn else self._holder.wake
-        if is_sent := send(wake_key, notice.text):
+        if is_sent := send(wake_key, notice.prompt or notice.text):
+            notice.on_sent(wake_key)
             seconds = REMINDER_SECONDS << (wakes - 1) if wakes else 0
             self._sent[notice.key] = _Sent(wake_key, wakes, now_us + seconds * SECOND_US)
         return is_sent

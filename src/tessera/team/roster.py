@@ -53,8 +53,11 @@ class Roster:
         reason = self.agents().absence(queue, recipient, sender)
         return reason and f"The task waits, because {reason}."
 
-    def peers(self, own: Member) -> Result:
-        """List the other agents. The columns are released, so a second block has details and workers."""
+    def peers(self, own: Member, offer: str = "") -> Result:
+        """List the other agents. The columns are released, so a second block has details and workers.
+
+        `offer` says which agents can be started.
+        """
         agents = self.agents()
         others = [each for each in agents.running if each.name != own.name or not agents.is_local(each)]
         held: dict[str, list[HeldTask]] = {}
@@ -67,6 +70,7 @@ class Roster:
             details += _worker_details(worker, held.get(worker.name, []))
         if len(workers) > WORKERS_SHOWN_MAX:
             details.append(f"These are {WORKERS_SHOWN_MAX} of {len(workers):,} workers.")
+        details += [offer] if offer else []
         details.append(f"The user is {user_address.NAME}, and takes mail but no tasks.")
         return Result("\n".join([f"You are {own.name}.", *lines]), further_text="\n".join(details))
 

@@ -121,7 +121,7 @@ class Teammate:
         if not self._session.is_present:
             return
         async with self._sending:
-            await asyncio.to_thread(self._sender.refresh)
+            await asyncio.to_thread(self._sender.poll, self._held())
             for task_id in list(self._leases.cancelled):
                 await asyncio.to_thread(self._sender.cancel_parts, task_id)
                 self._leases.cancelled.remove(task_id)

@@ -24,6 +24,7 @@ BANNED = {
     # Only entry points choose a clock: commands, a process's set-up, and the defaults of the public API.
     r"\breal_runtime\b": (
         "tessera/cli/",
+        "swarm/on_demand/main.py",
         "swarm/supervisor/worker_process.py",
         "worker/monitoring.py",
         "core/runtime.py",

@@ -12,8 +12,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from tessera.agent_programs.record import table
 from tessera.cli.mcp import claude_permission, config_files
 from tessera.cli.mcp.config_files import Entry
+from tessera.cli.mcp.set_up_record import Installed
 from tessera.core.documents.agent_files import text_of
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
@@ -48,6 +50,16 @@ def has_server(client: str, path: Path, repository: Repository, name: str) -> bo
     with suppress(InvalidRequest, OSError):
         return name in config_files.servers_in(client, path, _section(path, repository))
     return True
+
+
+def has_all_tools(installed: Installed, repository: Repository) -> bool:
+    """Return True if a server was set up with `--tools all`."""
+    for path in map(Path, installed.files):
+        with suppress(InvalidRequest, OSError):
+            servers = config_files.servers_in(installed.client, path, _section(path, repository))
+            if entry := table(servers, installed.name):
+                return "--tools" in (entry.get("args") or entry.get("command") or ())
+    return False
 
 
 def _section(path: Path, repository: Repository) -> Path | None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, get_args
 
 import click
 
-from tessera.cli.common import answers, options, text_layout
+from tessera.cli.common import answers, options, started_agents, text_layout
 from tessera.cli.review import commands as reviews
 from tessera.cli.review import lookup, views
 from tessera.cli.tasks.swarm_queues import swarm_queues
@@ -74,6 +74,7 @@ def answer(
 
         value = answers.resolve(given[0], lambda: [asked])
         emit(store.answer(asked.question_id, value, worker=worker or calling_agent()))
+        started_agents.resume(store)
     else:
         emit(asked)
 

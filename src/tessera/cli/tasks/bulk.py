@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera.cli.common import options
+from tessera.cli.common import options, started_agents
 from tessera.cli.common.command_lines import command
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
@@ -153,6 +153,7 @@ def requeue_many(
         return result
 
     _change(store, emit, "retry", requeue, ("dead",), preview=preview, **selection)
+    started_agents.resume(store)
 
 
 def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
@@ -162,6 +163,7 @@ def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
 
     emit(Enqueued(redo(store, task_id, message, person())))
     options.hint("Queued again. If no agents are running: tessera up")
+    started_agents.resume(store)
 
 
 @click.command("cancel")

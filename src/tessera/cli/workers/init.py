@@ -105,7 +105,7 @@ def init(
         is_configured(checkout, push)  # raises InvalidRequest for an unknown remote
     if command is not None and not agents and (models or live):
         raise click.UsageError("--model and --live do not apply to --command: name a program with --agent")
-    programs = _with_models(agents or (_installed_programs() if command is None else ()), models)
+    programs = _with_models(agents or (installed_programs() if command is None else ()), models)
     for program in (each for each in programs if each not in TESTED):
         click.echo(
             f"note: {program} must speak the Agent Client Protocol. For a plain script, use --command.",
@@ -175,7 +175,8 @@ def _token_note(forge: Forge, runtime: Runtime) -> str:
         return error.detail
 
 
-def _installed_programs() -> list[str]:
+def installed_programs() -> list[str]:
+    """Return the tested agent programs that are installed. Raise `InvalidRequest` if there is none."""
     if programs := [name for name in TESTED if shutil.which(name)]:
         return programs
     raise InvalidRequest(

@@ -104,7 +104,7 @@ def up(
     from tessera.swarm.git.checkout import Checkout
     from tessera.swarm.git.repository import Repository
     from tessera.swarm.sandbox.sandbox import Sandbox
-    from tessera.swarm.supervisor import default_store, processes, units, validation
+    from tessera.swarm.supervisor import default_store, processes, team_service, units, validation
     from tessera.swarm.supervisor.advice import Advice
     from tessera.swarm.supervisor.console import Console
     from tessera.swarm.supervisor.report import Run
@@ -181,7 +181,10 @@ def up(
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
         repository = Repository(checkout, runtime, swarm.landing, say, swarm.forge)
         console.open_log(repository.clone.state)
-        with options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store:
+        with (
+            team_service.taken_over(checkout.root, env["TESSERA_STORE"], runtime) as team,
+            options.opened(env["TESSERA_STORE"], _service_key(url, key_file), makes=True) as store,
+        ):
             while tasks and plan:
                 target = Target.fetched(repository)
                 _confirm(partial(plan.confirm, store, target, advice, runtime), signals, drain=drain)
@@ -190,7 +193,9 @@ def up(
                 say(f"{tasks} was edited meanwhile:")
                 plan = read_plan(tasks, swarm.queues[0], checkout=checkout, format=plan.version.format)
                 validation.require_agents_for(plan.tasks, swarm)
-            running = RunningSwarm(swarm, repository, store, env, advice, say, runtime, workers, drain=drain)
+            running = RunningSwarm(
+                swarm, repository, store, env, advice, say, runtime, workers, drain=drain, team=team
+            )
             run = plan.store(store, target, advice, say) if plan else Run()
             plans = WatchedPlans(swarm, repository, store, advice, say)
             plans.start(plan, options.without_password(env["TESSERA_STORE"]))
@@ -269,7 +274,8 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     been merged, even if no agents were running.
 
     After the next `tessera up`, agents continue their conversations. An agent that is a script (`command` in
-    swarm.toml) has no conversation, so the script is rerun.
+    swarm.toml) has no conversation, so the script is rerun. A lead starts no agents until you run
+    `tessera team` or `tessera up`.
 
     --undo also removes the files that `tessera init` and `tessera up` added, including `swarm.toml` unless
     you committed it. Commits, unmerged branches and the store with its tasks are kept.
@@ -287,7 +293,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.swarm import config
     from tessera.swarm.dependencies import task_status
     from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
-    from tessera.swarm.supervisor import leftovers, processes, reported, web_ui_key
+    from tessera.swarm.supervisor import leftovers, processes, reported, team_service, web_ui_key
     from tessera.swarm.supervisor.undo import clear
     from tessera.worker.command_handler import store_environment
 
@@ -297,7 +303,9 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     key = _service_key(url, key_file)
     if finish:
         click.echo("waiting for running tasks: `tessera top` shows them, and `tessera down` stops them now")
-    was_running = processes.end(control / processes.LOCK, FINISH if finish else signal.SIGTERM)
+    number = FINISH if finish else signal.SIGTERM
+    was_running = team_service.stop(checkout.root, number)
+    was_running |= processes.end(control / processes.LOCK, number)
     click.echo("the agents have stopped" if was_running else "no agents were running")
     workspace = config.Workspace()
     target = checkout.commit_of("HEAD")

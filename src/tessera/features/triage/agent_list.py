@@ -49,7 +49,7 @@ class AgentList:
         worker_addresses = {address for worker in self.workers for address in worker.addresses}
         if to in worker_addresses:
             return to
-        wanted = _normalized(to)
+        wanted = normalized(to)
         if self._is_program(wanted):
             return wanted
         if any(agent.name == to for agent in self.known):
@@ -132,7 +132,8 @@ def _addresses(agent: AgentView) -> list[str]:
     return addresses(agent.name, agent.program)
 
 
-def _normalized(to: str) -> str:
+def normalized(to: str) -> str:
+    """Return a recipient as Tessera spells it, such as `claude` for "Claude Code"."""
     name = re.sub(r"[\s_]+", "-", to.strip().removeprefix("@").lower())
     for product, program in _PRODUCT_NAMES.items():
         name = re.sub(rf"^{product}(?=(-\d+)?$)", program, name)

@@ -23,6 +23,15 @@ CORRECTION: Final = "Your result is not valid"  # starts the prompt that asks fo
 JSON_BLOCK: Final = re.compile(r"```json(.*?)```[ \t\r]*$", re.DOTALL | re.MULTILINE)  # a typed output
 
 
+class Snapshot(Struct, frozen=True):
+    """Where the files of a task come from, if a lead has delegated it on a copy of its checkout."""
+
+    checkout: str
+    subdirectory: str  # in which the lead works, or "."
+    changed: int  # the number of files with uncommitted changes
+    omitted: tuple[str, ...]  # the uncommitted files that are left out, each with the reason
+
+
 class Call(Struct, frozen=True, omit_defaults=True):
     """How a call differs from an ordinary task."""
 
@@ -31,6 +40,7 @@ class Call(Struct, frozen=True, omit_defaults=True):
     earlier: tuple[str, ...] = ()  # the ids of the calls whose conversation it continues, oldest first
     prompts: tuple[str, ...] = ()  # of those calls, in case the conversation is not available
     summary: str = ""  # the first one's answer, for the commit message
+    snapshot: Snapshot | None = None  # set if `after` is a commit of a lead's uncommitted files
 
 
 def call_in(brief: Any) -> Call:

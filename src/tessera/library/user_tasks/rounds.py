@@ -11,12 +11,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from tessera.core.errors import InvalidState
+from tessera.core.task_addresses import recipient_of
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.names import (
     CONTINUED,
     LANDING_QUEUE_SUFFIX,
     RETURNED,
+    TEAM_QUEUE,
     WORK_FIELDS,
     Cause,
     derived_id,
@@ -93,8 +95,11 @@ class Round:
         has_work = work.get("branch") and not self.output(self.last).get("landed")
         return {name: work[name] for name in _WORK if has_work and name in work}
 
-    def start_next(self, cause: Cause, why: str, work: dict[str, Any]) -> Round:
-        """Start a round that continues from `work`, end this one, and return the new one."""
+    def start_next(self, cause: Cause, why: str, work: dict[str, Any], **changes: Any) -> Round:
+        """Start a round that continues from `work`, end this one, and return the new one.
+
+        `changes` replace fields of the task's input.
+        """
         store = self.store
         task = self.task
         times = self.returned.get("times", 0)
@@ -123,10 +128,12 @@ class Round:
             effect_class=task.effect_class,
             priority=task.priority,
             brief=task.brief
+            | changes
             | {RETURNED: returned | {"times": times + 1, "task": self.original_id, "causes": causes}},
             task_id=derived_id(f"again{times + 1}", self.original_id),
             title=store.handover(task.task_id).title,
             alone=locks,
+            **addressing(task),
         )
         started = Round.newest(store, task_id)
         started.end_earlier()
@@ -140,6 +147,11 @@ class Round:
                     self.store.cancel(task.task_id, CONTINUED.format(self.task.task_id))
                 elif task.state == "dead":
                     self.store.dismiss_tasks([task.task_id])
+
+
+def addressing(task: TaskView) -> dict[str, Any]:
+    """Return the arguments of `enqueue` that give a task's next round to the agents that its lead chose."""
+    return {"recipient": recipient_of(task.labels)} if task.queue == TEAM_QUEUE else {}
 
 
 def _fields(document: Any) -> dict[str, Any]:

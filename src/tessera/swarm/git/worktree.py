@@ -30,6 +30,7 @@ SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase
 GENERATED_FILES_MAX: Final = 20
 SCANNED_BYTES_MAX: Final = 100_000_000  # a larger file is not searched for conflict markers
 COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
+DISPOSABLE: Final = "tessera-disposable"  # exists if the worktree is a copy of a lead's checkout
 # Git starts another git in each nested repository, for example to see if it has changes. That one would obey
 # the nested repository's config. Git looks for itself in GIT_EXEC_PATH first, where it finds this script.
 _GUARD: Final = """\
@@ -84,6 +85,11 @@ class Worktree:
         git = replace(git, files_for=self.mirror.files_for)
         self._exchange = exchange.Exchange(clone, git, self.agent)
         self.git = replace(git, synchronize=self.synchronize)
+
+    @property
+    def is_disposable(self) -> bool:
+        """True for a copy of a lead's checkout, which gets no setup, and whose changes are never saved."""
+        return (self.git_dir / DISPOSABLE).exists()
 
     def synchronize(self) -> None:
         """Sync HEAD, the branch and the index between the agent's and Tessera's git directories.

@@ -25,7 +25,7 @@ from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.exchange import BRANCH_FILE
 from tessera.swarm.git.state_directory import remove_tree
-from tessera.swarm.git.worktree import COMPLETE, Worktree
+from tessera.swarm.git.worktree import COMPLETE, DISPOSABLE, Worktree
 
 CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
 PLAN_WORKTREE: Final = "plan."  # followed by the process id of `tessera plan`; holds no work
@@ -84,7 +84,14 @@ class Worktrees:
         return None
 
     def begin(
-        self, task_id: str, attempt: int, base: str, reuse: Worktree | None = None, *, at: Path | None = None
+        self,
+        task_id: str,
+        attempt: int,
+        base: str,
+        reuse: Worktree | None = None,
+        *,
+        at: Path | None = None,
+        is_disposable: bool = False,
     ) -> tuple[Worktree, TaskBranch]:
         """Start an attempt on a new branch at the commit `base`, in a new worktree or in `reuse`.
 
@@ -101,7 +108,7 @@ class Worktrees:
             if at and not self.find(at.name):
                 at.mkdir(parents=True, exist_ok=True)  # selects the worktree's area
                 named = at.name
-            worktree = self.add(named, base, branch=branch, task_id=task_id)
+            worktree = self.add(named, base, branch=branch, task_id=task_id, is_disposable=is_disposable)
         else:
             worktree = reuse
             self.detach(worktree, "Work between two tasks")
@@ -110,9 +117,19 @@ class Worktrees:
         (worktree.git_dir / BRANCH_FILE).write_text(branch)
         return worktree, TaskBranch(str(worktree.path), branch, base)
 
-    def add(self, name: str, commit: str, *, branch: str | None = None, task_id: str = "") -> Worktree:
+    def add(
+        self,
+        name: str,
+        commit: str,
+        *,
+        branch: str | None = None,
+        task_id: str = "",
+        is_disposable: bool = False,
+    ) -> Worktree:
         """Create a worktree at a commit, on a new branch or on a detached HEAD. No hook runs."""
         with self.creating(name, commit, task_id) as (worktree, lock):
+            if is_disposable:
+                (worktree.git_dir / DISPOSABLE).touch()
             worktree.git.run("reset", "--quiet", "--hard", commit, pass_fds=[lock])
             if branch is not None:
                 worktree.git.run("update-ref", HEADS + branch, commit, "")
@@ -163,7 +180,7 @@ class Worktrees:
 
         A new branch is created for commits that are on no branch, so that they outlive the worktree.
         """
-        if worktree.name.startswith((PLAN_WORKTREE, REVIEW_WORKTREE)):
+        if worktree.name.startswith((PLAN_WORKTREE, REVIEW_WORKTREE)) or worktree.is_disposable:
             return
         if not worktree.is_empty():
             worktree.repair_link()
@@ -219,7 +236,8 @@ class Worktrees:
         with suppress(FileNotFoundError), _directory_lock(worktree, wait=True):
             if self.find(worktree.name) is None:
                 return
-            has_nested_work = not worktree.is_empty() and bool(submodules.unsaved(worktree))
+            has_work = not (worktree.is_empty() or worktree.is_disposable)
+            has_nested_work = has_work and bool(submodules.unsaved(worktree))
             try:
                 self.save(worktree, message)
             except GitError:

@@ -10,13 +10,13 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from functools import reduce
 from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.text.safe_text import visible
+from tessera.library.user_tasks.usage import total_of
 from tessera.swarm.config import Agents
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
@@ -24,7 +24,6 @@ from tessera.swarm.git.worktrees import PLAN_WORKTREE
 from tessera.swarm.planning import prompt
 from tessera.swarm.read_only import throwaway
 from tessera.swarm.read_only.agent import Agent, AgentError, OverBudget
-from tessera.swarm.runners.costs.task_costs import Used
 from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
 
@@ -78,7 +77,7 @@ class Planner:
                 while not closing.done():
                     with suppress(asyncio.CancelledError):  # the outcome is already decided
                         await asyncio.shield(closing)
-                used = reduce(Used.plus, agent.runs, Used())
+                used = total_of((run.cost_usd, run.usage) for run in agent.runs)
                 if used.usd or used.tokens:
                     dollars = f"{used.dollars}, " if used.usd else ""
                     self.say(f"cost: {dollars}{used.tokens:,} tokens")

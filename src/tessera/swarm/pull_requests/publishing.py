@@ -10,6 +10,7 @@ import msgspec
 
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, total_text
+from tessera.library.user_tasks.usage import used_by
 from tessera.swarm.forges.model import PullRequest
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
@@ -34,7 +35,6 @@ from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.review import approvals
 from tessera.swarm.runners.committing import authorship
 from tessera.swarm.runners.committing.commit_message import compose, summary_of, trailers_of
-from tessera.swarm.runners.costs.task_costs import used_by
 
 _HOW_TO_MERGE: Final = f"To have this merged, approve it or reply `{PREFIX} {ACCEPT}`."
 _SUBJECT_PREFIX: Final = re.compile(r"(?:(?:[a-z]+(?:\([^)\n]*\))?!?:|\[[^]\n]+\]|[A-Z]+-\d+:?) )+")

@@ -20,6 +20,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.features.queue.limits.models import Budget
 from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
+from tessera.library.user_tasks.usage import used_by
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
@@ -36,7 +37,6 @@ from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.committing import results
 from tessera.swarm.runners.costs.spending import budget_of, request_for_more
-from tessera.swarm.runners.costs.task_costs import used_by
 from tessera.swarm.runners.launching.program_access import refresh_login
 from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.swarm.runners.prompts import feedback, lessons, task_context, task_prompt

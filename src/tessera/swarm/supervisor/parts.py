@@ -46,8 +46,7 @@ def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
 
 def named_agents(swarm: Swarm) -> Iterator[tuple[str, Agents]]:
     """Yield each agent worker's name, as `tessera top` shows it, with its `[[agents]]` settings."""
-    for number, block in enumerate(swarm.agents, start=1):
-        name = f"{Path(block.runs.split()[0]).name}-{number}"
+    for name, block in swarm.named_blocks.items():
         if block.live and block.count > 1:
             yield from ((f"{name}-{session + 1}", block) for session in range(block.count))
         else:

@@ -128,6 +128,14 @@ def is_running(path: Path) -> bool:
     return False
 
 
+def is_held(path: Path) -> bool:
+    """Return True if the lock file `path` is locked. A reused process id does not count."""
+    if is_running(path):  # testing a free lock could make a concurrent `tessera up` fail
+        with suppress(OSError), path.open() as file:
+            return not try_lock(file.fileno(), shared=True)
+    return False
+
+
 def was_killed(path: Path) -> bool:
     """Return True if the last swarm exited without cleaning up, and none has started since."""
     with suppress(OSError, ValueError):

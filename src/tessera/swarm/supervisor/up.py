@@ -14,7 +14,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
-from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
+from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, TEAM_QUEUE
 from tessera.library import Tessera
 from tessera.swarm import gates
 from tessera.swarm.blockers import Blocked
@@ -50,6 +50,7 @@ from tessera.swarm.workspace.workspaces import Workspaces
 
 if TYPE_CHECKING:
     from tessera.swarm.supervisor.app_workers import AppWorkers
+    from tessera.swarm.supervisor.team_service import TeamService
 
 POLL_SECONDS: Final = 0.5
 MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
@@ -89,11 +90,13 @@ class RunningSwarm:
         app: AppWorkers | None = None,
         *,
         drain: bool = False,
+        team: TeamService | None = None,
     ) -> None:
         """Set up the swarm and create any missing queues, without starting a process.
 
         `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`. With `drain`,
-        the swarm also stops when there is nothing left to do.
+        the swarm also stops when there is nothing left to do. With `team`, its agents also take the tasks for
+        which leads start agents.
 
         Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` sets no remote
         through which the clones could share their commits, or if unfinished work is meant for another branch.
@@ -118,15 +121,16 @@ class RunningSwarm:
         workflows = [app.process(other_clones.worker_name("workflows", root), env, runtime)] if app else []
         self._app = app
         app_queues = app.start(store, say, runtime) if app else []
-        self._drain = Drain(store, swarm.queues, runtime, app_queues)
+        specs = parts.agent_specs(swarm, root)
+        specs = team.join(store, swarm, specs) if team else specs
+        self._team = team
+        self._drain = Drain(store, swarm.queues, runtime, [*app_queues, *([TEAM_QUEUE] if team else ())])
         self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
         agents = sum(block.count for block in swarm.agents)
         self._people = PeopleWatch(store, swarm.queues, root, agents, runtime, app_queues)
         state = repository.clone.state
-        self._agents = [
-            supervised_worker(spec, state, env, runtime) for spec in parts.agent_specs(swarm, root)
-        ]
+        self._agents = [supervised_worker(spec, state, env, runtime) for spec in specs]
         self._drains = drain
         ends_by_itself = drain or bool(app and app.task)
         lander_spec = msgspec.structs.replace(parts.lander_spec(swarm, root), drains=ends_by_itself)
@@ -237,6 +241,8 @@ class RunningSwarm:
             self._news_at_us = now_us + NEWS_SECONDS * SECOND_US
             self._questions.report_new()
             self._warn_of_other_clones()
+            if self._team:
+                self._team.report(self._store, broken={})
         if self._app and self._app.has_ended(self._store):
             return True
         if self._drains and self._has_drained() and self._has_polled():

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
-from tessera.swarm.config import FILE, Swarm
+from tessera.swarm.config import FILE, Agents, Swarm
 from tessera.swarm.git import remote
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
@@ -44,16 +44,21 @@ def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
     for warning in missing_access.warnings(swarm, os.environ):
         say(f"warning: {warning}")
     for block in filter(None, (*swarm.agents, swarm.review.agent)):
-        if block.live:
-            from tessera.swarm.runners.live import session
-            from tessera.swarm.sandbox.sandbox import Sandbox
+        require_program(block, swarm, say)
 
-            session.check(block.runs, Sandbox.open(swarm.sandbox, say))
-        elif block.program is not None:
-            for name in (block.program, *(one.program for one in block.fallback if one.program)):
-                program(name, say)
-        elif _PLAIN_NAME.fullmatch(name := block.runs.split()[0]) and not _is_shell_command(name):
-            raise InvalidRequest(f"{FILE}: command: {name} is not installed, or not in the PATH")
+
+def require_program(block: Agents, swarm: Swarm, say: Callable[[str], object]) -> None:
+    """Do what `require_programs` does for one of the swarm's blocks."""
+    if block.live:
+        from tessera.swarm.runners.live import session
+        from tessera.swarm.sandbox.sandbox import Sandbox
+
+        session.check(block.runs, Sandbox.open(swarm.sandbox, say))
+    elif block.program is not None:
+        for name in (block.program, *(one.program for one in block.fallback if one.program)):
+            program(name, say)
+    elif _PLAIN_NAME.fullmatch(name := block.runs.split()[0]) and not _is_shell_command(name):
+        raise InvalidRequest(f"{FILE}: command: {name} is not installed, or not in the PATH")
 
 
 def require_forge(

@@ -198,11 +198,14 @@ class Workspaces:
         recorded = {name: env[name] for name in _RECORDED if name in env}
         record = _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
-        included_files.copy(repository.checkout, worktree, settings.copy)
+        if not worktree.is_disposable:
+            included_files.copy(repository.checkout, worktree, settings.copy)
         self._learn_secrets(worktree)
         if worktree.name != CHECK_WORKTREE:
             agent_settings.copy(repository, worktree)
             submodules.provide(worktree)
+        if worktree.is_disposable:
+            return
         if settings.setup is not None:
             with worktree.generating():
                 _write(worktree, record)

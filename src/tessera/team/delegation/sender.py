@@ -11,8 +11,14 @@ from typing import Any, Final
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import PART_CANCELLED, barred_agent, origin_of, recipient_of, sender_of
+from tessera.core.task_addresses import (
+    ORIGIN,
+    PART_CANCELLED,
+    origin_of,
+    sender_of,
+)
 from tessera.features.queue.state import removed_tasks
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.library.briefing.untrusted import attributed, quote_note
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
@@ -20,8 +26,11 @@ from tessera.mcp import delegation
 from tessera.mcp.declarations import Declaration
 from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
 from tessera.models import Lease, SentTask, TaskView
-from tessera.team.delegation import attention, new_tasks, reports
+from tessera.team.delegation import attention, new_tasks, reports, started_tasks
+from tessera.team.delegation.result_wakes import REPORTS_BYTES_MAX, ResultWakes, Shown
+from tessera.team.delegation.rounds import state_of
 from tessera.team.delegation.sent_list import SentList
+from tessera.team.delegation.stalls import Stalls
 from tessera.team.notices import BETWEEN_TURNS, Notice
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Status, Tell
@@ -29,10 +38,6 @@ from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Statu
 STATUS_BYTES_MAX: Final = 10_000  # Codex shows 12,000 characters of a result
 REMINDERS_MAX: Final = 8  # they span eight hours, and so outlast a usage limit
 _UPGRADE: Final = "Do not retry. Tell the user, who may need to upgrade the Tessera service."
-_REASSIGN: Final = (
-    "If another agent can do it, cancel any tasks that run after it, then this one, and delegate them again. "
-    "Otherwise tell the user."
-)
 Held = Mapping[str, Lease]  # the agent's own tasks, by id
 
 
@@ -44,37 +49,49 @@ class Sender:
         self._runtime = runtime
         self._run_id = runtime.new_id("run")  # stands for the conversation of an unknown client
         self._list = SentList(session, directory)
-        self._stranded: set[str] = set()  # the ids of the tasks that no running agent takes
-        self._seen: set[str] = set()  # the questions and stalls that `status` has shown
+        self._stalls = Stalls(session)
+        self._wakes = ResultWakes(session)
+        self._has_result_wakes = False  # set-ups without `tessera team` keep their short wakes
+        self._woken: dict[str, SentTask] = {}  # ended tasks that a wake has shown, and `status` has not
+        self._seen: set[str] = set()  # the questions and stalls that the agent has been shown
 
     def notice(self, held: Held) -> Notice | None:
-        """Return why the agent should call `status`, as of the last `refresh`."""
-        reasons = self._reasons(held)
-        if not reasons:
-            return None
-        summary = "; ".join(dict.fromkeys(reasons.values()))
-        text = f"About the Tessera tasks that you delegated: {summary}. Call the status tool, then continue."
-        return Notice(" ".join(reasons), text, BETWEEN_TURNS, REMINDERS_MAX)
+        """Return why the agent is needed, as of the last `refresh`."""
+        notice = self._short_notice(held)
+        if notice is None or not self._has_result_wakes:
+            return notice
+        return self._wakes.prepared(notice) or notice._replace(prompts_when=())
 
     def waiters(self, held: Held) -> set[str | None]:
         """Return the ids of the held tasks that wait for delegated ones. None is the conversation."""
         unfinished = [task for task in self._list.tasks.values() if task.state not in ENDED_STATES]
         return set(attention.by_waiter(unfinished, held))
 
+    def poll(self, held: Held) -> None:
+        """Refresh the list, and prepare a wake with the results."""
+        self.refresh()
+        notice = self._short_notice(held) if self._has_result_wakes else None
+        if notice and self._wakes.prepared(notice):
+            return
+        self._wakes.discard()
+        if notice:
+            self._list.rounds.forget()
+            self.refresh()
+        if notice and notice == self._short_notice(held):
+            self._wakes.prepare(notice, *self._compose(self._list.tasks, held, is_wake=True))
+
     def refresh(self) -> None:
-        """Read the agent's list from the store."""
+        """Read the agent's list from the store, and drop what a wake has brought to the agent."""
+        self._has_result_wakes = self._session.starter.is_set_up
         self._list.refresh()
-        now_us = self._runtime.now_us()
-        unreported = [
-            task for task in self._list.tasks.values() if attention.stall_of(task.task_id) not in self._seen
-        ]
-        if late := [task for task in unreported if attention.is_late(task, now_us)]:
-            agents = self._session.roster.agents()
-            late = [task for task in late if agents.absence(*_route(task))]
-        self._stranded = {task.task_id for task in late}
+        for shown in self._wakes.confirmed(self._list.tasks):
+            self._mark_shown(shown)
+            self._woken |= {task.task_id: task for task in shown.tasks if task.state in ENDED_STATES}
+        self._stalls.refresh(self._list.tasks.values(), self._seen, self._runtime.now_us())
 
     def run(self, tool: Declaration, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
+        self._list.rounds.forget()
         try:
             self.refresh()
         except NotFound as error:
@@ -103,9 +120,7 @@ class Sender:
     def delegate(self, request: Delegate, held: Held) -> str:
         """Add a task, unless the agent still waits for an identical one."""
         session = self._session
-        recipient = session.roster.resolve(request.to) if request.to else None
-        if recipient == session.name:
-            raise InvalidRequest("to: that is your own name", next="Do the work, or name another agent.")
+        recipient = self._recipient(request, held)
         after = sorted(set(request.after or ()))
         parent = new_tasks.parent_among(held, request.part_of)
         waiter = parent if parent and new_tasks.may_wait(session.store(), parent, after) else None
@@ -123,16 +138,29 @@ class Sender:
             recipient,
             after,
         ]
+        remarks = []
+        if request.worktree:
+            started_tasks.require_settled(session.store(), after)
+            call = session.starter.snapshot()
+            fields |= started_tasks.fields(fields["brief"], call)
+            identity.append(call.after)  # the same words about other files are another task
+            remarks = started_tasks.remarks(call)
+        self._woken = {}
         task_id = self._id_for(identity)
         if task_id in self._list.tasks:
-            lines = [f"Already delegated as {task_id}."]
+            lines = [f"Already delegated as {task_id}.", *remarks]
         else:
             new_tasks.require_room(session.store(), origin, is_task=waiter is not None)
             session.store().enqueue(task_id=task_id, **fields)
             self.refresh()
-            lines = [f"Delegated as {task_id}."]
-        if absence := session.roster.absence(fields["queue"], recipient, session.name):
-            lines.append(f"{absence} Tell the user, or cancel the task.")
+            lines = [f"Delegated as {task_id}.", *remarks]
+        if not request.worktree and (
+            absence := session.roster.absence(fields["queue"], recipient, session.name)
+        ):
+            lines += [
+                f"{absence} Tell the user, or cancel the task.",
+                *([] if held else [session.starter.offer()]),
+            ]
             self._seen.add(attention.stall_of(task_id))
         if parent and not waiter:
             lines.append(f"It may have to wait for your task {parent.task_id}, so finish that without it.")
@@ -141,6 +169,16 @@ class Sender:
         if waiter:
             lines.append(f"You keep your task {waiter.task_id} meanwhile.")
         return "\n".join(lines)
+
+    def _recipient(self, request: Delegate, held: Held) -> str | None:
+        session = self._session
+        if request.worktree:
+            _require_lead(held)
+            return session.starter.recipient(request.to)
+        recipient = session.roster.resolve(request.to) if request.to else None
+        if recipient == session.name:
+            raise InvalidRequest("to: that is your own name", next="Do the work, or name another agent.")
+        return recipient
 
     def _id_for(self, identity: list[Any]) -> str:
         """Return the id of an identical task that the agent still waits for, or else an unused one.
@@ -162,30 +200,38 @@ class Sender:
         """Describe the requested task, or else the most urgent ones."""
         if request.task_id:
             return self._status_of(request.task_id, request.first, held)
-        if not self._list.tasks:
+        tasks = self._woken | self._list.tasks
+        if not tasks:
             return "You have no unfinished or unread delegated tasks."
+        text, shown = self._compose(tasks, held, is_wake=False)
+        self._mark_shown(shown)
+        return text
+
+    def _compose(self, tasks: Mapping[str, SentTask], held: Held, *, is_wake: bool) -> tuple[str, Shown]:
+        """Describe the most urgent tasks. A wake leaves out those without news."""
+        room = REPORTS_BYTES_MAX if is_wake else STATUS_BYTES_MAX
         reasons = self._reasons(held)
 
         def urgency(task: SentTask) -> tuple[bool, bool]:
             return task.state in ENDED_STATES, not reasons.keys().isdisjoint(_subjects(task))
 
         shown: dict[str, str] = {}
-        room = STATUS_BYTES_MAX
-        for task in sorted(self._list.tasks.values(), key=urgency, reverse=True):
+        for task in sorted(tasks.values(), key=urgency, reverse=True):
+            if is_wake and not any(urgency(task)):
+                break
             text = self._describe(task)
             room -= len(text.encode())
             if room < 0 and shown:
                 break
             shown[task.task_id] = text
-        others = [task for task in self._list.tasks.values() if task.task_id not in shown]
+        others = [task for task in tasks.values() if task.task_id not in shown]
         if any(any(urgency(task)) for task in others):
-            closing = f"{len(others)} more: call status again."
-        elif unfinished := sum(task.state not in ENDED_STATES for task in self._list.tasks.values()):
+            closing = f"{len(others)} more: call status{'' if is_wake else ' again'}."
+        elif unfinished := sum(task.state not in ENDED_STATES for task in tasks.values()):
             closing = f"{unfinished} unfinished. {self._how_to_wait()}"
         else:
             closing = "All your delegated tasks have ended."
-        self._mark_shown([self._list.tasks[task_id] for task_id in shown], held)
-        return "\n\n".join([*shown.values(), closing])
+        return "\n\n".join([*shown.values(), closing]), self._shown([tasks[each] for each in shown], held)
 
     def _status_of(self, task_id: str, first: int, held: Held) -> str:
         store = self._session.store()
@@ -194,29 +240,53 @@ class Sender:
         if sent is None:
             return reports.of_task(store, task, first)
         text = self._describe(sent, first)
-        self._mark_shown([sent], held)
+        self._mark_shown(self._shown([sent], held))
         return text if sent.state in ENDED_STATES else f"{text}\n{self._how_to_wait()}"
 
     def _describe(self, task: SentTask, first: int = 0) -> str:
-        session = self._session
-        text = reports.of_sent(session.store(), task, first)
-        if task.state == "ready" and (absence := session.roster.absence(*_route(task))):
-            return f"{text}\n{absence} {_REASSIGN}"
-        if task.state == "leased" and session.roster.agents().has_exited(task.worker):
-            return f"{text}\nThat agent has exited. The task is retried when its lease expires."
-        return text
+        try:
+            text = reports.of_sent(self._session.store(), task, first)
+        except NotFound:
+            return f"{task.task_id} | {task.title} | has been removed from the store"
+        return "\n".join(filter(None, [text, self._stalls.explain(task)]))
 
-    def tell(self, request: Tell) -> str:
-        """Pass a correction to the agent of a task."""
+    def tell(self, request: Tell, held: Held) -> str:
+        """Pass a correction to the agent of a task, or continue the conversation of a started agent."""
         store = self._session.store()
         name = self._session.name
-        task_id = self._unfinished(request.task_id).task_id
+        task = self._own(request.task_id)
         text = steering.checked(request.text)
+        if task.queue == TEAM_QUEUE and self._has_ended(task):
+            return self._follow_up(task.task_id, text, held)
+        task_id = self._unfinished(task.task_id).task_id
         if steering.is_coding_task(store, task_id):  # a swarm shares the queue
-            return steering.tell(store, task_id, attributed("message", text), name)
+            try:
+                return steering.tell(store, task_id, attributed("message", text), name)
+            except InvalidState:  # its advice is for people
+                raise InvalidState(
+                    "its agent has already finished, so the message was not sent",
+                    next="Wait for the task to end. Then call tell again, or delegate a new task.",
+                ) from None
         store.note(quote_note(text), task_id, worker=name)
         task = self._unfinished(task_id)
         return f"Sent to {task.worker}." if task.worker else "Added. The agent that claims the task gets it."
+
+    def _follow_up(self, task_id: str, text: str, held: Held) -> str:
+        session = self._session
+        _require_lead(held)
+        call = session.starter.snapshot()
+        store = session.store()
+        is_unread = task_id in self._list.tasks
+        earlier = [reports.of_task(store, store.task(task_id), 0)] if is_unread else []
+        self._list.add([task_id])
+        started_tasks.follow_up(
+            store, task_id, attributed("message", text, f"The AI agent {session.name}"), call
+        )
+        self._woken.pop(task_id, None)
+        self._list.rounds.forget()
+        self.refresh()
+        lines = ["Its agent continues with your message.", *started_tasks.remarks(call), self._how_to_wait()]
+        return "\n".join([*earlier, *lines])
 
     def cancel(self, request: Cancel) -> str:
         """Cancel a task, which then needs no reading."""
@@ -225,24 +295,46 @@ class Sender:
         self._list.mark_read([task_id])
         return "Cancelled. Any task that was to run after it still runs, without its result."
 
-    def _unfinished(self, task_id: str) -> TaskView:
-        """Return an unfinished task of this sender, or raise an error that tells the agent what to do."""
-        task = self._session.store().task(task_id, follow=True)
-        if task.task_id not in self._list.tasks and sender_of(task.labels) != self._session.name:
+    def _own(self, task_id: str) -> TaskView:
+        """Return a task of this sender, or raise an error that tells the agent what to do."""
+        session = self._session
+        task = session.store().task(task_id, follow=True)
+        is_from_here = (task.labels or {}).get(ORIGIN) == origin_of(session.conversation() or self._run_id)
+        if not (task.task_id in self._list.tasks or sender_of(task.labels) == session.name or is_from_here):
             raise Forbidden("you did not delegate this task", next="Add a note to it, or mail its agent.")
-        if task.state in ENDED_STATES:
+        return task
+
+    def _unfinished(self, task_id: str) -> TaskView:
+        task = self._own(task_id)
+        if self._has_ended(task):
             raise InvalidState(
                 "the task has already ended", next="Call status. If more work is needed, delegate a new task."
             )
         return task
 
-    def _mark_shown(self, tasks: list[SentTask], held: Held) -> None:
-        self._seen |= self._reasons(held).keys() & {each for task in tasks for each in _subjects(task)}
-        self._list.mark_read([task.task_id for task in tasks if task.state in ENDED_STATES])
+    def _has_ended(self, task: TaskView) -> bool:
+        return state_of(delegation.chain_of(self._session.store(), task.task_id)) in ENDED_STATES
+
+    def _shown(self, tasks: list[SentTask], held: Held) -> Shown:
+        return Shown(tasks, self._reasons(held).keys() & {each for task in tasks for each in _subjects(task)})
+
+    def _mark_shown(self, shown: Shown) -> None:
+        self._seen |= shown.subjects
+        ended = [task.task_id for task in shown.tasks if task.state in ENDED_STATES]
+        self._list.mark_read(ended)
+        self._woken = {task_id: task for task_id, task in self._woken.items() if task_id not in ended}
+
+    def _short_notice(self, held: Held) -> Notice | None:
+        reasons = self._reasons(held)
+        if not reasons:
+            return None
+        summary = "; ".join(dict.fromkeys(reasons.values()))
+        text = f"About the Tessera tasks that you delegated: {summary}. Call the status tool, then continue."
+        return Notice(" ".join(reasons), text, BETWEEN_TURNS, REMINDERS_MAX)
 
     def _reasons(self, held: Held) -> dict[str, str]:
         found = attention.reasons(
-            list(self._list.tasks.values()), held, self._stranded, self._runtime.now_us()
+            list(self._list.tasks.values()), held, self._stalls.task_ids, self._runtime.now_us()
         )
         return {subject: reason for subject, reason in found.items() if subject not in self._seen}
 
@@ -252,9 +344,12 @@ class Sender:
         return f"You cannot be woken. To wait, call status with wait_seconds {WAIT_SECONDS_MAX}."
 
 
-def _route(task: SentTask) -> tuple[str, str | None, str | None]:
-    """Return a task's queue, its recipient, and the agent that may not claim it."""
-    return task.queue, recipient_of(task.labels), barred_agent(task.labels, task.sender)
+def _require_lead(held: Held) -> None:
+    if held:
+        raise Forbidden(
+            "worktree: an agent that holds a task cannot start others",
+            next="Finish your task first, or delegate without worktree.",
+        )
 
 
 def _subjects(task: SentTask) -> list[str]:

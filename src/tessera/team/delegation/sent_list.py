@@ -14,6 +14,7 @@ import msgspec
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.models import SentTask
+from tessera.team.delegation.rounds import Rounds
 from tessera.team.leases import lease_tokens
 from tessera.team.sessions.joined_session import JoinedSession
 
@@ -30,6 +31,7 @@ class SentList:
         self._directory = directory
         self._owner = ("", "")  # a conversation and its name
         self._awaited: list[str] = []  # the ids in the conversation's file
+        self.rounds = Rounds(session.store)
         self.tasks: dict[str, SentTask] = {}
 
     def refresh(self) -> None:
@@ -47,7 +49,7 @@ class SentList:
             found += page.tasks
         if not session.is_still_named(name):  # a resumed conversation has taken back the name and its list
             return
-        self.tasks = {task.task_id: task for task in found}
+        self.tasks = {task.task_id: task for task in self.rounds.follow(found)}
         origin = origin_of(conversation)
         own = [
             each.task_id

@@ -15,6 +15,7 @@ from tessera.team.sessions.programs.agent import Agent
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 from tessera.wake.reporting.presence import Presence, Process, Route, RunningBridge
+from tessera.wake.states import ACKNOWLEDGED
 
 CLIENT_ID: Final = "tessera-mcp"
 
@@ -67,6 +68,12 @@ class Conversation(Holder):
 
     def wake(self, key: str, text: str) -> bool:
         return self._send(key, text) is not None
+
+    def has_received(self, key: str) -> bool:
+        with suppress(WakeError):
+            found = self._host.wakes.call("message", **self._identified(key), include_body=False)
+            return bool(found["message"]["state"] == ACKNOWLEDGED)
+        return False
 
     def withdraw(self, key: str) -> None:
         with suppress(WakeError):

@@ -50,5 +50,9 @@ class Holder:
         """Prompt the agent within its current turn, once for each key. Return False if that is impossible."""
         return False
 
+    def has_received(self, key: str) -> bool:
+        """Return True if a prompt is known to have reached the agent's conversation."""
+        return False
+
     def withdraw(self, key: str) -> None:
         """Withdraw a prompt that has not been delivered yet."""

@@ -21,6 +21,7 @@ from tessera.team.roster import Roster
 from tessera.team.sessions import names
 from tessera.team.sessions.conversation import Conversation, Host
 from tessera.team.sessions.membership import Membership
+from tessera.team.started.starter import Starter
 from tessera.team.task_wakes import TaskWakes
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
@@ -69,6 +70,7 @@ class JoinedSession(Conversation):
         self._names_elsewhere: set[str] | None = None
         self.store = cache(partial(team.open_store, thread))
         self.roster = Roster(host, self.store)
+        self.starter = Starter(Path(team.directory), host.agent.environ, host.store_id, host.runtime)
         self._task_wakes = TaskWakes(host, self.store, team.source)
         unnamed = Member(
             "",

@@ -14,7 +14,7 @@ from typing import Any
 from tessera.core.errors import Forbidden, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.purposes import is_for_person
-from tessera.features.user_tasks.names import LIMITS_QUEUE, helper_queues, with_landings
+from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUE, helper_queues, with_landings
 from tessera.library import Tessera
 from tessera.mcp.delegation import ask_user
 from tessera.mcp.tool_catalog import Tool, internal
@@ -34,6 +34,8 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
         if is_for_person(asked.purpose, asked.subject):
             raise Forbidden("only a person may answer this question", next=ask_user(asked.question_id))
     for queue in await _queues(agent, arguments) - {*session.member.queues}:
+        if queue == TEAM_QUEUE:
+            raise Forbidden(f"only started agents work in the queue {queue}", next="Use delegate's worktree.")
         if queue == LIMITS_QUEUE or await asyncio.to_thread(_is_helper_queue, session.store(), queue):
             raise Forbidden(
                 f"only the swarm works on the tasks of the queue {queue}, which hold people's approvals",

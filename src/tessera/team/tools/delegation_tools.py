@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta, structs
 
@@ -18,6 +18,7 @@ class Delegate(Model, frozen=True):
     to: str | None = None
     after: list[KnownId] | None = None
     part_of: str | None = None
+    worktree: Literal["read"] | None = None
 
 
 class Status(Model, frozen=True):
@@ -54,12 +55,14 @@ _TOOLS: Final = (
         "delegate",
         Delegate,
         lambda sender, request, held: sender.delegate(request, held),
-        "Give a task to another agent of your team (the others, Codex, Claude, opencode). Delegate every "
-        "step now, then end your turn: you are woken when all have ended.",
+        "Give a task to another agent (the others, Codex, Claude, opencode): a new one with worktree, or "
+        "else a running one. Delegate every step now, then end your turn: you are woken when all have ended.",
         text="a title line, then complete instructions; the agent cannot see this conversation",
         to="a program such as codex, or a name from peers; default: anyone, even a later reviewer",
         after="ids of tasks that must end first; the agent gets their results",
         part_of="only if you hold several tasks: the one that this is for",
+        worktree="read: start an agent on a copy of your files, with uncommitted changes, and get its "
+        "answer. Use it for any review, opinion or research. The agent's edits are discarded",
     ),
     own_tool(
         "status",
@@ -73,8 +76,9 @@ _TOOLS: Final = (
     own_tool(
         "tell",
         Tell,
-        lambda sender, request, _: sender.tell(request),
-        "Correct a task that you delegated. Its agent hears it while it works.",
+        lambda sender, request, held: sender.tell(request, held),
+        "Correct a task that you delegated, while its agent works. On a finished worktree task, this "
+        "continues that agent's conversation, with your current files.",
     ),
     own_tool(
         "cancel",

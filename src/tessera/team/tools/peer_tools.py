@@ -38,7 +38,9 @@ TOOLS: Final = (
     own_tool(
         "peers",
         ListPeers,
-        lambda session, _: session.roster.peers(session.member),
+        lambda session, _: session.roster.peers(
+            session.member, session.starter.offer() if session.starter.is_set_up else ""
+        ),
         "List your own name and the other agents', with what they are doing.",
     ),
     own_tool(

@@ -15,7 +15,7 @@ from tessera import models
 from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
-from tessera.features.user_tasks.calls import CALL
+from tessera.features.user_tasks.calls import CALL, call_in
 from tessera.mcp import held_tools
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.tasks import is_held
@@ -66,6 +66,10 @@ def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
     """
     if operation not in _OPERATIONS:
         raise Forbidden("this operation is not available to an agent", next=_OWN_TASK_ONLY)
+    if operation == "split" and call_in(context.lease.brief).snapshot:
+        raise Forbidden(
+            "an agent that was started for a task cannot start others", next="Do the work yourself."
+        )
     fields = _checked(context.lease, operation, request)
     if context.lost or not is_held(context):
         raise StaleLease

@@ -75,7 +75,8 @@ def finish(
         else:
             message = commit_work(repository, worktree, saved, context, message, run, say)
         commit = worktree.head()
-        if not saved.includes and repository.checkout.git.is_ancestor(commit, HEADS + repository.target):
+        is_settled = saved.includes or commit == place.base
+        if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.target):
             commit = place.base  # the agent has only pulled in what others landed meanwhile
         if commit != place.base:
             saved.worktree = msgspec.structs.replace(

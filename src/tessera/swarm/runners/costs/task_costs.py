@@ -11,39 +11,12 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 
-from msgspec import Struct
-
-from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, TesseraError
-from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
-from tessera.core.text.money import amount_text, total_text
-from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.library import Tessera
+from tessera.library.user_tasks.usage import Used
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun, register
-
-
-class Used(Struct, frozen=True):
-    """An amount of usage, in dollars and tokens."""
-
-    usd: float = 0
-    tokens: int = 0
-    unpriced: int = 0  # the calls that `usd` leaves out
-
-    @property
-    def dollars(self) -> str:
-        """The cost as text, marked if it is partial."""
-        return total_text(f"${amount_text(self.usd)}", self.unpriced)
-
-    def plus(self, run: AgentRun) -> Used:
-        """Return these totals plus the cost and tokens of the agent run `run`."""
-        return Used(
-            self.usd + (run.cost_usd or 0),
-            self.tokens + tokens_in(json_text(run.usage)),
-            self.unpriced + (run.cost_usd is None),
-        )
 
 
 class ModelJob:
@@ -88,17 +61,6 @@ def _list_price(run: AgentRun, *, has_ended: bool) -> float | None:
     if usd is None and total and has_ended:
         prices.warn_of_unpriced(run.model)
     return usd
-
-
-def used_by(store: Tessera, task_id: str, session: str = "") -> Used:
-    """Return the cost and tokens of all attempts at a task, or only those of the given `session`."""
-    pages = all_pages(store.jobs, task_id, limit=PAGE_MAX)
-    jobs = [job for page in pages for job in page.jobs if job.job_id.startswith(session)]
-    return Used(
-        sum(job.cost_usd or 0 for job in jobs),
-        sum(tokens_in(json_text(job.usage)) for job in jobs),
-        sum(job.cost_usd is None for job in jobs),
-    )
 
 
 def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:

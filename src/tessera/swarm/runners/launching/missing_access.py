@@ -65,7 +65,7 @@ def _cloud_credentials(swarm: Swarm, environ: Mapping[str, str]) -> tuple[list[s
     names: list[str] = []
     paths: list[str] = []
     for block in filter(None, (*swarm.agents, swarm.review.agent)):
-        if program := PROGRAMS.get(Path(block.runs.split()[0]).name):
+        if program := PROGRAMS.get(block.executable):
             settings = program_settings.read(program, environ)
             seen = program_settings.variables(program, settings, environ)
             urls = " ".join(

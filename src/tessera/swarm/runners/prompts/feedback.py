@@ -11,13 +11,13 @@ from pathlib import Path
 
 from tessera.core.errors import NotFound
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
+from tessera.library.user_tasks.usage import used_by
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.runners.costs.task_costs import used_by
 from tessera.worker import Context
 
 
@@ -56,4 +56,4 @@ def session_usd(context: Context, session: str) -> float:
     """Return an agent session's total cost in USD, across this task and its earlier review rounds."""
     store = context.store
     members = landing_tasks.lineage_of(store, store.task(context.lease.task_id)) if session else []
-    return sum(used_by(store, member.task_id, session).usd for member in members)
+    return used_by(store, *(member.task_id for member in members), session=session).usd

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from tessera.core.canonical_json import json_text
 from tessera.features.queue.models import Handover, Lease, Outcome, Question
 from tessera.features.user_tasks.acceptance import REPORT
-from tessera.features.user_tasks.calls import CALL, call_in
+from tessera.features.user_tasks.calls import CALL, Snapshot, call_in
 from tessera.mcp.answer_authors import attributed
 from tessera.swarm import gates
 from tessera.swarm.git.worktrees import TaskBranch
@@ -39,6 +39,18 @@ Remove your scratch files, such as logs and backups, before you finish.
 _READ_ONLY: Final = """\
 You have a git worktree of your own: {path}, where you may run commands. Any changes are discarded.
 """
+_SNAPSHOT: Final = """\
+Your worktree, {path}, is a copy of {checkout}. Use only the copy.
+{changes} Ignored files, such as installed dependencies, are missing.
+You may run commands, but any changes are discarded."""
+_PRINT_FINDINGS: Final = """\
+Print your findings. If you cannot, end with a line that starts with `NEED INPUT:` and asks a question, \
+or with `FAILED:` and gives the reason."""
+# A marker saves the model request that the `report` tool would take.
+_SNAPSHOT_END: Final = """\
+Your final message is all that the sender gets, so put all your findings in it. End it with a line that is
+only `DONE`. If you cannot continue without an answer, end with a line that starts with `NEED INPUT:` and asks
+the question. If the task cannot be done, end with a line that starts with `FAILED:` and gives the reason."""
 _ASKING: Final = """\
 Decide details yourself, and state your assumptions. Ask a person only if the task and the repository
 do not settle a choice, and a wrong guess would waste the work or be hard to undo.
@@ -78,18 +90,16 @@ class Rules(NamedTuple):
 
     writing: str
     read_only: str
+    snapshot_end: str  # follows the description of a copy of a lead's checkout
 
 
-FOR_COMMANDS: Final = Rules(
-    _PLACE + _ASKING + _COMMAND_END,
-    _READ_ONLY + "Print your findings. If you cannot, end with a line that starts with `NEED INPUT:` and asks"
-    " a question, or with `FAILED:` and gives the reason.",
-)
+FOR_COMMANDS: Final = Rules(_PLACE + _ASKING + _COMMAND_END, _READ_ONLY + _PRINT_FINDINGS, _PRINT_FINDINGS)
 FOR_AGENTS: Final = Rules(
     _PLACE + _TOOLS + _ASKING + REMINDER,
     _READ_ONLY + "As your last action, call the `report` tool of `{server}` with the outcome `done` and your"
     " findings, `need_input` and a question, or `gave_up` and the reason.\n"
     "If you do not have that tool, end your message with a line that is only `DONE`.",
+    _SNAPSHOT_END,
 )
 FOR_LIVE_SESSIONS: Final = Rules(
     *(f"{text}\nA person may talk to you here. The task stays yours until you report." for text in FOR_AGENTS)
@@ -125,11 +135,13 @@ def first(
     plan = source_in(brief)
     if plan and not os.path.lexists(os.path.join(place.path, plan.file)):
         parts.append("The plan's file is not in your worktree, so do not look for it.")
-    if call.is_read_only and (work := work_in(call.after)) and work.base:
+    if call.is_read_only and not call.snapshot and (work := work_in(call.after)) and work.base:
         span = f"{work.base[:12]}..{'HEAD' if work.commit == place.base else work.commit[:12]}"
         parts.append(f"Your worktree has the work that this task is about: `git diff {span}` shows it.")
     parts += [request for request in returned.requests if request != returned.why] if returned else []
-    if returned is not None and returned.cause == Cause.REDO:
+    if returned is not None and call.snapshot:
+        parts += ["This task was done before, in a conversation that is no longer available.", returned.why]
+    elif returned is not None and returned.cause == Cause.REDO:
         parts += [returned.why, _KEPT if returned.branch else _RESTARTED]
     elif returned is not None and returned.cause in _RESPONSES:
         parts += ["This task was done before, and your worktree has that work.", returned.why]
@@ -154,9 +166,22 @@ def first(
         section("Results of this task's subtasks", map(_result, lease.children)),
         section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
         *sections,
-        f"# How you work\n\n{how}",
+        f"# How you work\n\n{_on_snapshot(call.snapshot, place, rules) if call.snapshot else how}",
     ]
     return "\n\n".join(filter(None, parts))
+
+
+def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules) -> str:
+    """Describe a copy of a lead's checkout, and how to end the task."""
+    changes = "It has no uncommitted changes."
+    if snapshot.changed:
+        changes = "`git diff` shows its uncommitted changes, including new files."
+    lines = [_SNAPSHOT.format(path=place.path, checkout=snapshot.checkout, changes=changes)]
+    if snapshot.subdirectory != ".":
+        lines.append(f"The sender works in the subdirectory {snapshot.subdirectory}.")
+    if snapshot.omitted:
+        lines.append(f"The uncommitted content of these files was left out:\n{bullets(snapshot.omitted)}")
+    return "\n".join([*lines, rules.snapshot_end])
 
 
 def _landing_rules(spec: WorkerSpec) -> str:
@@ -180,6 +205,9 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
     `place` is the new attempt's branch and worktree. `situation` has paragraphs about the worktree's state.
     """
     returned = split_brief(lease.brief)[1]
+    if returned and (snapshot := call_in(lease.brief).snapshot):
+        again = "Your worktree was created again, so its files may have changed."
+        return "\n\n".join([returned.why, *situation, again, _on_snapshot(snapshot, place, FOR_AGENTS)])
     worktree = (
         f"Your worktree was created again at the same path, on the branch {place.branch}."
         f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."

@@ -109,6 +109,7 @@ class Attempts:
         lease = context.lease
         repository = self.repository
         at = Path(author.worktree.path) if author else None
+        call = call_in(lease.brief)
         reviewed = earlier_work.reviewed_commit(context, repository)
         base = reviewed or earlier_work.starting_point(repository)
         works, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
@@ -121,8 +122,15 @@ class Attempts:
             earlier = repository.branches.of_task(name_of(last.task_id))
             repository.clone.refresh()
             worktree, place = repository.worktrees.begin(
-                lease.task_id, lease.attempts, base, self.shared_worktree(), at=at
+                lease.task_id,
+                lease.attempts,
+                base,
+                self.shared_worktree(),
+                at=at,
+                is_disposable=call.snapshot is not None,
             )
+            if call.snapshot and call.after:  # so that `git status` and `git diff` print what the lead sees
+                worktree.git.run("reset", "--quiet", "--intent-to-add", call.after["base"], "--")
         except (GitError, OSError) as error:
             message = repository.explain_worktree_error(error)
             raise Blocked(Kind.SETUP, message, SETUP_RETRY_SECONDS) from error
@@ -192,7 +200,8 @@ class Attempts:
         """
         has_work = is_resumed or worktree.head() != saved.worktree.base or bool(worktree.staged_files())
         notes = []
-        if self.workspaces.settings.setup:
+        has_setup = self.workspaces.settings.setup and not worktree.is_disposable
+        if has_setup:
             context.progress("preparing the workspace")
         context.shows_life(lambda: True)  # setup has its own time limit
         try:
@@ -209,7 +218,7 @@ class Attempts:
             notes.append(task_prompt.quoted(introduction, failure.cause))
         finally:
             context.shows_life(lambda: False)
-        if self.workspaces.settings.setup:
+        if has_setup:
             context.progress("working")
         if not is_resumed:
             ignored_files.record(worktree)

@@ -27,7 +27,7 @@ from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Work, output_of, split_brief, work_in
 from tessera.swarm.runners.prompts.task_prompt import bullets
-from tessera.worker import Context
+from tessera.worker import Context, Failed
 
 MERGE_SUBJECT: Final = "Begin with"
 
@@ -53,7 +53,11 @@ def reviewed_commit(context: Context, repository: Repository) -> str | None:
     """Fetch and return the commit of the work that a read-only call looks at, or None if there is none."""
     call = call_in(context.lease.brief)
     work = work_in(call.after) if call.is_read_only else None
-    return work.commit if work and repository.obtain(work.commit) else None
+    if work and repository.obtain(work.commit):
+        return work.commit
+    if call.snapshot:
+        raise Failed("the copy of the sender's files no longer exists: delegate the task again", retry=False)
+    return None
 
 
 def needed_by(context: Context, repository: Repository, base: str) -> tuple[list[Work], list[str]]:

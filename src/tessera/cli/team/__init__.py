@@ -1,0 +1,1 @@
+"""`tessera team`, the set-up with which a lead starts agents."""

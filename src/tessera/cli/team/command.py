@@ -1,0 +1,38 @@
+"""`tessera team`: let the user's agent start others in this repository."""
+
+from __future__ import annotations
+
+import click
+
+from tessera.cli.common import options
+
+
+@click.command()
+@click.argument("programs", metavar="[PROGRAM]...", nargs=-1)
+@click.option("--yes", is_flag=True, help="Accept what is shown, without a question.")
+@click.option("--remove", is_flag=True, help="Stop the agents, and undo the set-up. Results are kept.")
+@options.key_file
+@options.takes_url
+def team(url: str, key_file: str | None, programs: tuple[str, ...], yes: bool, remove: bool) -> None:
+    """Set up this repository, so that your agent can start others.
+
+    Gives Tessera's tools to each PROGRAM, by default to those of claude, codex and opencode that are
+    installed. Creates `swarm.toml` unless it exists. Then shows what a lead may start, and asks for your
+    consent. An agent cannot give it for you.
+
+    Run the command again to see the state, to agree to a changed `swarm.toml`, or to allow agents after
+    `tessera down`.
+
+    \b
+    Example:
+      tessera team
+      claude "Have Codex review my changes."
+    """
+    from tessera.cli.team import set_up
+
+    if remove and programs:
+        raise click.UsageError("--remove undoes the whole set-up: omit the programs")
+    if remove:
+        set_up.remove(url, key_file, yes=yes)
+    else:
+        set_up.run(list(dict.fromkeys(programs)), url, key_file, yes=yes)

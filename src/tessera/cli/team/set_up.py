@@ -1,0 +1,170 @@
+"""Set up a repository for leads and the agents that they start, or undo that.
+
+The consent is written last, so an interrupted set-up allows nothing.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+import click
+from msgspec.structs import replace
+
+from tessera.agent_programs import TESTED, marker_in
+from tessera.cli.common import options, started_agents
+from tessera.cli.common.agent_files import confirm
+from tessera.cli.mcp import config_files
+from tessera.cli.team import leads, summary
+from tessera.cli.workers.init import installed_programs
+from tessera.core.errors import Forbidden, InvalidRequest
+from tessera.core.locations import repository_store
+from tessera.core.locations.repository_store import Repository
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.library import Tessera
+from tessera.swarm import config
+from tessera.swarm.git import repository as git_repository
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.swarm.git.clone import content_of
+from tessera.swarm.init import detection, sandbox, template
+from tessera.swarm.supervisor import consent as consents
+from tessera.swarm.supervisor import processes, team_service, undo, validation
+from tessera.team.started.records import Consent, Records
+
+
+def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> None:
+    """Show what leads would be allowed and ask for consent, or else show the state of a complete set-up."""
+    runtime = real_runtime()
+    records = Records(_repository())
+    earlier = records.consent()
+    checkout = Checkout(_root(records, earlier), runtime)
+    path = checkout.root / config.FILE
+    clients = leads.choose(records.repository, programs, is_set_up=earlier is not None)
+    draft = "" if path.exists() else _draft(checkout, programs or installed_programs())
+    swarm = consents.with_budget(config.parse(draft.encode(), path) if draft else config.read(path))
+    _require_agents(swarm, programs)
+    key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
+    pending = leads.pending(records.repository, clients, url, key_file)
+    is_here = earlier is not None and earlier.root == str(checkout.root)
+    changed = consents.changes(earlier, swarm) if earlier else []
+    rows = summary.settings(swarm, checkout, is_own=bool(draft))
+    if is_here and not (draft or changed or pending.files or records.stopped.exists()):
+        with _opened(records, key_file) as store:
+            summary.show(f"A lead may start agents in {checkout.root}:", rows | summary.state(records, store))
+            started_agents.resume(store)
+        return
+    if marker := marker_in(os.environ):
+        raise Forbidden(
+            f"only the user can allow agents to be started, but {marker} shows that an agent runs this"
+            " command. Run `tessera team` in a terminal of your own"
+        )
+    rows |= summary.consequences(swarm, [*([path] if draft else []), *pending.files], changed)
+    summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
+    if not yes:
+        confirm("Allow this?")
+    if draft:
+        path.write_text(draft, encoding="utf-8")
+    leads.install(records.repository, clients, url, key_file)
+    _prepare(checkout, swarm, runtime)
+    consent = consents.renewed(earlier, checkout.root, swarm)
+    added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
+    with _opened(records, key_file) as store:
+        team_service.define_queue(store)
+        records.save(replace(consent, key_file=key_file, created=draft or consent.created, added_leads=added))
+        records.stopped.unlink(missing_ok=True)
+        started_agents.resume(store)
+    _conclude(checkout, clients, consent, list(pending.warnings))
+
+
+def remove(url: str, key_file: str | None, *, yes: bool) -> None:
+    """Withdraw the consent, stop the started agents, and remove what the set-up added."""
+    records = Records(_repository())
+    consent = records.consent()
+    if consent is None:
+        click.echo("This repository is not set up with `tessera team`.")
+        return
+    if not yes:
+        confirm("Stop the started agents, and undo the set-up?")
+    team_service.stop(records.repository.root, signal.SIGTERM)
+    leads.remove(records.repository, consent.added_leads, url, key_file or consent.key_file)
+    root = Path(consent.root)
+    is_own = consent.created and content_of(root / config.FILE) == consent.created.encode()
+    is_in_use = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
+    location = repository_store.default_location(records.repository)
+    records.remove()
+    if is_own and consents.belongs(root, records) and not is_in_use:
+        runtime = real_runtime()
+        checkout = Checkout(root, runtime)
+        if not checkout.git.succeeds("ls-files", "--error-unmatch", config.FILE):
+            (root / config.FILE).unlink()
+        undo.clear(checkout, config.Workspace(), "", [], click.echo, runtime)
+    elif (root / config.FILE).exists():
+        click.echo(f"kept: {config.FILE}. To remove it and the agents' worktrees: tessera down --undo")
+    kept = options.without_password(location)
+    click.echo(f"Removed. Restart any running agents. Tasks and results stay in {kept}.")
+
+
+def _repository() -> Repository:
+    repository = repository_store.repository_of(Path.cwd())
+    if repository is None:
+        raise InvalidRequest(
+            "a team works on a git repository: change to one that you own, or run `git init`"
+        )
+    return repository
+
+
+def _root(records: Records, earlier: Consent | None) -> Path:
+    """Return the checkout whose `swarm.toml` applies. A linked worktree is the last choice, as it may go."""
+    repository = records.repository
+    known = [Path(earlier.root)] if earlier and consents.belongs(Path(earlier.root), records) else []
+    checkouts = [each for each in (*known, repository.main, repository.root) if (each / ".git").exists()]
+    return next((each for each in checkouts if (each / config.FILE).exists()), checkouts[0])
+
+
+def _draft(checkout: Checkout, programs: list[str]) -> str:
+    """Return the `swarm.toml` that `tessera init` would write, with a budget."""
+    from tessera.swarm.init import forge
+
+    detected = detection.detect(checkout)
+    choices = template.Choices(dict.fromkeys(programs), team_budget=consents.DEFAULT_BUDGET)
+    found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
+    return template.render(choices, detected, sandbox.plan(None, detected.toolchains), found)
+
+
+def _require_agents(swarm: config.Swarm, programs: list[str]) -> None:
+    startable = consents.startable(swarm)
+    if not startable:
+        raise InvalidRequest(
+            f"{config.FILE} has no agents that a lead can start: add an [[agents]] block without `live` and"
+            " `effect_classes`"
+        )
+    listed = {block.runs for block in swarm.agents}
+    if unknown := [name for name in programs if name not in (*TESTED, *listed)]:
+        raise InvalidRequest(f"{config.FILE} exists: to start {unknown[0]}, add an [[agents]] block to it")
+
+
+def _prepare(checkout: Checkout, swarm: config.Swarm, runtime: Runtime) -> None:
+    """Create the private clone and install the adapters now, so that the first task need not wait."""
+    git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge)
+    try:
+        validation.require_programs(swarm, lambda text: click.echo(text, err=True))
+    except InvalidRequest as error:  # the other programs work, and the lead is told about this one
+        click.echo(f"warning: {error.detail}", err=True)
+
+
+def _opened(records: Records, key_file: str | None) -> AbstractContextManager[Tessera]:
+    url = repository_store.default_location(records.repository)
+    return options.opened(url, key_file and options.read_key(key_file), makes=False)
+
+
+def _conclude(checkout: Checkout, clients: list[str], consent: Consent, warnings: list[str]) -> None:
+    if processes.is_held(checkout.root / CONTROL_DIRECTORY / processes.LOCK):
+        warnings.append("`tessera up` is running with earlier settings: restart it, or stop it")
+    for warning in warnings:
+        click.echo(f"warning: {warning}", err=True)
+    lead = clients[0]
+    other = next((each for each in consent.agents if each.program != lead), consent.agents[0])
+    command = config_files.start_command(lead, leads.SERVER) if lead == "opencode" else lead
+    click.echo(f"Start or restart `{command}` here, and ask it: Have {other.program} review my changes.")

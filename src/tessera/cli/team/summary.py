@@ -1,0 +1,118 @@
+"""Describe what a lead may start, in about ten lines."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import click
+
+from tessera.core.errors import NotFound
+from tessera.core.text.money import amount_text
+from tessera.core.text.safe_text import one_line
+from tessera.features.user_tasks.names import TEAM_QUEUE
+from tessera.library import Tessera
+from tessera.swarm.config import FILE, Agents, Swarm
+from tessera.swarm.git import state_directory
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.runners.costs.task_costs import spent_on
+from tessera.swarm.sandbox import choice
+from tessera.swarm.sandbox.sandbox import Sandbox
+from tessera.team.started.records import Records
+
+Rows = dict[str, str]
+
+
+def show(heading: str, rows: Mapping[str, str]) -> None:
+    """Print the rows that have a value. Control characters in `swarm.toml` cannot hide any."""
+    lines = (f"  {name + ':':10}{one_line(value)}" for name, value in rows.items() if value)
+    click.echo("\n".join([heading, *lines]))
+
+
+def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
+    """Describe the settings. `is_own` is True if Tessera has generated them, so that none is a surprise.
+
+    Raise `InvalidRequest` if they ask for a sandbox that this machine cannot enforce.
+    """
+    budget = swarm.budgets[TEAM_QUEUE]
+    daily = f"${amount_text(budget.day_usd or 0)} and {budget.day_tokens:,} tokens a day"
+    blocks = [block for block in swarm.agents if block.is_startable]
+    return {
+        "agents": f"up to {', '.join(map(_block, blocks))} at a time",
+        "budget": f"{daily}; beyond that, you are asked",
+        "setup": swarm.workspace.setup or "",
+        "check": swarm.landing.check or "none, so changes are not tested",
+        "sandbox": _sandbox(swarm, checkout),
+        "also": "" if is_own else "; ".join(_further(swarm, blocks)),
+    }
+
+
+def consequences(swarm: Swarm, files: list[Path], changed: list[str]) -> Rows:
+    """Describe what the user agrees to besides the settings, and the `files` that the set-up edits."""
+    landing = swarm.landing
+    pushed = f", and pushed to {landing.push}" if landing.push else ""
+    return {
+        "privacy": "the providers of these programs see your files, including uncommitted ones",
+        "changes": f"are committed to {landing.into or 'your current branch'}{pushed}",
+        "lifetime": "work continues after you close the terminal, until `tessera down`",
+        "edits": ", ".join(map(_short, files)),
+        "changed": ", ".join(changed) and f"{', '.join(changed)} in {FILE}, since you last agreed",
+    }
+
+
+def state(records: Records, store: Tessera) -> Rows:
+    """Describe what the started agents are doing, and have spent today."""
+    running = records.running()
+    owner = "were started on demand" if running and running.is_on_demand else "belong to `tessera up`"
+    rows = {
+        "state": f"agents are running, and {owner}" if running else "idle; a lead starts agents as needed"
+    }
+    with suppress(NotFound):  # no agent has been started yet
+        tasks = store.backlog(TEAM_QUEUE)
+        used = spent_on(store, TEAM_QUEUE, f"{store.counts().as_of[:10]}T00:00:00Z")
+        rows["tasks"] = f"{tasks.leased} running, {tasks.ready + tasks.waiting + tasks.parked} waiting"
+        rows["today"] = f"{used.dollars}, {used.tokens:,} tokens"
+    return rows | {"log": _short(records.log) if records.log.exists() else ""}
+
+
+def _block(block: Agents) -> str:
+    details = ", ".join(filter(None, (block.name, block.model, block.mode)))
+    return f"{block.count} x {block.runs}" + (f" ({details})" if details else "")
+
+
+def _sandbox(swarm: Swarm, checkout: Checkout) -> str:
+    state = state_directory.find(checkout)
+    sandbox = Sandbox.open(swarm.sandbox or (choice.last_used(state) if state else None), lambda _: None)
+    if sandbox is None:
+        return "none, so agents run with your permissions"
+    network = sandbox.settings.network
+    reach = {"open": "an open network", "none": "no network"}.get(
+        str(network), f"access to {', '.join(network)}"
+    )
+    return f"{sandbox.backend.name}, with {reach}"
+
+
+def _further(swarm: Swarm, blocks: list[Agents]) -> Iterator[str]:
+    """Yield the other settings that run a command, or that give agents more access."""
+    sandbox = swarm.sandbox
+    found = {
+        "fallback": [each.program for block in blocks for each in block.fallback if each.program],
+        "allow": [rule for block in blocks for rule in block.allow],
+        "reviewer": [swarm.review.agent.runs] if swarm.review.agent else [],
+        "teardown": [swarm.workspace.teardown] if swarm.workspace.teardown else [],
+        "token_command": [swarm.forge.token_command] if swarm.forge and swarm.forge.token_command else [],
+        "copy": swarm.workspace.copy,
+        "env": [*swarm.workspace.env, *(sandbox.env if sandbox else ())],
+        "read": sandbox.read if sandbox else (),
+        "write": sandbox.write if sandbox else (),
+        "wrapper": [shlex.join(sandbox.wrapper)] if sandbox and sandbox.wrapper else [],
+    }
+    return (f"{name} {', '.join(dict.fromkeys(values))}" for name, values in found.items() if values)
+
+
+def _short(path: Path) -> str:
+    if path.is_relative_to(Path.cwd()):
+        return str(path.relative_to(Path.cwd()))
+    return f"~/{path.relative_to(Path.home())}" if path.is_relative_to(Path.home()) else str(path)

@@ -1,0 +1,114 @@
+"""Commit the files of a lead's checkout in the private clone, without writing to the user's repository."""
+
+from __future__ import annotations
+
+import os
+import stat
+import tempfile
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from tessera.core.credentials.redaction import Redactor
+from tessera.features.user_tasks.calls import Call, Snapshot
+from tessera.swarm.config import FILE
+from tessera.swarm.gates import unwanted_files
+from tessera.swarm.gates.findings import Change
+from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.git.clone import content_of
+from tessera.swarm.git.command import joined
+from tessera.swarm.git.repository import Repository
+
+REFS: Final = "refs/tessera/snapshots/"
+OMITTED_SHOWN_MAX: Final = 20
+_STATUS_CHARS: Final = 3  # before each path that `git status` prints
+_DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same commit
+
+
+def take(repository: Repository, directory: Path, secrets: Iterable[str], own_settings: str) -> Call:
+    """Take a snapshot of the checkout that contains `directory`, and return the options of a task on it.
+
+    It has the uncommitted and new files, except those that are ignored, too large or contain a secret. A
+    tracked file that is left out keeps its committed content. An untracked `swarm.toml` with the text
+    `own_settings` is not the user's work, so it is left out too.
+    """
+    checkout = Checkout(directory)
+    clone = repository.clone
+    head = checkout.git.text("rev-parse", "HEAD")
+    clone.import_commit(head)
+    options = ("--porcelain", "-z", "--untracked-files=all", "--no-renames")
+    entries = checkout.git.fields("--no-optional-locks", "status", *options)
+    if own_settings and content_of(checkout.root / FILE) == own_settings.encode():
+        entries = [entry for entry in entries if entry != f"?? {FILE}"]
+    paths = sorted({entry[_STATUS_CHARS:] for entry in entries})
+    judge = _Judge(repository, checkout.root, head, Redactor(secrets))
+    omitted = {path: reason for path in paths if (reason := judge.objection(path))}
+    included = [path for path in paths if path not in omitted]
+    commit = _commit(repository, checkout.root, head, included) if included else head
+    clone.git.run("update-ref", REFS + commit, commit)
+    names = [f"{_printable(path)} ({reason})" for path, reason in omitted.items()]
+    if len(names) > OMITTED_SHOWN_MAX:
+        names[OMITTED_SHOWN_MAX:] = [f"{len(names) - OMITTED_SHOWN_MAX:,} more"]
+    subdirectory = os.path.relpath(directory, checkout.root)
+    snapshot = Snapshot(_printable(checkout.root), _printable(subdirectory), len(included), tuple(names))
+    return Call(is_read_only=True, after={"base": head, "commit": commit}, snapshot=snapshot)
+
+
+def release_all(repository: Repository) -> None:
+    """Let git collect the snapshots. It keeps recent ones for two more weeks, which allows for retries."""
+    git = repository.clone.git
+    if refs := git.refs(REFS):
+        git.run("update-ref", "--stdin", stdin="".join(f"delete {ref}\n" for ref in refs).encode())
+
+
+class _Judge:
+    """Decides which files to leave out. It reads them itself, so that git never stores a secret."""
+
+    def __init__(self, repository: Repository, root: Path, head: str, redactor: Redactor) -> None:
+        self._root = root
+        self._head = head
+        self._redactor = redactor
+        self._committed = Inspection(repository.clone.git, redactor)
+        self._megabytes_max = repository.landing.max_file_mb
+
+    def objection(self, path: str) -> str:
+        """Return why an uncommitted change is left out, or "" if it is included."""
+        file = self._root / path
+        try:
+            found = file.lstat()
+            if stat.S_ISDIR(found.st_mode):
+                return "another repository" if (file / ".git").exists() else ""
+            if not stat.S_ISREG(found.st_mode):
+                return "" if stat.S_ISLNK(found.st_mode) else "not a regular file"
+            if found.st_size > self._megabytes_max * 1e6:
+                return f"larger than {self._megabytes_max:g} MB"
+            text = file.read_bytes().decode(errors="replace")
+        except (FileNotFoundError, NotADirectoryError):
+            return ""
+        except OSError:
+            return "unreadable"
+        is_secret = self._adds_secret(path, "", text) and self._adds_secret(path, self._before(path), text)
+        return "may contain a secret" if is_secret else ""
+
+    def _before(self, path: str) -> str:
+        return self._committed.text(self._head, path)
+
+    def _adds_secret(self, path: str, before: str, after: str) -> bool:
+        return any(unwanted_files.secrets([Change(path, before, after)], self._redactor))
+
+
+def _commit(repository: Repository, root: Path, head: str, paths: list[str]) -> str:
+    with tempfile.TemporaryDirectory() as scratch:
+        git = repository.clone.git
+        env = {"GIT_INDEX_FILE": f"{scratch}/index", "GIT_AUTHOR_DATE": _DATE, "GIT_COMMITTER_DATE": _DATE}
+        git = replace(git, work_tree=root, env={**git.env, **env})
+        git.run("read-tree", head)
+        git.run("update-index", "--add", "--remove", "--replace", "-z", "--stdin", stdin=joined(paths))
+        tree = git.text("write-tree")
+        return git.text("commit-tree", "--no-gpg-sign", "-p", head, "-m", "Uncommitted changes", tree)
+
+
+def _printable(path: str | Path) -> str:
+    return os.fsencode(path).decode(errors="replace")

@@ -1,0 +1,150 @@
+"""Serve the queue of the tasks for which leads start agents, and report why none starts.
+
+One process at a time does so: the supervisor that was started on demand, or the user's `tessera up`.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.locations import repository_store
+from tessera.core.runtime import Runtime
+from tessera.core.system.file_lock import locked
+from tessera.core.times.timestamps import rfc3339
+from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUE
+from tessera.library import Tessera
+from tessera.mcp.delegation import ask_user
+from tessera.swarm import blockers
+from tessera.swarm.config import Swarm
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.runners.agent_limits import account_pauses
+from tessera.swarm.runners.launching.choices import choices_of
+from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor import consent as consents
+from tessera.swarm.supervisor import processes
+from tessera.swarm.supervisor.queues import define_queues
+from tessera.team.started.records import ANY, Consent, Records, Supervisor
+from tessera.wake.reporting.presence import store_id, this_process
+
+
+class TeamService:
+    """Gives workers the team's queue, and tells the leads about them."""
+
+    def __init__(self, records: Records, consent: Consent, runtime: Runtime, *, is_on_demand: bool) -> None:
+        self._records = records
+        self._consent = consent
+        self._runtime = runtime
+        self._report = Supervisor(this_process(), is_on_demand)
+        self._specs: list[WorkerSpec] = []
+
+    def join(self, store: Tessera, swarm: Swarm, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
+        """Return the settings of a swarm's agent workers, so that they also take the team's tasks."""
+        define_queue(store)
+        budgets = consents.with_budget(swarm).budgets
+        joined = []
+        for spec in specs:
+            assert spec.agents is not None
+            names = (spec.name.partition("@")[0], spec.agents.executable, ANY)
+            member = replace(
+                spec,
+                queues=tuple(dict.fromkeys((*spec.queues, TEAM_QUEUE))),
+                addresses=tuple(map(self._consent.address, names)),
+                budgets=spec.budgets | budgets,
+            )
+            joined.append(member if spec.agents.is_startable else spec)
+        self._specs = [spec for spec in joined if spec.addresses]
+        return joined
+
+    def report(self, store: Tessera, broken: Mapping[str, str]) -> set[str]:
+        """Tell the leads why agents do not start. Return the addresses whose tasks need no person to start.
+
+        `broken` has the reason for each worker that cannot run.
+        """
+        held = {**self._unanswered(store), **broken}
+        pauses = self._pauses(store)
+        reasons: dict[str, list[str]] = {}
+        for spec in self._specs:
+            for address in spec.addresses:
+                reasons.setdefault(address, []).append(held.get(spec.name) or pauses.get(spec.name, ""))
+        obstacles = {address: each[0] if all(each) else "" for address, each in reasons.items()}
+        self._report = replace(self._report, obstacles=obstacles)
+        if self._records.supervisor() != self._report:
+            with suppress(OSError):  # a full disk must not stop the agents
+                self._records.save(self._report)
+        return {address for spec in self._specs if spec.name not in held for address in spec.addresses}
+
+    def _unanswered(self, store: Tessera) -> dict[str, str]:
+        """Describe the questions about the budget and about repeated failures, by the worker that waits."""
+        found = {}
+        with suppress(Forbidden, NotFound):
+            for asked in blockers.all_open_questions(store, LIMITS_QUEUE):
+                for spec in self._specs:
+                    is_own = (asked.purpose, asked.asked_by) == ("failures", spec.name)
+                    if is_own or asked.subject.get("queue") == TEAM_QUEUE:
+                        found[spec.name] = f"{asked.question} {ask_user(asked.question_id)}"
+        return found
+
+    def _pauses(self, store: Tessera) -> dict[str, str]:
+        """Describe the usage limits and outages, by the worker that has no other account."""
+        found = {}
+        with suppress(Forbidden, NotFound):
+            pauses = account_pauses(store)
+            for spec in self._specs:
+                assert spec.agents is not None
+                end_us, reason = min(pauses.get(each.account, (0, "")) for each in choices_of(spec.agents))
+                if end_us > self._runtime.now_us():
+                    found[spec.name] = (
+                        f"{spec.agents.executable} is paused until {rfc3339(end_us)[:16]} UTC, and then"
+                        f" continues by itself. To get a result sooner, use another program. {reason}"
+                    )
+        return found
+
+
+def define_queue(store: Tessera) -> None:
+    """Create the team's queue and its merge queue, unless they exist."""
+    define_queues(store, [TEAM_QUEUE, landing_tasks.queue_for(TEAM_QUEUE)])
+
+
+@contextmanager
+def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[TeamService | None]:
+    """Context manager in which `tessera up` takes the place of the supervisor that leads start.
+
+    It yields None unless `tessera team` has set up this checkout with this store.
+    """
+    repository = repository_store.repository_of(root)
+    records = Records(repository) if repository else None
+    consent = records and records.consent()
+    if not (records and consent) or consent.root != str(root):
+        yield None
+        return
+    _end_on_demand(records, signal.SIGTERM)  # it would mistake this swarm's workers for its own
+    if store_id(store_url) != store_id(repository_store.recorded(records.repository) or ""):
+        yield None
+        return
+    with locked(records.lock):
+        records.stopped.unlink(missing_ok=True)
+        records.save(Supervisor(this_process(), is_on_demand=False))
+        yield TeamService(records, consent, runtime, is_on_demand=False)
+
+
+def stop(directory: Path, number: signal.Signals) -> bool:
+    """Stop the agents that leads have started in a repository, until the user allows them again.
+
+    Return False if none were running.
+    """
+    repository = repository_store.repository_of(directory)
+    if repository is None or not (records := Records(repository)).consent():
+        return False
+    records.stopped.touch()  # a starting supervisor writes its report first, and then looks for this file
+    return _end_on_demand(records, number)
+
+
+def _end_on_demand(records: Records, number: signal.Signals) -> bool:
+    running = records.running()
+    return bool(running and running.is_on_demand and processes.end(records.lock, number))

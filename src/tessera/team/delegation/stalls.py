@@ -1,0 +1,89 @@
+"""Find the delegated tasks that nothing will start, and say why."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from functools import cache
+from typing import Final
+
+from tessera.core.credentials.redaction import redact
+from tessera.core.task_addresses import barred_agent, recipient_of
+from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, TEAM_QUEUE
+from tessera.models import SentTask
+from tessera.team.delegation import attention
+from tessera.team.sessions.joined_session import JoinedSession
+
+_REASSIGN: Final = (
+    "If another agent can do it, cancel any tasks that run after it, then this one, and delegate them again. "
+    "Otherwise tell the user."
+)
+_NO_LANDER: Final = (
+    "Its work waits for a merge queue, and none seems to run. Ask the user to run `tessera up`."
+)
+
+
+class Stalls:
+    """The stalls of one sender's tasks. The methods block.
+
+    Attributes:
+        task_ids: The tasks that were stalled at the last `refresh`.
+    """
+
+    def __init__(self, session: JoinedSession) -> None:
+        self._session = session
+        self._obstacles: dict[str, str] = {}  # the last of each task that has not run since
+        self.task_ids: set[str] = set()
+
+    def refresh(self, tasks: Collection[SentTask], seen: set[str], now_us: int) -> None:
+        """Keep the supervisor running, and find the stalls. Remove those with a new cause from `seen`."""
+        started = [task for task in tasks if task.queue == TEAM_QUEUE and task.state in ("ready", "leased")]
+        self._session.starter.keep_running({recipient_of(task.labels) or "" for task in started})
+        stalled = set()
+        for task in started:
+            if obstacle := self._obstacle(task):
+                stalled.add(task.task_id)
+            if obstacle and obstacle != self._obstacles.get(task.task_id):
+                seen.discard(attention.stall_of(task.task_id))
+            if obstacle or task.state == "leased":
+                self._obstacles[task.task_id] = obstacle
+        agents = cache(self._session.roster.agents)
+        for task in tasks:
+            is_new = attention.stall_of(task.task_id) not in seen and task.queue != TEAM_QUEUE
+            if is_new and attention.is_late(task, now_us):
+                is_stalled = (
+                    self._lacks_lander(task) if _is_landing(task) else agents().absence(*_route(task))
+                )
+                stalled |= {task.task_id} if is_stalled else set()
+        self.task_ids = stalled
+
+    def explain(self, task: SentTask) -> str:
+        """Return why a task makes no progress and what to do, or "" if nothing is known to be wrong."""
+        roster = self._session.roster
+        if task.queue == TEAM_QUEUE:
+            obstacle = self._obstacle(task)
+            return obstacle and f"No agent can start, so tell the user: {redact(obstacle)}"
+        if _is_landing(task):
+            return _NO_LANDER if task.task_id in self.task_ids else ""
+        if task.state == "ready" and (absence := roster.absence(*_route(task))):
+            return f"{absence} {_REASSIGN}"
+        if task.state == "leased" and roster.agents().has_exited(task.worker):
+            return "That agent has exited. The task is retried when its lease expires."
+        return ""
+
+    def _obstacle(self, task: SentTask) -> str:
+        starter = self._session.starter
+        if task.state == "ready":
+            return starter.obstacle(recipient_of(task.labels) or "")
+        return starter.problem() if task.state == "leased" else ""
+
+    def _lacks_lander(self, task: SentTask) -> bool:
+        return not task.question_id and not self._session.store().backlog(task.queue).leased
+
+
+def _is_landing(task: SentTask) -> bool:
+    return task.queue.endswith(LANDING_QUEUE_SUFFIX)
+
+
+def _route(task: SentTask) -> tuple[str, str | None, str | None]:
+    """Return a task's queue, its recipient, and the agent that may not claim it."""
+    return task.queue, recipient_of(task.labels), barred_agent(task.labels, task.sender)

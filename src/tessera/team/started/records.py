@@ -1,0 +1,114 @@
+"""What leads, the supervisor and `tessera team` tell each other, mostly through files in the git directory.
+
+Why: docs/decisions/team.md#a-lead-starts-the-swarms-agents
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import msgspec
+from msgspec import Struct
+
+from tessera.core.locations.repository_store import Repository
+from tessera.core.system.atomic_write import atomic_write
+from tessera.core.task_addresses import WORKTREE_PREFIX
+from tessera.features.user_tasks.calls import Call
+from tessera.wake.reporting.presence import Process
+
+ANY: Final = "*"  # in place of a name, in the address of every agent
+T = TypeVar("T")
+
+
+class Startable(Struct, frozen=True):
+    """An `[[agents]]` block whose agents a lead may start."""
+
+    name: str
+    program: str
+    model: str | None = None
+
+
+class Consent(Struct, frozen=True):
+    """What the user has agreed to. Do not rename fields."""
+
+    root: str  # the checkout whose `swarm.toml` applies
+    team: str  # an id that tells this repository's agents from others on the same store
+    settings: dict[str, Any]  # as they were shown
+    agents: list[Startable]
+    key_file: str | None = None
+    created: str = ""  # the text of the `swarm.toml` that `tessera team` wrote, if it did
+    added_leads: list[str] = []  # the programs that had no set-up before
+
+    def address(self, name: str) -> str:
+        """Return the recipient that stands for a block, a program or `ANY`. No joined agent has it."""
+        return f"{WORKTREE_PREFIX}{name}@{self.team}"
+
+
+class Supervisor(Struct, frozen=True):
+    """The last report of the process that runs the team's agents. It stays after that process has exited."""
+
+    process: Process
+    is_on_demand: bool  # otherwise it is the user's `tessera up`
+    obstacles: dict[str, str] | None = None  # for each of its addresses, why no agent starts, or ""
+    problem: str = ""  # why it could not run
+
+
+class Start(Struct, frozen=True):
+    """A request to start the supervisor, unless it runs."""
+
+    takes_snapshot: bool = False
+
+
+class Started(Struct, frozen=True):
+    """The response to `Start`."""
+
+    problem: str = ""  # why no agent can start, and what the user can do
+    call: Call | None = None  # the options of a task that reads the snapshot
+
+
+class Records:
+    """One repository's files. A file that is damaged counts as missing."""
+
+    def __init__(self, repository: Repository) -> None:
+        self.repository = repository
+        self.lock = repository.state / "team.lock"
+        self.log = repository.state / "team.log"
+        self.stopped = repository.state / "team.stopped"  # exists after `tessera down`
+        self._consent = repository.state / "team-consent.json"
+        self._supervisor = repository.state / "team-supervisor.json"
+
+    def consent(self) -> Consent | None:
+        """Return the user's consent, which may be outdated, or None."""
+        return _read(self._consent, Consent)
+
+    def supervisor(self) -> Supervisor | None:
+        """Return the supervisor's last report, or None."""
+        return _read(self._supervisor, Supervisor)
+
+    def running(self) -> Supervisor | None:
+        """Return the report of the supervisor that is running now, or None."""
+        report = self.supervisor()
+        return report if report and report.process.is_running() else None
+
+    def save(self, record: Consent | Supervisor) -> None:
+        """Replace the consent or the supervisor's report."""
+        is_consent = isinstance(record, Consent)
+        with atomic_write(self._consent if is_consent else self._supervisor, sync=is_consent) as file:
+            file.write(msgspec.json.encode(record))
+
+    def forget_supervisor(self) -> None:
+        """Delete the report of a supervisor that has exited."""
+        self._supervisor.unlink(missing_ok=True)
+
+    def remove(self) -> None:
+        """Withdraw the consent, and delete the other files."""
+        for path in (self._consent, self._supervisor, self.stopped, self.log, self.lock):
+            path.unlink(missing_ok=True)
+
+
+def _read(path: Path, record: type[T]) -> T | None:
+    with suppress(OSError, msgspec.MsgspecError):
+        return msgspec.json.decode(path.read_bytes(), type=record)
+    return None

@@ -1,0 +1,118 @@
+"""Start agents for one lead, keep their supervisor running, and explain why none starts."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
+from tessera.core.limits import SECOND_US
+from tessera.core.locations import repository_store
+from tessera.core.runtime import Runtime
+from tessera.features.triage.agent_list import normalized
+from tessera.features.user_tasks.calls import Call
+from tessera.team.started.launching import launch
+from tessera.team.started.records import ANY, Consent, Records, Start, Startable
+from tessera.wake.reporting.presence import store_id
+
+RESTART_SECONDS: Final = 3  # between two starts of the supervisor
+RETRY_SECONDS: Final = 60  # the same, while something keeps every task from starting
+_NOT_SET_UP: Final = "the user has not allowed you to start agents in this repository"
+_SET_UP: Final = "Ask the user to run `tessera team` in a terminal of their own. Do not run it yourself."
+_FOR_USER: Final = "Tell the user, and call again once they have fixed it. Do not run that command yourself."
+_NOT_SERVED: Final = (
+    "the running agents do not include its recipient. If `tessera up` is running, the user must restart it."
+    " Otherwise cancel the task, and delegate it again"
+)
+
+
+class Starter:
+    """One lead's access to its repository's supervisor. The methods block."""
+
+    def __init__(self, directory: Path, environ: Mapping[str, str], store: str, runtime: Runtime) -> None:
+        """Prepare for a lead in `directory`. `store` is the `store_id` of the store that it has joined."""
+        repository = repository_store.repository_of(directory)
+        self._records = Records(repository) if repository else None
+        self._directory = directory
+        self._environ = environ
+        self._store = store
+        self._runtime = runtime
+        self._started_us: int | None = None
+        self._problem = ""  # of the last start
+
+    @property
+    def is_set_up(self) -> bool:
+        """True if the user has run `tessera team` in the repository."""
+        return bool(self._records and self._records.consent())
+
+    def offer(self) -> str:
+        """Return a sentence on how to have an agent started."""
+        consent = self._records and self._records.consent()
+        if not consent:
+            return "After the user has run `tessera team`, you can start agents with delegate's worktree."
+        names = ", ".join(map(_described, consent.agents))
+        return f"To start a new agent, call delegate with worktree. You can start: {names}."
+
+    def recipient(self, to: str | None) -> str:
+        """Return the address of the agents that `to` names. Raise an error if there are none."""
+        consent = self._consent()
+        name = normalized(to) if to else ANY
+        for agent in consent.agents:
+            if name in (ANY, agent.name, agent.program):
+                return consent.address(name)
+        names = ", ".join(map(_described, consent.agents))
+        raise InvalidRequest(
+            f"to: no agent of that name can be started, only {names}",
+            next="If the user wants this one, ask them to add it to swarm.toml and run `tessera team`.",
+        )
+
+    def snapshot(self) -> Call:
+        """Take a snapshot of the lead's checkout, and return the options of a task that reads it."""
+        self._consent()
+        call = self._start(Start(takes_snapshot=True))
+        if call is None:
+            raise InvalidState(f"no agent was started: {self._problem}", next=_FOR_USER)
+        return call
+
+    def keep_running(self, recipients: Collection[str]) -> None:
+        """Start the supervisor for tasks with these recipients, unless it runs or was started just now."""
+        if not recipients or self._records is None or self._records.running():
+            return
+        seconds = RETRY_SECONDS if all(map(self.obstacle, recipients)) else RESTART_SECONDS
+        if self._started_us is None or self._runtime.elapsed_us() - self._started_us >= seconds * SECOND_US:
+            self._start(Start())
+
+    def problem(self) -> str:
+        """Return why the supervisor cannot run, with the remedy, or "" if nothing is known."""
+        report = self._records and self._records.supervisor()
+        if report and report.process.is_running():
+            self._problem = ""
+        return self._problem or (report.problem if report else "")
+
+    def obstacle(self, recipient: str) -> str:
+        """Return why no agent starts for a recipient, with the remedy, or "" if nothing is known."""
+        report = self._records and self._records.supervisor()
+        own = report.obstacles.get(recipient, _NOT_SERVED) if report and report.obstacles else ""
+        return self.problem() or own
+
+    def _start(self, request: Start) -> Call | None:
+        started = launch(request, self._directory, self._environ)
+        self._started_us = self._runtime.elapsed_us()
+        self._problem = started.problem
+        return started.call
+
+    def _consent(self) -> Consent:
+        consent = self._records and self._records.consent()
+        if self._records is None or not consent:
+            raise Forbidden(f"worktree: {_NOT_SET_UP}", next=_SET_UP)
+        if store_id(repository_store.recorded(self._records.repository) or "") != self._store:
+            raise InvalidState(
+                "worktree: this session does not use the repository's store, where started agents get tasks",
+                next="Ask the user to restart you without TESSERA_STORE.",
+            )
+        return consent
+
+
+def _described(agent: Startable) -> str:
+    return f"{agent.name} ({', '.join(filter(None, (agent.program, agent.model)))})"

@@ -1,0 +1,125 @@
+"""A project that `tessera team` has set up, and leads that talk to real MCP servers."""
+
+import json
+import re
+import subprocess
+from contextlib import ExitStack, suppress
+
+import psutil
+
+from tessera.agent_programs import PROGRAMS
+from tessera.core.locations.repository_store import repository_of
+from tessera.swarm.runners.launching.programs import TESSERA
+from tessera.team.started.records import Records
+from tests.support.waiting import until
+from tests.swarm.mcp_client import McpClient
+from tests.swarm.project import AGENT
+
+SCRIPTED = {"program": AGENT, "name": "scripted", "count": 2}
+
+
+class Lead(McpClient):
+    """An agent of an unknown program. It cannot be woken, so it waits in `status`."""
+
+    def start(self, *steps, **arguments):
+        """Delegate the scripted agent's steps on a snapshot, and return the task's id."""
+        response = self.call("delegate", text="\n".join(["Look", *steps]), worktree="read", **arguments)
+        found = re.search(r"elegated as (\S+)\.", response)
+        assert found, response
+        return found[1]
+
+    def until(self, task_id, pattern):
+        """Return the first status of a task that matches."""
+        seen = []
+
+        def matches():
+            seen[:] = [self.call("status", task_id=task_id, wait_seconds=0.3)]
+            return re.search(pattern, seen[0])
+
+        try:
+            until(matches, 120)
+        except AssertionError:
+            raise AssertionError(f"no {pattern!r} in: {seen[0]}") from None
+        return seen[0]
+
+    def result(self, task_id):
+        return self.until(task_id, r"\| (done by|failed|was cancelled)")
+
+    def ask(self, *steps, **arguments):
+        """Delegate, and return the agent's answer without its quoting."""
+        text = self.result(self.start(*steps, **arguments))
+        assert "| done by" in text, text
+        return "\n".join(line[2:] for line in text.splitlines() if line.startswith(">"))
+
+    def error(self, tool, **arguments):
+        document = json.loads(self.call(tool, **arguments))
+        return f"{document['detail']} {document.get('next', '')}"
+
+    def kill(self):
+        self._process.kill()
+        self._process.wait()
+
+
+class Team(ExitStack):
+    """A project with a home directory in which `claude` is installed. Closing it kills its processes."""
+
+    def __init__(self, project):
+        super().__init__()
+        self.project = project
+        self.home = project.path.parent / "home"
+        self.sessions = project.path.parent / "sessions"
+        (self.home / "bin").mkdir(parents=True)
+        (self.home / "bin" / "claude").touch(0o755)
+        markers = [name for program in PROGRAMS.values() for name in program.marker_variables]
+        for name in ("XDG_CONFIG_HOME", "CLAUDE_CONFIG_DIR", "CODEX_HOME", "TESSERA_WORKTREE", *markers):
+            project.env.pop(name, None)
+        project.env["HOME"] = str(self.home)
+        project.env["PATH"] = f"{self.home / 'bin'}:{project.env['PATH']}"
+        self.records = Records(repository_of(project.path))
+        self.callback(self._kill_all)
+
+    def set_up(self, *agents, **settings):
+        """Write `swarm.toml`, and agree to it."""
+        self.project.write_config(*(agents or [SCRIPTED]), **settings)
+        return self.project.run("team", "claude", "--yes")
+
+    def lead(self, directory=None):
+        process = subprocess.Popen(
+            [*TESSERA, "mcp", "stdio", "--queue", "jobs"],
+            cwd=directory or self.project.path,
+            env=self.project.env,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        self.enter_context(process)
+        self.callback(process.kill)
+        return Lead(process)
+
+    def supervisor(self):
+        """Return the running supervisor's process, or None."""
+        running = self.records.running()
+        return running and psutil.Process(running.process.pid)
+
+    def workers(self):
+        """Return the supervisor's worker processes."""
+        return [each for each in self.supervisor().children() if each.cmdline()[-1:] == ["work"]]
+
+    def processes(self):
+        """Return all processes that have this team's home directory."""
+        found = []
+        for process in psutil.process_iter():
+            with suppress(psutil.Error, OSError):
+                is_own = process.environ().get("HOME") == str(self.home)
+                found += [process] if is_own and process.status() != psutil.STATUS_ZOMBIE else []
+        return found
+
+    def _kill_all(self):
+        def has_none():
+            found = self.processes()
+            for process in found:
+                with suppress(psutil.Error):
+                    process.kill()
+            return not found
+
+        until(has_none)
