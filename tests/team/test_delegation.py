@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tessera.team.delegation import new_tasks, sender
+from tessera.team.delegation import new_tasks, reporter
 from tests.team.joined_agents import HOUR, coarse, enqueue, holder, ignores, machine, outcome, store, works  # noqa: F401
 
 # ruff: noqa: F811
@@ -187,7 +187,7 @@ def test_reminders_for_a_sender_that_does_not_read_are_bounded(coarse, cluster, 
     store.cancel(delegate(lead), "No.")
     cluster.sleep(20 * HOUR)
 
-    assert len(lead.prompts) == 1 + sender.REMINDERS_MAX
+    assert len(lead.prompts) == 1 + reporter.REMINDERS_MAX
     assert len(store.sent_tasks().tasks) == 1
 
 

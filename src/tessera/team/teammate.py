@@ -21,7 +21,8 @@ from tessera.mcp.tool_catalog import Execute
 from tessera.mcp.tool_server import Form
 from tessera.team import notices
 from tessera.team.claims.store_tools import StoreTools
-from tessera.team.delegation.sender import Held, Sender
+from tessera.team.delegation.reporter import Held
+from tessera.team.delegation.sender import Sender
 from tessera.team.leases.agent_session import AgentSession
 from tessera.team.leases.heartbeats import Heartbeats
 from tessera.team.leases.lease_records import LeaseRecords
@@ -121,7 +122,7 @@ class Teammate:
         if not self._session.is_present:
             return
         async with self._sending:
-            await asyncio.to_thread(self._sender.poll, self._held())
+            await asyncio.to_thread(self._sender.reporter.poll, self._held())
             for task_id in list(self._leases.cancelled):
                 await asyncio.to_thread(self._sender.cancel_parts, task_id)
                 self._leases.cancelled.remove(task_id)
@@ -152,7 +153,7 @@ class Teammate:
         """Return the agent's news, except what the result of the tool `without` already says."""
         by_tool = {
             "read_mail": await asyncio.to_thread(self._mail),
-            "status": self._sender.notice(self._held()),
+            "status": self._sender.reporter.notice(self._held()),
         }
         return [*self._leases.notices, *(each for tool, each in by_tool.items() if each and tool != without)]
 

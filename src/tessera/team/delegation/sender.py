@@ -1,8 +1,7 @@
-"""Add, follow, correct and cancel the tasks of one joined agent."""
+"""Add, correct and cancel the tasks of one joined agent."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -11,12 +10,7 @@ from typing import Any, Final
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
-from tessera.core.task_addresses import (
-    ORIGIN,
-    PART_CANCELLED,
-    origin_of,
-    sender_of,
-)
+from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of, sender_of
 from tessera.features.queue.state import removed_tasks
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.library.briefing.untrusted import attributed, quote_note
@@ -24,76 +18,36 @@ from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.mcp import delegation
 from tessera.mcp.declarations import Declaration
-from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
-from tessera.models import Lease, SentTask, TaskView
+from tessera.models import TaskView
 from tessera.team.delegation import attention, new_tasks, reports, started_tasks
-from tessera.team.delegation.result_wakes import REPORTS_BYTES_MAX, ResultWakes, Shown
+from tessera.team.delegation.reporter import Held, Reporter
 from tessera.team.delegation.rounds import state_of
 from tessera.team.delegation.sent_list import SentList
-from tessera.team.delegation.stalls import Stalls
-from tessera.team.notices import BETWEEN_TURNS, Notice
 from tessera.team.sessions.joined_session import JoinedSession
-from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Status, Tell
+from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Tell
 
-STATUS_BYTES_MAX: Final = 10_000  # Codex shows 12,000 characters of a result
-REMINDERS_MAX: Final = 8  # they span eight hours, and so outlast a usage limit
 _UPGRADE: Final = "Do not retry. Tell the user, who may need to upgrade the Tessera service."
-Held = Mapping[str, Lease]  # the agent's own tasks, by id
 
 
 class Sender:
-    """One agent's delegated tasks. Only one method may run at a time, and all but the first two block."""
+    """One agent's delegated tasks. Only one method may run at a time, and all but `waiters` block."""
 
     def __init__(self, session: JoinedSession, directory: Path, runtime: Runtime) -> None:
         self._session = session
-        self._runtime = runtime
         self._run_id = runtime.new_id("run")  # stands for the conversation of an unknown client
         self._list = SentList(session, directory)
-        self._stalls = Stalls(session)
-        self._wakes = ResultWakes(session)
-        self._has_result_wakes = False  # set-ups without `tessera team` keep their short wakes
-        self._woken: dict[str, SentTask] = {}  # ended tasks that a wake has shown, and `status` has not
-        self._seen: set[str] = set()  # the questions and stalls that the agent has been shown
-
-    def notice(self, held: Held) -> Notice | None:
-        """Return why the agent is needed, as of the last `refresh`."""
-        notice = self._short_notice(held)
-        if notice is None or not self._has_result_wakes:
-            return notice
-        return self._wakes.prepared(notice) or notice._replace(prompts_when=())
+        self.reporter = Reporter(session, self._list, runtime)
 
     def waiters(self, held: Held) -> set[str | None]:
         """Return the ids of the held tasks that wait for delegated ones. None is the conversation."""
         unfinished = [task for task in self._list.tasks.values() if task.state not in ENDED_STATES]
         return set(attention.by_waiter(unfinished, held))
 
-    def poll(self, held: Held) -> None:
-        """Refresh the list, and prepare a wake with the results."""
-        self.refresh()
-        notice = self._short_notice(held) if self._has_result_wakes else None
-        if notice and self._wakes.prepared(notice):
-            return
-        self._wakes.discard()
-        if notice:
-            self._list.rounds.forget()
-            self.refresh()
-        if notice and notice == self._short_notice(held):
-            self._wakes.prepare(notice, *self._compose(self._list.tasks, held, is_wake=True))
-
-    def refresh(self) -> None:
-        """Read the agent's list from the store, and drop what a wake has brought to the agent."""
-        self._has_result_wakes = self._session.starter.is_set_up
-        self._list.refresh()
-        for shown in self._wakes.confirmed(self._list.tasks):
-            self._mark_shown(shown)
-            self._woken |= {task.task_id: task for task in shown.tasks if task.state in ENDED_STATES}
-        self._stalls.refresh(self._list.tasks.values(), self._seen, self._runtime.now_us())
-
     def run(self, tool: Declaration, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
         self._list.rounds.forget()
         try:
-            self.refresh()
+            self.reporter.refresh()
         except NotFound as error:
             raise NotFound(f"cannot delegate: {error.detail}", next=_UPGRADE) from None
         return tool.function(self, request, held)
@@ -103,7 +57,7 @@ class Sender:
         store = self._session.store()
         if task_ids := new_tasks.delegated_from(store, origin_of(task_id)):
             self._list.add(task_ids)
-            self.refresh()
+            self.reporter.refresh()
         return bool(task_ids)
 
     def cancel_parts(self, task_id: str) -> None:
@@ -145,27 +99,27 @@ class Sender:
             fields |= started_tasks.fields(fields["brief"], call)
             identity.append(call.after)  # the same words about other files are another task
             remarks = started_tasks.remarks(call)
-        self._woken = {}
+        self.reporter.move_on()
         task_id = self._id_for(identity)
         if task_id in self._list.tasks:
             lines = [f"Already delegated as {task_id}.", *remarks]
         else:
             new_tasks.require_room(session.store(), origin, is_task=waiter is not None)
             session.store().enqueue(task_id=task_id, **fields)
-            self.refresh()
+            self.reporter.refresh()
             lines = [f"Delegated as {task_id}.", *remarks]
-        if not request.worktree and (
-            absence := session.roster.absence(fields["queue"], recipient, session.name)
-        ):
-            lines += [
-                f"{absence} Tell the user, or cancel the task.",
-                *([] if held else [session.starter.offer()]),
-            ]
-            self._seen.add(attention.stall_of(task_id))
+        absence = (
+            None if request.worktree else session.roster.absence(fields["queue"], recipient, session.name)
+        )
+        if absence:
+            lines.append(f"{absence} Tell the user, or cancel the task.")
+            self.reporter.note_stall(task_id)
+        if absence and not held:
+            lines.append(session.starter.offer())
         if parent and not waiter:
             lines.append(f"It may have to wait for your task {parent.task_id}, so finish that without it.")
         else:
-            lines.append(self._how_to_wait())
+            lines.append(self.reporter.how_to_wait())
         if waiter:
             lines.append(f"You keep your task {waiter.task_id} meanwhile.")
         return "\n".join(lines)
@@ -195,60 +149,6 @@ class Sender:
             if task_id in self._list.tasks:
                 break
         return task_id
-
-    def status(self, request: Status, held: Held) -> str:
-        """Describe the requested task, or else the most urgent ones."""
-        if request.task_id:
-            return self._status_of(request.task_id, request.first, held)
-        tasks = self._woken | self._list.tasks
-        if not tasks:
-            return "You have no unfinished or unread delegated tasks."
-        text, shown = self._compose(tasks, held, is_wake=False)
-        self._mark_shown(shown)
-        return text
-
-    def _compose(self, tasks: Mapping[str, SentTask], held: Held, *, is_wake: bool) -> tuple[str, Shown]:
-        """Describe the most urgent tasks. A wake leaves out those without news."""
-        room = REPORTS_BYTES_MAX if is_wake else STATUS_BYTES_MAX
-        reasons = self._reasons(held)
-
-        def urgency(task: SentTask) -> tuple[bool, bool]:
-            return task.state in ENDED_STATES, not reasons.keys().isdisjoint(_subjects(task))
-
-        shown: dict[str, str] = {}
-        for task in sorted(tasks.values(), key=urgency, reverse=True):
-            if is_wake and not any(urgency(task)):
-                break
-            text = self._describe(task)
-            room -= len(text.encode())
-            if room < 0 and shown:
-                break
-            shown[task.task_id] = text
-        others = [task for task in tasks.values() if task.task_id not in shown]
-        if any(any(urgency(task)) for task in others):
-            closing = f"{len(others)} more: call status{'' if is_wake else ' again'}."
-        elif unfinished := sum(task.state not in ENDED_STATES for task in tasks.values()):
-            closing = f"{unfinished} unfinished. {self._how_to_wait()}"
-        else:
-            closing = "All your delegated tasks have ended."
-        return "\n\n".join([*shown.values(), closing]), self._shown([tasks[each] for each in shown], held)
-
-    def _status_of(self, task_id: str, first: int, held: Held) -> str:
-        store = self._session.store()
-        task = store.task(task_id, follow=True)
-        sent = self._list.tasks.get(task.task_id)
-        if sent is None:
-            return reports.of_task(store, task, first)
-        text = self._describe(sent, first)
-        self._mark_shown(self._shown([sent], held))
-        return text if sent.state in ENDED_STATES else f"{text}\n{self._how_to_wait()}"
-
-    def _describe(self, task: SentTask, first: int = 0) -> str:
-        try:
-            text = reports.of_sent(self._session.store(), task, first)
-        except NotFound:
-            return f"{task.task_id} | {task.title} | has been removed from the store"
-        return "\n".join(filter(None, [text, self._stalls.explain(task)]))
 
     def tell(self, request: Tell, held: Held) -> str:
         """Pass a correction to the agent of a task, or continue the conversation of a started agent."""
@@ -282,10 +182,14 @@ class Sender:
         started_tasks.follow_up(
             store, task_id, attributed("message", text, f"The AI agent {session.name}"), call
         )
-        self._woken.pop(task_id, None)
+        self.reporter.move_on()
         self._list.rounds.forget()
-        self.refresh()
-        lines = ["Its agent continues with your message.", *started_tasks.remarks(call), self._how_to_wait()]
+        self.reporter.refresh()
+        lines = [
+            "Its agent continues with your message.",
+            *started_tasks.remarks(call),
+            self.reporter.how_to_wait(),
+        ]
         return "\n".join([*earlier, *lines])
 
     def cancel(self, request: Cancel) -> str:
@@ -315,34 +219,6 @@ class Sender:
     def _has_ended(self, task: TaskView) -> bool:
         return state_of(delegation.chain_of(self._session.store(), task.task_id)) in ENDED_STATES
 
-    def _shown(self, tasks: list[SentTask], held: Held) -> Shown:
-        return Shown(tasks, self._reasons(held).keys() & {each for task in tasks for each in _subjects(task)})
-
-    def _mark_shown(self, shown: Shown) -> None:
-        self._seen |= shown.subjects
-        ended = [task.task_id for task in shown.tasks if task.state in ENDED_STATES]
-        self._list.mark_read(ended)
-        self._woken = {task_id: task for task_id, task in self._woken.items() if task_id not in ended}
-
-    def _short_notice(self, held: Held) -> Notice | None:
-        reasons = self._reasons(held)
-        if not reasons:
-            return None
-        summary = "; ".join(dict.fromkeys(reasons.values()))
-        text = f"About the Tessera tasks that you delegated: {summary}. Call the status tool, then continue."
-        return Notice(" ".join(reasons), text, BETWEEN_TURNS, REMINDERS_MAX)
-
-    def _reasons(self, held: Held) -> dict[str, str]:
-        found = attention.reasons(
-            list(self._list.tasks.values()), held, self._stalls.task_ids, self._runtime.now_us()
-        )
-        return {subject: reason for subject, reason in found.items() if subject not in self._seen}
-
-    def _how_to_wait(self) -> str:
-        if self._session.member.is_wakeable:
-            return "When you have nothing else to do, end your turn. You will be woken, so do not poll."
-        return f"You cannot be woken. To wait, call status with wait_seconds {WAIT_SECONDS_MAX}."
-
 
 def _require_lead(held: Held) -> None:
     if held:
@@ -350,7 +226,3 @@ def _require_lead(held: Held) -> None:
             "worktree: an agent that holds a task cannot start others",
             next="Finish your task first, or delegate without worktree.",
         )
-
-
-def _subjects(task: SentTask) -> list[str]:
-    return [task.question_id or "", attention.stall_of(task.task_id)]

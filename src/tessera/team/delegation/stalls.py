@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import cache
 from typing import Final
 
 from tessera.core.credentials.redaction import redact
 from tessera.core.task_addresses import barred_agent, recipient_of
+from tessera.features.triage.agent_list import AgentList
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, TEAM_QUEUE
 from tessera.models import SentTask
 from tessera.team.delegation import attention
@@ -31,30 +32,24 @@ class Stalls:
 
     def __init__(self, session: JoinedSession) -> None:
         self._session = session
-        self._obstacles: dict[str, str] = {}  # the last of each task that has not run since
+        self._causes: dict[str, str] = {}  # by task: its last obstacle, or else the queue in which it waits
+        self._now_us = 0  # of the last `refresh`
         self.task_ids: set[str] = set()
 
     def refresh(self, tasks: Collection[SentTask], seen: set[str], now_us: int) -> None:
         """Keep the supervisor running, and find the stalls. Remove those with a new cause from `seen`."""
+        self._now_us = now_us
         started = [task for task in tasks if task.queue == TEAM_QUEUE and task.state in ("ready", "leased")]
         self._session.starter.keep_running({recipient_of(task.labels) or "" for task in started})
-        stalled = set()
-        for task in started:
-            if obstacle := self._obstacle(task):
-                stalled.add(task.task_id)
-            if obstacle and obstacle != self._obstacles.get(task.task_id):
-                seen.discard(attention.stall_of(task.task_id))
-            if obstacle or task.state == "leased":
-                self._obstacles[task.task_id] = obstacle
-        agents = cache(self._session.roster.agents)
         for task in tasks:
-            is_new = attention.stall_of(task.task_id) not in seen and task.queue != TEAM_QUEUE
-            if is_new and attention.is_late(task, now_us):
-                is_stalled = (
-                    self._lacks_lander(task) if _is_landing(task) else agents().absence(*_route(task))
-                )
-                stalled |= {task.task_id} if is_stalled else set()
-        self.task_ids = stalled
+            cause = self._obstacle(task) if task.queue == TEAM_QUEUE else task.queue
+            if cause and cause != self._causes.get(task.task_id, cause):
+                seen.discard(attention.stall_of(task.task_id))
+            if cause or task.state == "leased":
+                self._causes[task.task_id] = cause
+        unreported = [task for task in tasks if attention.stall_of(task.task_id) not in seen]
+        agents = cache(self._session.roster.agents)
+        self.task_ids = {task.task_id for task in unreported if self._is_stalled(task, agents)}
 
     def explain(self, task: SentTask) -> str:
         """Return why a task makes no progress and what to do, or "" if nothing is known to be wrong."""
@@ -63,7 +58,7 @@ class Stalls:
             obstacle = self._obstacle(task)
             return obstacle and f"No agent can start, so tell the user: {redact(obstacle)}"
         if _is_landing(task):
-            return _NO_LANDER if task.task_id in self.task_ids else ""
+            return _NO_LANDER if self._is_stalled(task, roster.agents) else ""
         if task.state == "ready" and (absence := roster.absence(*_route(task))):
             return f"{absence} {_REASSIGN}"
         if task.state == "leased" and roster.agents().has_exited(task.worker):
@@ -76,8 +71,14 @@ class Stalls:
             return starter.obstacle(recipient_of(task.labels) or "")
         return starter.problem() if task.state == "leased" else ""
 
-    def _lacks_lander(self, task: SentTask) -> bool:
-        return not task.question_id and not self._session.store().backlog(task.queue).leased
+    def _is_stalled(self, task: SentTask, agents: Callable[[], AgentList]) -> bool:
+        if task.queue == TEAM_QUEUE:
+            return bool(self._obstacle(task))
+        if not attention.is_late(task, self._now_us):
+            return False
+        if _is_landing(task):
+            return not (task.question_id or self._session.store().backlog(task.queue).leased)
+        return bool(agents().absence(*_route(task)))
 
 
 def _is_landing(task: SentTask) -> bool:

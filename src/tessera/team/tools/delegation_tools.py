@@ -67,7 +67,7 @@ _TOOLS: Final = (
     own_tool(
         "status",
         Status,
-        lambda sender, request, held: sender.status(request, held),
+        lambda sender, request, held: sender.reporter.status(request, held),
         "Get the results, questions and progress of the tasks that you delegated.",
         task_id="only this one",
         first="to continue a long result",
