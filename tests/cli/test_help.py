@@ -24,6 +24,7 @@ pytestmark = pytest.mark.usefixtures("new_interpreters")
 HEAVY = ["apsw", "msgspec", "rich", "uvicorn", "tessera.app", "tessera.library", "tessera.cli.common.options"]
 WITHOUT_JSON = {
     "tessera demo",
+    "tessera team",
     "tessera open",
     "tessera export",
     "tessera retention root",

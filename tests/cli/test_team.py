@@ -14,6 +14,8 @@ from tessera.swarm import config
 from tessera.swarm.supervisor import consent
 from tessera.team.started.records import Records
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
+from tests.system.pages.comparison import matches
+from tests.system.pages.examples import transcripts_in
 
 # ruff: noqa: F811
 
@@ -68,6 +70,15 @@ def test_it_asks_once_in_about_ten_lines_and_changes_nothing_before(run, home):
     assert result.stderr.count("[y/N]") == 1
     assert files(home) == before
     assert "--yes" in run("team", code=1).stderr
+
+
+def test_the_guide_shows_what_it_prints(run, home):
+    for name in ("codex", "codex-acp"):
+        (home / "bin" / name).touch(0o755)
+    (home / "bin" / "opencode").unlink()
+    (example,) = transcripts_in((Path(__file__).parents[2] / "docs/guides/started-agents.md").read_text())
+
+    assert matches(example.output, run("team", input="y\n").stdout.replace(str(home), "/home/you"))
 
 
 def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):

@@ -261,7 +261,7 @@ def test_a_snapshot_cannot_wait_for_changes_but_can_wait_for_findings(team):
     first = lead.start("await go", "say Finding.")
     second = lead.start("prompt", after=[first])
 
-    assert "call delegate with worktree" in response
+    assert "With worktree, delegate starts" in response
     assert "once that one has ended" in lead.error("delegate", text="Look", worktree="read", after=[live])
     (team.sessions / "go").touch()
     assert "Finding." in lead.result(second)

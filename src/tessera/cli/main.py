@@ -134,8 +134,8 @@ COMMANDS: Final[Headings] = {
 }
 # The commands that `tessera --help` lists. It must fit a terminal of 80 by 24.
 MAIN_COMMANDS: Final = (
-    "enqueue", "work", "status", "tasks", "logs", "results", "retry", "answer", "team", "mcp", "records",
-    "message", "serve", "demo", "init", "up",
+    "enqueue", "work", "status", "tasks", "logs", "results", "retry", "answer", "team", "records", "message",
+    "serve", "demo", "init", "up",
 )  # fmt: skip
 SHOWN_AS: Final = {"message": "mail"}
 EPILOG: Final = """\

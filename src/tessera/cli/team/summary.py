@@ -91,7 +91,7 @@ def _sandbox(swarm: Swarm, checkout: Checkout) -> str:
     reach = {"open": "an open network", "none": "no network"}.get(
         str(network), f"access to {', '.join(network)}"
     )
-    return f"{sandbox.backend.name}, with {reach}"
+    return f"on ({sandbox.backend.name}), with {reach}"
 
 
 def _further(swarm: Swarm, blocks: list[Agents]) -> Iterator[str]:

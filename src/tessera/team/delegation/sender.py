@@ -115,7 +115,7 @@ class Sender:
             lines.append(f"{absence} Tell the user, or cancel the task.")
             self.reporter.note_stall(task_id)
         if absence and not held:
-            lines.append(session.starter.offer())
+            lines.append(f"{session.starter.offer()} In that case, cancel this task.")
         if parent and not waiter:
             lines.append(f"It may have to wait for your task {parent.task_id}, so finish that without it.")
         else:

@@ -52,7 +52,7 @@ class Starter:
         if not consent:
             return "After the user has run `tessera team`, you can start agents with delegate's worktree."
         names = ", ".join(map(_described, consent.agents))
-        return f"To start a new agent, call delegate with worktree. You can start: {names}."
+        return f"With worktree, delegate starts a new agent. You can start: {names}."
 
     def recipient(self, to: str | None) -> str:
         """Return the address of the agents that `to` names. Raise an error if there are none."""
