@@ -273,3 +273,8 @@ def test_an_answer_from_an_agents_shell_has_its_name(cli, store, mailbox):
 def test_a_label_cannot_address_a_task(cli, store):
     assert "--to" in cli("enqueue", "q", "Review it", "--label", "tessera:to=codex", code=1).stderr
     assert store.tasks().tasks == []
+
+
+def test_a_recipient_that_looks_reserved_is_listed_in_other_queues(cli, store, here):
+    store.enqueue("q", "Review it", recipient="worktree:docs")
+    assert "worktree:docs" in cli("status").stdout

@@ -11,13 +11,14 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import recipient_of
 from tessera.core.text.safe_text import shortened
 from tessera.features.user_tasks.chains import Chain, Status
-from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, TEAM_QUEUE
+from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
 from tessera.library import Tessera
 from tessera.library.briefing.untrusted import quote
 from tessera.library.user_tasks.usage import used_by
 from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user, chain_of
 from tessera.models import SentTask, TaskView
 from tessera.team.delegation.rounds import reason_of, state_of
+from tessera.team.delegation.started_tasks import is_started
 
 QUESTION_CHARS_MAX: Final = 3_000
 _UNCHANGED: Final = frozenset(("answer", "branch", "outcome"))  # the output of an agent that changed nothing
@@ -42,10 +43,10 @@ def of_sent(store: Tessera, task: SentTask, first: int = 0) -> str:
     if task.state == "leased":
         progress_line = handover.progress and handover.progress.line
         line = f": {shortened(progress_line, TEXT_CHARS_MAX)}" if progress_line else ""
-        return f"{heading} | {_short_name(task.worker or '', task.queue)} is working on it{line}"
+        return f"{heading} | {_short_name(task.worker or '', task)} is working on it{line}"
     if task.wait_reason:
         return f"{heading} | waits for its {task.wait_reason}"
-    recipient = "its agent to start" if task.queue == TEAM_QUEUE else recipient_of(task.labels)
+    recipient = "its agent to start" if is_started(task) else recipient_of(task.labels)
     lines = [f"{heading} | waits for {recipient or 'a free agent'}"]
     if task.reason:
         lines += ["An attempt failed:", _excerpt(task.reason)]
@@ -104,7 +105,7 @@ def _result(store: Tessera, task_id: str, chain: Chain[TaskView], first: int) ->
         part = part[: len(part) // 2]
     end = first + len(part)
     rest = f"\n[For the rest, call status with task_id {task_id} and first {end}.]" if end < len(text) else ""
-    author = _short_name(result.worker, task.queue)
+    author = _short_name(result.worker, task)
     return f"done by {author}:\n{quote(part)}{rest}{_landing(store, task_id, chain)}"
 
 
@@ -118,6 +119,6 @@ def _landing(store: Tessera, task_id: str, chain: Chain[TaskView]) -> str:
     return f"\nIt has landed {where}. Changed files ({progress.file_count:,}): {json_text(progress.files)}"
 
 
-def _short_name(worker: str, queue: str) -> str:
+def _short_name(worker: str, task: SentTask | TaskView) -> str:
     """Drop the machine and directory from the name of a started agent, which are the sender's own."""
-    return worker.partition("@")[0] if queue == TEAM_QUEUE else worker
+    return worker.partition("@")[0] if is_started(task) else worker

@@ -12,7 +12,6 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of, sender_of
 from tessera.features.queue.state import removed_tasks
-from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.library.briefing.untrusted import attributed, quote_note
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
@@ -156,7 +155,7 @@ class Sender:
         name = self._session.name
         task = self._own(request.task_id)
         text = steering.checked(request.text)
-        if task.queue == TEAM_QUEUE and self._has_ended(task):
+        if started_tasks.is_started(task) and self._has_ended(task):
             return self._follow_up(task.task_id, text, held)
         task_id = self._unfinished(task.task_id).task_id
         if steering.is_coding_task(store, task_id):  # a swarm shares the queue

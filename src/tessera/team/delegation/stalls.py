@@ -9,9 +9,10 @@ from typing import Final
 from tessera.core.credentials.redaction import redact
 from tessera.core.task_addresses import barred_agent, recipient_of
 from tessera.features.triage.agent_list import AgentList
-from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, TEAM_QUEUE
+from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
 from tessera.models import SentTask
 from tessera.team.delegation import attention
+from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
 
 _REASSIGN: Final = (
@@ -39,10 +40,10 @@ class Stalls:
     def refresh(self, tasks: Collection[SentTask], seen: set[str], now_us: int) -> None:
         """Keep the supervisor running, and find the stalls. Remove those with a new cause from `seen`."""
         self._now_us = now_us
-        started = [task for task in tasks if task.queue == TEAM_QUEUE and task.state in ("ready", "leased")]
+        started = [task for task in tasks if is_started(task) and task.state in ("ready", "leased")]
         self._session.starter.keep_running({recipient_of(task.labels) or "" for task in started})
         for task in tasks:
-            cause = self._obstacle(task) if task.queue == TEAM_QUEUE else task.queue
+            cause = self._obstacle(task) if is_started(task) else task.queue
             if cause and cause != self._causes.get(task.task_id, cause):
                 seen.discard(attention.stall_of(task.task_id))
             if cause or task.state == "leased":
@@ -54,7 +55,7 @@ class Stalls:
     def explain(self, task: SentTask) -> str:
         """Return why a task makes no progress and what to do, or "" if nothing is known to be wrong."""
         roster = self._session.roster
-        if task.queue == TEAM_QUEUE:
+        if is_started(task):
             obstacle = self._obstacle(task)
             return obstacle and f"No agent can start, so tell the user: {redact(obstacle)}"
         if _is_landing(task):
@@ -72,7 +73,7 @@ class Stalls:
         return starter.problem() if task.state == "leased" else ""
 
     def _is_stalled(self, task: SentTask, agents: Callable[[], AgentList]) -> bool:
-        if task.queue == TEAM_QUEUE:
+        if is_started(task):
             return bool(self._obstacle(task))
         if not attention.is_late(task, self._now_us):
             return False

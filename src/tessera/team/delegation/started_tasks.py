@@ -9,6 +9,7 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.states import ENDED_STATES
+from tessera.core.task_addresses import is_reserved, recipient_of
 from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.calls import CALL, Call
 from tessera.features.user_tasks.names import TEAM_QUEUE, Cause
@@ -16,6 +17,12 @@ from tessera.library import Tessera
 from tessera.library.briefing.untrusted import quote
 from tessera.library.user_tasks.rounds import Round
 from tessera.mcp.delegation import chain_of
+from tessera.models import SentTask, TaskView
+
+
+def is_started(task: SentTask | TaskView) -> bool:
+    """Return True if an agent is started for a task. A user's own queue may have the same name."""
+    return task.queue == TEAM_QUEUE and is_reserved(recipient_of(task.labels) or "")
 
 
 def fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
@@ -32,7 +39,7 @@ def require_settled(store: Tessera, after: Iterable[str]) -> None:
             raise InvalidRequest(
                 "after: a task does not exist", next="Use ids that delegate returned."
             ) from None
-        if last.state not in ENDED_STATES and last.queue != TEAM_QUEUE:
+        if last.state not in ENDED_STATES and not is_started(last):
             raise InvalidRequest(
                 f"after: the agent would get your files as they are now, without the changes of {task_id}",
                 next="Delegate this task once that one has ended.",

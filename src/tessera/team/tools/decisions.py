@@ -34,7 +34,7 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
         if is_for_person(asked.purpose, asked.subject):
             raise Forbidden("only a person may answer this question", next=ask_user(asked.question_id))
     for queue in await _queues(agent, arguments) - {*session.member.queues}:
-        if queue == TEAM_QUEUE:
+        if queue == TEAM_QUEUE and queue in await asyncio.to_thread(_swarm_queues, session.store()):
             raise Forbidden(f"only started agents work in the queue {queue}", next="Use delegate's worktree.")
         if queue == LIMITS_QUEUE or await asyncio.to_thread(_is_helper_queue, session.store(), queue):
             raise Forbidden(
@@ -44,8 +44,12 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
     return await agent.execute(tool, arguments)
 
 
+def _swarm_queues(store: Tessera) -> list[str]:
+    return with_landings({each.name for each in store.queues()})
+
+
 def _is_helper_queue(store: Tessera, queue: str) -> bool:
-    return queue in helper_queues(with_landings({each.name for each in store.queues()}))
+    return queue in helper_queues(_swarm_queues(store))
 
 
 async def _queues(agent: AgentSession, arguments: dict[str, Any]) -> set[str]:
