@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from tessera.core.canonical_json import json_text
 from tessera.swarm.lifecycle.tasks import enqueue_landing
 from tests.team.joined_agents import machine, store  # noqa: F401
 
@@ -58,7 +59,7 @@ def test_the_sender_is_woken_only_when_the_work_has_landed(cluster, store, lead)
     cluster.sleep(10)
 
     (report,) = lead.reports
-    assert 'done by w:\n> Added it.\nIt has landed as commit beef. Changed files (1): ["a.txt"]' in report
+    assert f"done by w:\n> {json_text(WORK)}\nIt has landed as commit beef." in report
     assert store.sent_tasks().tasks == []
     assert "commit beef" in lead.call("status", task_id=lead.task_id)
 
@@ -90,3 +91,15 @@ def test_a_missing_merge_queue_is_reported_once(cluster, lead):
 
     (report,) = lead.reports
     assert "none seems to run" in report
+
+
+def test_a_result_keeps_its_fields_and_ends_the_status(store, machine):
+    lead = machine.start(reads)
+    task_id = re.search(r"elegated as (\S+)\.", lead.call("delegate", text="Look"))[1]
+    output = {"answer": "Nothing.", "branch": None, "outcome": "no_change"}
+    lease = store.claim("q", "w")
+    store.register_job(task_id, lease.fencing_token, "j", "m")
+    store.update_job("j", "completed", cost_usd=0.5)
+    store.submit(task_id, lease.fencing_token, output, task_id)
+
+    assert lead.call("status", task_id=task_id) == f"{task_id} | Look | done by w:\n> {json_text(output)}"

@@ -21,7 +21,6 @@ from tessera.team.delegation.rounds import reason_of, state_of
 from tessera.team.delegation.started_tasks import is_started
 
 QUESTION_CHARS_MAX: Final = 3_000
-_UNCHANGED: Final = frozenset(("answer", "branch", "outcome"))  # the output of an agent that changed nothing
 _ANSWER: Final = (
     "If you know, call answer with question_id {question_id}. If only the user can decide, ask them to run: "
     "tessera answer"
@@ -81,6 +80,8 @@ def _ending(store: Tessera, task_id: str, state: str, reason: str | None, first:
     else:
         cause = _excerpt(reason or "No reason was given.")
         text = f"{'failed, and is not retried again' if state == 'dead' else 'was cancelled'}:\n{cause}"
+    if not is_started(chain.tasks[0]):
+        return text
     used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
     amounts = (used.dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
     cost = ", ".join(filter(None, amounts))
@@ -97,7 +98,7 @@ def _result(store: Tessera, task_id: str, chain: Chain[TaskView], first: int) ->
     if result is None:
         return "done, but its result is no longer stored"
     output = result.output
-    if isinstance(output, dict) and (chain.landings or output.keys() == _UNCHANGED):
+    if isinstance(output, dict) and is_started(task):
         output = output.get("answer", output)
     text = output if isinstance(output, str) else json_text(output)
     part = text[first : first + ANSWER_CHARS_MAX]
