@@ -19,6 +19,7 @@ _REASSIGN: Final = (
     "If another agent can do it, cancel any tasks that run after it, then this one, and delegate them again. "
     "Otherwise tell the user."
 )
+_PASSED_OVER: Final = "No worker has taken it, although one runs. That worker may accept only other tasks."
 _NO_LANDER: Final = (
     "Its work waits for a merge queue, and none seems to run. Ask the user to run `tessera up`."
 )
@@ -62,6 +63,8 @@ class Stalls:
             return _NO_LANDER if self._is_stalled(task, roster.agents) else ""
         if task.state == "ready" and (absence := roster.absence(*_route(task))):
             return f"{absence} {_REASSIGN}"
+        if self._is_stalled(task, roster.agents):
+            return f"{_PASSED_OVER} {_REASSIGN}"
         if task.state == "leased" and roster.agents().has_exited(task.worker):
             return "That agent has exited. The task is retried when its lease expires."
         return ""
@@ -79,7 +82,10 @@ class Stalls:
             return False
         if _is_landing(task):
             return not (task.question_id or self._session.store().backlog(task.queue).leased)
-        return bool(agents().absence(*_route(task)))
+        route = _route(task)
+        if agents().has_worker(*route) and not agents().takers(*route):  # its kinds and effects are unknown
+            return not self._session.store().backlog(task.queue).leased
+        return bool(agents().absence(*route))
 
 
 def _is_landing(task: SentTask) -> bool:
