@@ -67,13 +67,15 @@ class OnDemand:
         self._processes: dict[str, SupervisedProcess] = {}  # by the worker's name
         self._broken: dict[str, tuple[str, int]] = {}  # the reason, and when to try again
         self._busy_at_us = runtime.elapsed_us()
+        self._is_working = False  # perhaps on a blocked task, which does not count as busy
         self._is_finishing = False
         self._clean_up(self._is_own)  # an earlier supervisor may have been killed
 
     @property
     def is_idle(self) -> bool:
         """True if there has been nothing to do for a while."""
-        return self._runtime.elapsed_us() - self._busy_at_us >= IDLE_SECONDS * SECOND_US
+        idle_us = self._runtime.elapsed_us() - self._busy_at_us
+        return not self._is_working and idle_us >= IDLE_SECONDS * SECOND_US
 
     @property
     def has_workers(self) -> bool:
@@ -108,6 +110,7 @@ class OnDemand:
         tasks = [task for task in ready if recipient_of(task.labels) in available]
         running = find_all(self._store, TEAM_QUEUE, state="leased")
         tasks += (task for task in running if self._is_own(task.worker or ""))
+        self._is_working = any(task.state == "leased" for task in tasks)
         blocked = {asked.task_id for asked in blockers.open_questions(self._store, TEAM_QUEUE)}
         if any(task.task_id not in blocked for task in tasks):
             self._busy_at_us = now_us
