@@ -19,12 +19,13 @@ from tessera.core.times import awake_time
 from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.limits.models import Budget
 from tessera.features.queue.models import Lease
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm import blockers
 from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.permissions.rules import ALL, READ_ONLY_MODES, Request, Rules
-from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart
+from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart, NotLoggedIn
 from tessera.swarm.runners.acp_client.conversation import Conversation, Turn, TurnFailed
 from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -36,6 +37,7 @@ from tessera.swarm.runners.handler import (
     TaskHandler,
     progress_line,
 )
+from tessera.swarm.runners.launching import missing_login
 from tessera.swarm.runners.launching.choices import Choice, choices_of
 from tessera.swarm.runners.launching.codex_tools import with_loaded_tools
 from tessera.swarm.runners.launching.opencode_usage import with_usage_plugin
@@ -125,6 +127,7 @@ class AcpHandler(TaskHandler):
         ending = Ending(context, saved, worktree)
         mailbox = Mailbox(context, saved)
         step: Report | Park | Request | None = None
+        has_lead = context.lease.queue == TEAM_QUEUE
 
         async def converse(prompt: str) -> Turn:
             """Prompt the agent until `step` is decided or a turn is cut short. Return the last turn."""
@@ -178,7 +181,9 @@ class AcpHandler(TaskHandler):
                 try:
                     usd_max = None if budget.usd is None else budget.usd - budget.spent_usd
                     is_resumed = await self._open(conversation, context, saved, usd_max, tools)
-                    await asyncio.to_thread(blockers.resolve, context)
+                    # The provider may still reject the login, and each new report would wake the lead.
+                    keep = blockers.Kind.PROGRAM if has_lead else None
+                    await asyncio.to_thread(blockers.resolve, context, keep=keep)
                     if (saved.session or saved.continues) and not is_resumed:  # the program has lost it
                         situation = [task_prompt.unfinished_work(saved.worktree)]
                         first = await asyncio.to_thread(self._first_prompt, context, saved, situation)
@@ -194,9 +199,15 @@ class AcpHandler(TaskHandler):
                     await conversation.close()
                     await asyncio.to_thread(_record_end, conversation, job, turn)
         except CannotStart as error:  # a set-up problem, not the task's fault
+            if has_lead and isinstance(error, NotLoggedIn):
+                raise Unfit(missing_login.REJECTED.format(program=agent.program.name)) from error
             raise Unfit(str(error)) from InvalidRequest(str(error))
         except TurnFailed as error:
+            if has_lead and str(error).startswith(missing_login.NO_KEY):
+                raise Unfit(missing_login.UNSET.format(program=agent.program.name)) from error
+            await asyncio.to_thread(missing_login.resolve, context)
             raise ProgramError(str(error), usage.limit_behind(error.__cause__)) from error
+        await asyncio.to_thread(missing_login.resolve, context)
         if turn is not None and turn.over_budget is not None:
             return turn.over_budget
         if asker.pending is not None:
@@ -248,12 +259,18 @@ async def _run_turn(
     interrupted = asyncio.ensure_future(context.told())
     recording = asyncio.ensure_future(_keep_recording(conversation, job))
     watching = asyncio.ensure_future(mailbox.watch(conversation.interrupt))
+    resolving = asyncio.ensure_future(_resolve_login(conversation, context))
     try:
         await awake_time.wait_first([turn, interrupted], _turn_seconds(context.lease))
         return turn.result() if turn.done() else None
     finally:
-        for future in (interrupted, turn, recording, watching):
+        for future in (interrupted, turn, recording, watching, resolving):
             future.cancel()
+
+
+async def _resolve_login(conversation: Conversation, context: Context) -> None:
+    await conversation.reached_model.wait()
+    await asyncio.to_thread(missing_login.resolve, context)
 
 
 async def _keep_recording(conversation: Conversation, job: ModelJob) -> None:

@@ -35,6 +35,10 @@ class CannotStart(Exception):
     """The agent program is unusable: it does not start, is not logged in, or rejects a setting."""
 
 
+class NotLoggedIn(CannotStart):
+    """The agent program has no login, or its provider has rejected it."""
+
+
 class AcpProcess:
     """A running agent program. Call `connect` first and `close` last."""
 
@@ -100,9 +104,9 @@ class AcpProcess:
             raise CannotStart(f"{self._name} exited during start-up: {await self.exit_report()}") from None
 
     def check_login(self, error: acp.RequestError) -> None:
-        """Raise `CannotStart` if `error` means that the agent program is not logged in."""
+        """Raise `NotLoggedIn` if `error` means that the agent program is not logged in."""
         if error.code == NOT_LOGGED_IN:
-            raise CannotStart(
+            raise NotLoggedIn(
                 f"{self._name} is not logged in: start it once by hand to log in."
                 " With a cloud provider, a proxy or the macOS Keychain, follow the sandbox warning that"
                 " `tessera up` prints"

@@ -71,6 +71,7 @@ class Conversation:
         run: The model, tokens and cost of the current turn (the agent's response to a prompt).
         updated: Set whenever `run` may have changed.
         has_worked: True once the agent has written or done anything in the turn.
+        reached_model: Set at the agent's first thought or tool call. A message may be the program's error.
     """
 
     def __init__(
@@ -111,6 +112,7 @@ class Conversation:
         self.run = usage.run
         self.updated = usage.updated
         self.has_worked = False
+        self.reached_model = asyncio.Event()
 
     async def start(self) -> None:
         """Connect to the agent program. Raise `CannotStart` if the protocol handshake fails."""
@@ -367,6 +369,8 @@ class Conversation:
             self.has_worked = True
             self._unconfirmed = ""
             self.updated.set()
+        if update.session_update in ("agent_thought_chunk", "tool_call"):
+            self.reached_model.set()
         match update.session_update:
             case "agent_message_chunk":
                 text = getattr(update.content, "text", None)
