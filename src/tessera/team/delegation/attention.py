@@ -9,6 +9,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.core.times.timestamps import instant_us
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.models import SentTask
 
 STALLED_SECONDS: Final = 600
@@ -29,8 +30,9 @@ def reasons(
 ) -> dict[str, str]:
     """Return why the sender is needed, by task or question. No agent takes the `stranded` tasks."""
     groups = by_waiter(sent, held).items()
+    stuck = {task.task_id for task in sent if _is_stuck(task, stranded)}
     found = {stall_of(task.task_id): "no agent takes one" for task in sent if task.task_id in stranded}
-    return found | dict(each for waiter, group in groups for each in _reasons(group, waiter, now_us))
+    return found | dict(each for waiter, group in groups for each in _reasons(group, waiter, stuck, now_us))
 
 
 def is_late(task: SentTask, now_us: int) -> bool:
@@ -43,8 +45,15 @@ def stall_of(task_id: str) -> str:
     return f"stalled {task_id}"
 
 
-def _reasons(group: list[SentTask], waiter: str | None, now_us: int) -> Iterator[tuple[str, str]]:
-    is_complete = all(task.state in ENDED_STATES for task in group)
+def _is_stuck(task: SentTask, stranded: Container[str]) -> bool:
+    """Return True if a started agent waits for help, which must not hold back the others' results."""
+    return task.queue == TEAM_QUEUE and bool(task.question_id or task.task_id in stranded)
+
+
+def _reasons(
+    group: list[SentTask], waiter: str | None, stuck: set[str], now_us: int
+) -> Iterator[tuple[str, str]]:
+    is_complete = all(task.state in ENDED_STATES or task.task_id in stuck for task in group)
     is_stalled = _is_stalled(group, now_us)
     for task in group:
         if task.state in ("dead", "cancelled"):
