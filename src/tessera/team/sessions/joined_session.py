@@ -70,7 +70,8 @@ class JoinedSession(Conversation):
         self._names_elsewhere: set[str] | None = None
         self.store = cache(partial(team.open_store, thread))
         self.roster = Roster(host, self.store)
-        self.starter = Starter(Path(team.directory), host.agent.environ, host.store_id, host.runtime)
+        environ = partial(host.agent.terminal_environment, thread)
+        self.starter = Starter(Path(team.directory), environ, host.store_id, host.runtime)
         self._task_wakes = TaskWakes(host, self.store, team.source)
         unnamed = Member(
             "",

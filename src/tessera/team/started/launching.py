@@ -9,6 +9,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Mapping
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
@@ -21,14 +22,19 @@ from tessera.team.started.records import Start, Started
 
 ERROR_CHARS_MAX: Final = 800
 _PROGRAM: Final = (sys.executable, "-P", "-m", "tessera.swarm.on_demand.main")
-# Prefixes of further variables that belong to the lead's session, and would let an agent pass for the lead.
-_PRIVATE: Final = ("CLAUDE_CODE_MESSAGING_", "CLAUDE_CODE_SESSION_", "CLAUDE_JOB_", "CLAUDE_PROJECT_DIR")
+# The variables of the lead's session and terminal, with which an agent could reach the lead or pass for it.
+_PRIVATE: Final = (
+    *(name for each in PROGRAMS.values() for name in (*each.session_variables, *each.marker_variables)),
+    *("AGENT", "AI_AGENT", "TMUX", "TMUX_PANE", "CLAUDE_JOB_*", "CLAUDE_PROJECT_DIR", "CLAUDE_CODE_CHILD_*"),
+    *("CLAUDE_CODE_LAUNCHED_BY_*", "CLAUDE_CODE_MESSAGING_*", "CLAUDE_CODE_PERSONS_*"),
+    *("CLAUDE_CODE_SESSION_*", "CLAUDE_CODE_SSE_PORT", "CODEX_INTERNAL_*", "CODEX_MANAGED_*"),
+    *("OPENCODE_PID", "OPENCODE_SERVER_*", "TESSERA_WAKE_ENDPOINT"),
+)
 
 
 def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Started:
     """Start the supervisor of the repository that contains `directory`. Do not wait for its agents."""
-    own = {name for each in PROGRAMS.values() for name in (*each.session_variables, *each.marker_variables)}
-    env = {name: value for name, value in environ.items() if not (name in own or name.startswith(_PRIVATE))}
+    env = {name: value for name, value in environ.items() if not _is_private(name)}
     try:
         result = subprocess.run(  # noqa: S603 - Tessera's own module
             _PROGRAM,
@@ -45,3 +51,7 @@ def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Start
     except msgspec.MsgspecError:
         cause = last_lines(result.stderr.decode(errors="replace"), ERROR_CHARS_MAX)
     return Started(redact(f"Tessera could not start its supervisor: {cause}\nRun `tessera team` to check it"))
+
+
+def _is_private(name: str) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in _PRIVATE)

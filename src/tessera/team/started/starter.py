@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -30,7 +30,9 @@ _NOT_SERVED: Final = (
 class Starter:
     """One lead's access to its repository's supervisor. The methods block."""
 
-    def __init__(self, directory: Path, environ: Mapping[str, str], store: str, runtime: Runtime) -> None:
+    def __init__(
+        self, directory: Path, environ: Callable[[], Mapping[str, str]], store: str, runtime: Runtime
+    ) -> None:
         """Prepare for a lead in `directory`. `store` is the `store_id` of the store that it has joined."""
         repository = repository_store.repository_of(directory)
         self._records = Records(repository) if repository else None
@@ -97,7 +99,7 @@ class Starter:
         return self.problem() or own
 
     def _start(self, request: Start) -> Call | None:
-        started = launch(request, self._directory, self._environ)
+        started = launch(request, self._directory, self._environ())
         self._started_us = self._runtime.elapsed_us()
         self._problem = started.problem
         return started.call

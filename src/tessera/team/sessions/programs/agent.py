@@ -61,6 +61,10 @@ class Agent:
         """Return a variable of a thread's terminal, if this process may have inherited another terminal's."""
         return None
 
+    def terminal_environment(self, thread: str) -> Mapping[str, str]:
+        """Return the environment in which the user has started a thread's program."""
+        return self.environ
+
 
 def unrecognized(program: str, version: str) -> Problem:
     """Describe a session that its program does not report in a known way."""

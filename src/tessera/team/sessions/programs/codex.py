@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -75,6 +76,16 @@ class Codex(Agent):
             with suppress(*PROCESS_ERRORS):
                 return running_programs.environment(psutil.Process(session.pid)).get(name)
         return None
+
+    def terminal_environment(self, thread: str) -> Mapping[str, str]:
+        """The background server keeps the keys and the PATH of the first terminal that ever ran Codex."""
+        if self._is_shared and (session := self._terminals().get(self._root(thread))):
+            configured = dict(os.environ.items() - self._inherited.items())
+            configured.pop("PATH", None)  # the server adds a directory of its own
+            with suppress(*PROCESS_ERRORS):
+                if terminal := running_programs.environment(psutil.Process(session.pid)):
+                    return {**terminal, **configured}
+        return self.environ
 
     def _terminals(self) -> dict[str, Session]:
         home = self._home
