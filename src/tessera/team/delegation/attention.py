@@ -30,9 +30,10 @@ def reasons(
 ) -> dict[str, str]:
     """Return why the sender is needed, by task or question. No agent takes the `stranded` tasks."""
     groups = by_waiter(sent, held).items()
-    stuck = {task.task_id for task in sent if _is_stuck(task, stranded)}
     found = {stall_of(task.task_id): "no agent takes one" for task in sent if task.task_id in stranded}
-    return found | dict(each for waiter, group in groups for each in _reasons(group, waiter, stuck, now_us))
+    return found | dict(
+        each for waiter, group in groups for each in _reasons(group, waiter, stranded, now_us)
+    )
 
 
 def is_late(task: SentTask, now_us: int) -> bool:
@@ -51,9 +52,9 @@ def _is_stuck(task: SentTask, stranded: Container[str]) -> bool:
 
 
 def _reasons(
-    group: list[SentTask], waiter: str | None, stuck: set[str], now_us: int
+    group: list[SentTask], waiter: str | None, stranded: Container[str], now_us: int
 ) -> Iterator[tuple[str, str]]:
-    is_complete = all(task.state in ENDED_STATES or task.task_id in stuck for task in group)
+    is_complete = all(task.state in ENDED_STATES or _is_stuck(task, stranded) for task in group)
     is_stalled = _is_stalled(group, now_us)
     for task in group:
         if task.state in ("dead", "cancelled"):

@@ -34,7 +34,11 @@ _PRIVATE: Final = (
 
 def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Started:
     """Start the supervisor of the repository that contains `directory`. Do not wait for its agents."""
-    env = {name: value for name, value in environ.items() if not _is_private(name)}
+    env = {
+        name: value
+        for name, value in environ.items()
+        if not any(fnmatchcase(name, pattern) for pattern in _PRIVATE)
+    }
     try:
         result = subprocess.run(  # noqa: S603 - Tessera's own module
             _PROGRAM,
@@ -51,7 +55,3 @@ def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Start
     except msgspec.MsgspecError:
         cause = last_lines(result.stderr.decode(errors="replace"), ERROR_CHARS_MAX)
     return Started(redact(f"Tessera could not start its supervisor: {cause}\nRun `tessera team` to check it"))
-
-
-def _is_private(name: str) -> bool:
-    return any(fnmatchcase(name, pattern) for pattern in _PRIVATE)

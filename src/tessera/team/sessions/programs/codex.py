@@ -80,8 +80,10 @@ class Codex(Agent):
     def terminal_environment(self, thread: str) -> Mapping[str, str]:
         """The background server keeps the keys and the PATH of the first terminal that ever ran Codex."""
         if self._is_shared and (session := self._terminals().get(self._root(thread))):
-            configured = dict(os.environ.items() - self._inherited.items())
-            configured.pop("PATH", None)  # the server adds a directory of its own
+            # Codex's settings can give an MCP server variables. Its PATH differs in any case.
+            configured = {
+                name: value for name, value in os.environ.items() - self._inherited.items() if name != "PATH"
+            }
             with suppress(*PROCESS_ERRORS):
                 if terminal := running_programs.environment(psutil.Process(session.pid)):
                     return {**terminal, **configured}
