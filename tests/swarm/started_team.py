@@ -9,6 +9,8 @@ import psutil
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.locations.repository_store import repository_of
+from tessera.swarm.git.clone import SNAPSHOT_REFS
+from tessera.swarm.git.command import Git
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.team.started.records import Records
 from tests.support.waiting import until
@@ -16,6 +18,18 @@ from tests.swarm.mcp_client import McpClient
 from tests.swarm.project import AGENT
 
 SCRIPTED = {"program": AGENT, "name": "scripted", "count": 2}
+
+
+def users_files(root):
+    """Return the content of a checkout's files, and of its index, refs and objects."""
+    of_git = re.compile(r"\.git/(?!index|sharedindex|HEAD|refs/|packed-refs|objects/|worktrees/|modules/)")
+    files = {str(path.relative_to(root)): path for path in root.rglob("*") if path.is_file()}
+    names = (name for name in files if not (of_git.match(name) or name.startswith(".tessera/")))
+    return {name: files[name].read_bytes() for name in names}
+
+
+def snapshot_refs(project):
+    return sorted(Git(project.state / "git").refs(SNAPSHOT_REFS))
 
 
 class Lead(McpClient):
@@ -55,6 +69,13 @@ class Lead(McpClient):
         document = json.loads(self.call(tool, **arguments))
         return f"{document['detail']} {document.get('next', '')}"
 
+    def send(self, tool, **arguments):
+        """Call a tool without reading its response."""
+        params = {"name": tool, "arguments": arguments}
+        request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
+        self._process.stdin.write(f"{json.dumps(request)}\n")
+        self._process.stdin.flush()
+
     def kill(self):
         self._process.kill()
         self._process.wait()
@@ -83,9 +104,9 @@ class Team(ExitStack):
         self.project.write_config(*(agents or [SCRIPTED]), **settings)
         return self.project.run("team", "claude", "--yes")
 
-    def lead(self, directory=None):
+    def lead(self, directory=None, *options):
         process = subprocess.Popen(
-            [*TESSERA, "mcp", "stdio", "--queue", "jobs"],
+            [*TESSERA, "mcp", "stdio", "--queue", "jobs", *options],
             cwd=directory or self.project.path,
             env=self.project.env,
             stdin=subprocess.PIPE,
@@ -99,7 +120,8 @@ class Team(ExitStack):
     def supervisor(self):
         """Return the running supervisor's process, or None."""
         running = self.records.running()
-        return running and psutil.Process(running.process.pid)
+        with suppress(psutil.NoSuchProcess):
+            return running and psutil.Process(running.process.pid)
 
     def workers(self):
         """Return the supervisor's worker processes."""

@@ -28,6 +28,7 @@ from tessera.swarm.git.command import Config, Git, GitError
 from tessera.swarm.git.settings import Setting
 from tessera.swarm.levels import Detail
 
+SNAPSHOT_REFS: Final = "refs/tessera/snapshots/"  # keep the copies of leads' checkouts
 EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an earlier release's worktree
 _INHERITED_CONFIG: Final = "inherited.config"
 _PUBLIC_CONFIG: Final = "public.config"  # the inherited settings without credentials
@@ -190,6 +191,11 @@ class Clone:
             *("--template=", "--origin=origin", "--", str(self.checkout.git_dir), str(partial)),
             pass_fds=[lock],
         )
+        # A local clone copies every object, so agents could read what the user has only staged or stashed.
+        copy = Git(partial, None, env, settings=["remote.origin.promisor=true"])  # it may be a partial clone
+        with suppress(GitError):  # a damaged history does not keep agents from working
+            copy.run("repack", "-adlq", "--window=0", "--no-write-bitmap-index", pass_fds=[lock])
+            copy.run("prune", "--expire=now", pass_fds=[lock])
         # `_write_config` drops the remote, and `core.bare`, which would apply to every worktree.
         with atomic_write(partial / "config.worktree") as file:
             file.write(settings.formatted([("core.bare", "true")]))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 import tempfile
 from collections.abc import Iterable
@@ -17,13 +18,15 @@ from tessera.swarm.gates import unwanted_files
 from tessera.swarm.gates.findings import Change
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.git.clone import content_of
+from tessera.swarm.git.clone import SNAPSHOT_REFS, content_of
 from tessera.swarm.git.command import joined
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.processes.known_secrets import is_env_file
 
-REFS: Final = "refs/tessera/snapshots/"
 OMITTED_SHOWN_MAX: Final = 20
 _STATUS_CHARS: Final = 3  # before each path that `git status` prints
+_DELETED: Final = re.compile("D |[^DU]D")  # unlike a conflict about a deletion, which leaves a file
+_ONE_FLUSH: Final = "core.fsyncMethod=batch"  # instead of one for each file
 _DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same commit
 
 
@@ -42,25 +45,22 @@ def take(repository: Repository, directory: Path, secrets: Iterable[str], own_se
     entries = checkout.git.fields("--no-optional-locks", "status", *options)
     if own_settings and content_of(checkout.root / FILE) == own_settings.encode():
         entries = [entry for entry in entries if entry != f"?? {FILE}"]
-    paths = sorted({entry[_STATUS_CHARS:] for entry in entries})
+    # Whatever is now at a deleted path may be ignored, or behind a link. If it counts, it has its own entry.
+    deleted = {entry[_STATUS_CHARS:] for entry in entries if _DELETED.match(entry)}
+    statuses = {each[_STATUS_CHARS:]: each[:2] for each in entries if not _DELETED.match(each)}
     judge = _Judge(repository, checkout.root, head, Redactor(secrets))
-    omitted = {path: reason for path in paths if (reason := judge.objection(path))}
-    included = [path for path in paths if path not in omitted]
-    commit = _commit(repository, checkout.root, head, included) if included else head
-    clone.git.run("update-ref", REFS + commit, commit)
+    omitted = {path: reason for path in statuses if (reason := judge.objection(path, statuses[path]))}
+    written = statuses.keys() - omitted.keys()
+    deleted -= omitted.keys()
+    included = written | deleted
+    commit = _commit(repository, checkout.root, head, deleted, written) if included else head
+    clone.git.run("update-ref", SNAPSHOT_REFS + commit, commit)
     names = [f"{_printable(path)} ({reason})" for path, reason in omitted.items()]
     if len(names) > OMITTED_SHOWN_MAX:
         names[OMITTED_SHOWN_MAX:] = [f"{len(names) - OMITTED_SHOWN_MAX:,} more"]
     subdirectory = os.path.relpath(directory, checkout.root)
     snapshot = Snapshot(_printable(checkout.root), _printable(subdirectory), len(included), tuple(names))
     return Call(is_read_only=True, after={"base": head, "commit": commit}, snapshot=snapshot)
-
-
-def release_all(repository: Repository) -> None:
-    """Let git collect the snapshots. It keeps recent ones for two more weeks, which allows for retries."""
-    git = repository.clone.git
-    if refs := git.refs(REFS):
-        git.run("update-ref", "--stdin", stdin="".join(f"delete {ref}\n" for ref in refs).encode())
 
 
 class _Judge:
@@ -73,39 +73,48 @@ class _Judge:
         self._committed = Inspection(repository.clone.git, redactor)
         self._megabytes_max = repository.landing.max_file_mb
 
-    def objection(self, path: str) -> str:
-        """Return why an uncommitted change is left out, or "" if it is included."""
+    def objection(self, path: str, status: str) -> str:
+        """Return why a changed file is left out, or "" if it is included. `status` is git's two letters."""
         file = self._root / path
         try:
             found = file.lstat()
             if stat.S_ISDIR(found.st_mode):
-                return "another repository" if (file / ".git").exists() else ""
+                return "" if "U" in status and not (file / ".git").exists() else "another repository"
             if not stat.S_ISREG(found.st_mode):
                 return "" if stat.S_ISLNK(found.st_mode) else "not a regular file"
             if found.st_size > self._megabytes_max * 1e6:
                 return f"larger than {self._megabytes_max:g} MB"
             text = file.read_bytes().decode(errors="replace")
         except (FileNotFoundError, NotADirectoryError):
-            return ""
+            return "outside the sparse checkout" if status.endswith(" ") else ""
         except OSError:
             return "unreadable"
         is_secret = self._adds_secret(path, "", text) and self._adds_secret(path, self._before(path), text)
         return "may contain a secret" if is_secret else ""
 
     def _before(self, path: str) -> str:
-        return self._committed.text(self._head, path)
+        """Return the committed text whose secrets do not count. Any new value in `.env` may be one."""
+        return "" if is_env_file(path) else self._committed.text(self._head, path)
 
     def _adds_secret(self, path: str, before: str, after: str) -> bool:
         return any(unwanted_files.secrets([Change(path, before, after)], self._redactor))
 
 
-def _commit(repository: Repository, root: Path, head: str, paths: list[str]) -> str:
+def _commit(repository: Repository, root: Path, head: str, deleted: set[str], written: set[str]) -> str:
+    """Commit the changes through a temporary git directory, which shares the objects of the clone."""
+    clone = repository.clone
     with tempfile.TemporaryDirectory() as scratch:
-        git = repository.clone.git
-        env = {"GIT_INDEX_FILE": f"{scratch}/index", "GIT_AUTHOR_DATE": _DATE, "GIT_COMMITTER_DATE": _DATE}
-        git = replace(git, work_tree=root, env={**git.env, **env})
+        Path(scratch, "HEAD").write_text(head)
+        Path(scratch, "commondir").write_bytes(bytes(clone.git_dir))
+        if keys := clone.git_crypt_keys():
+            Path(scratch, "git-crypt").symlink_to(keys)
+        env = {**clone.git.env, "GIT_AUTHOR_DATE": _DATE, "GIT_COMMITTER_DATE": _DATE}
+        git = replace(clone.git, git_dir=Path(scratch), work_tree=root, env=env, settings=[_ONE_FLUSH])
         git.run("read-tree", head)
-        git.run("update-index", "--add", "--remove", "--replace", "-z", "--stdin", stdin=joined(paths))
+        git.run("update-index", "--force-remove", "-z", "--stdin", stdin=joined(deleted))
+        git.run(
+            "update-index", "--add", "--remove", "--replace", "-z", "--stdin", stdin=joined(sorted(written))
+        )
         tree = git.text("write-tree")
         return git.text("commit-tree", "--no-gpg-sign", "-p", head, "-m", "Uncommitted changes", tree)
 

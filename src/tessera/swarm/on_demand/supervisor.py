@@ -25,7 +25,6 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import other_clones
 from tessera.swarm.lifecycle.listing import find_all
-from tessera.swarm.on_demand import snapshots
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import leftovers, parts, validation
@@ -121,9 +120,7 @@ class OnDemand:
         stop_all(list(self._processes.values()))
         with suppress(Unavailable, RateLimited, GitError):
             self._clean_up(self._is_own)
-            counts = self._store.counts().queues[TEAM_QUEUE]
-            if not (counts.ready or counts.leased or counts.waiting):
-                snapshots.release_all(self._repository)
+            self._service.release_snapshots(self._store, self._repository)
             self._repository.branches.collect_garbage()
 
     def _start(self, spec: WorkerSpec) -> None:

@@ -16,14 +16,21 @@ from tessera.core.errors import Forbidden, NotFound
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
+from tessera.core.task_addresses import recipient_of
 from tessera.core.times.timestamps import rfc3339
+from tessera.features.triage.models import FoundTask
 from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUE
 from tessera.library import Tessera
+from tessera.library.user_tasks.rounds import UNFINISHED
 from tessera.mcp.delegation import ask_user
 from tessera.swarm import blockers
 from tessera.swarm.config import Swarm
+from tessera.swarm.git.clone import SNAPSHOT_REFS
+from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.listing import find_all
 from tessera.swarm.runners.agent_limits import account_pauses
+from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.runners.launching.choices import choices_of
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
@@ -47,6 +54,8 @@ class TeamService:
         """Return the settings of a swarm's agent workers, so that they also take the team's tasks."""
         define_queue(store)
         budgets = consents.with_budget(swarm).budgets
+        # This withdraws the question about a budget that has been raised, for which no worker would start.
+        Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_spend(TEAM_QUEUE, budgets[TEAM_QUEUE])
         joined = []
         for spec in specs:
             assert spec.agents is not None
@@ -78,6 +87,26 @@ class TeamService:
             with suppress(OSError):  # a full disk must not stop the agents
                 self._records.save(self._report)
         return {address for spec in self._specs if spec.name not in held for address in spec.addresses}
+
+    def has_work(self, store: Tessera) -> bool:
+        """Return True if a task of this repository is running, or can start without a person or a pause."""
+        served = {address for address, obstacle in (self._report.obstacles or {}).items() if not obstacle}
+        blocked = {asked.task_id for asked in blockers.open_questions(store, TEAM_QUEUE)}
+        tasks = (task for task in self._tasks(store, "ready", "leased") if task.task_id not in blocked)
+        return any(task.state == "leased" or recipient_of(task.labels) in served for task in tasks)
+
+    def release_snapshots(self, store: Tessera, repository: Repository) -> None:
+        """Let git collect the snapshots, unless a task is unfinished. Retries work for two more weeks."""
+        git = repository.clone.git
+        if (refs := git.refs(SNAPSHOT_REFS)) and not any(self._tasks(store, *UNFINISHED)):
+            git.run("update-ref", "--stdin", stdin="".join(f"delete {ref}\n" for ref in refs).encode())
+
+    def _tasks(self, store: Tessera, *states: str) -> Iterator[FoundTask]:
+        """Return this repository's tasks in these states. Others may share the queue."""
+        tasks = (task for state in states for task in find_all(store, TEAM_QUEUE, state=state))
+        return (
+            task for task in tasks if (recipient_of(task.labels) or "").endswith(f"@{self._consent.team}")
+        )
 
     def _unanswered(self, store: Tessera) -> dict[str, str]:
         """Describe the questions about the budget and about repeated failures, by the worker that waits."""
@@ -146,5 +175,6 @@ def stop(directory: Path, number: signal.Signals) -> bool:
 
 
 def _end_on_demand(records: Records, number: signal.Signals) -> bool:
-    running = records.running()
-    return bool(running and running.is_on_demand and processes.end(records.lock, number))
+    running = records.running()  # two leads that start a supervisor together may have deleted its report
+    is_on_demand = running.is_on_demand if running else processes.is_held(records.lock)
+    return is_on_demand and processes.end(records.lock, number)

@@ -14,7 +14,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
-from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, TEAM_QUEUE
+from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.library import Tessera
 from tessera.swarm import gates
 from tessera.swarm.blockers import Blocked
@@ -124,7 +124,7 @@ class RunningSwarm:
         specs = parts.agent_specs(swarm, root)
         specs = team.join(store, swarm, specs) if team else specs
         self._team = team
-        self._drain = Drain(store, swarm.queues, runtime, [*app_queues, *([TEAM_QUEUE] if team else ())])
+        self._drain = Drain(store, swarm.queues, runtime, app_queues)
         self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
         agents = sum(block.count for block in swarm.agents)
@@ -258,6 +258,8 @@ class RunningSwarm:
         return False
 
     def _has_drained(self) -> bool:
+        if self._team and self._team.has_work(self._store):
+            return False
         with plan_record.exclusive(self._repository.checkout):
             return self._drain.is_empty() or self._drain.is_stuck()
 
@@ -293,6 +295,8 @@ class RunningSwarm:
         leftovers.release_leases(
             self._store, lambda worker: other_clones.is_own(worker, self._repository.root)
         )
+        if self._team:
+            self._team.release_snapshots(self._store, self._repository)
 
     def _warn_of_other_clones(self) -> None:
         if self._repository.remote is None:

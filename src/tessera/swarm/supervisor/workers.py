@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from tessera.core.runtime import Runtime
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.library import Tessera
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.git.repository import Repository
@@ -96,7 +97,8 @@ def agent_worker(
         parallel=1 if agents.live else agents.count,
         effect_classes=agents.effect_classes or None,
         addresses=spec.addresses,
-        wait_seconds=0 if agents.live else LONG_POLL_SECONDS,  # a long poll would leave a session unattended
+        # A long poll would leave a session unattended, or claim a task after the team's budget is spent.
+        wait_seconds=0 if agents.live or TEAM_QUEUE in spec.queues else LONG_POLL_SECONDS,
         poll_seconds=spec.poll_seconds,
         grace_seconds=GRACE_SECONDS + 1,
         listener=reporter,

@@ -72,6 +72,11 @@ class Starter:
     def snapshot(self) -> Call:
         """Take a snapshot of the lead's checkout, and return the options of a task that reads it."""
         self._consent()
+        if not self._directory.is_dir():
+            raise InvalidState(
+                f"worktree: your directory {self._directory} no longer exists, so it has no files to give",
+                next="Ask the user to restart you in a checkout of the repository.",
+            )
         call = self._start(Start(takes_snapshot=True))
         if call is None:
             raise InvalidState(f"no agent was started: {self._problem}", next=_FOR_USER)
@@ -99,7 +104,9 @@ class Starter:
         return self.problem() or own
 
     def _start(self, request: Start) -> Call | None:
-        started = launch(request, self._directory, self._environ())
+        consent = self._records and self._records.consent()
+        directory = Path(consent.root) if consent and not self._directory.is_dir() else self._directory
+        started = launch(request, directory, self._environ())
         self._started_us = self._runtime.elapsed_us()
         self._problem = started.problem
         return started.call

@@ -175,7 +175,7 @@ def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules) -> str:
     """Describe a copy of a lead's checkout, and how to end the task."""
     changes = "It has no uncommitted changes."
     if snapshot.changed:
-        changes = "`git diff` shows its uncommitted changes, including new files."
+        changes = "`git diff HEAD` shows its uncommitted changes, including new files."
     lines = [_SNAPSHOT.format(path=place.path, checkout=snapshot.checkout, changes=changes)]
     if snapshot.subdirectory != ".":
         lines.append(f"The sender works in the subdirectory {snapshot.subdirectory}.")

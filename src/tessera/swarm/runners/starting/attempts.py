@@ -131,6 +131,8 @@ class Attempts:
             )
             if call.snapshot and call.after:  # so that `git status` and `git diff` print what the lead sees
                 worktree.git.run("reset", "--quiet", "--intent-to-add", call.after["base"], "--")
+                # That misses a file that has replaced a directory.
+                worktree.git.run("add", "--intent-to-add", "--ignore-removal", "--force", ".")
         except (GitError, OSError) as error:
             message = repository.explain_worktree_error(error)
             raise Blocked(Kind.SETUP, message, SETUP_RETRY_SECONDS) from error
