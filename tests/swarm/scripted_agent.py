@@ -114,6 +114,7 @@ def turn(session: str, prompt: str, model: str) -> str:
     """Perform the remaining steps, and return the stop reason."""
     file = SESSIONS / session
     steps = [line[2:] for line in prompt.splitlines() if line.startswith("> ")]
+    steps = os.environ.get("SCRIPTED_EVERY_TURN", "").splitlines() or steps
     steps = steps or os.environ.get("SCRIPTED_STEPS", "").splitlines()
     steps = steps or (json.loads(file.read_text()) if file.exists() else [])
     has_reported = False
