@@ -56,6 +56,12 @@ def test_to_chooses_a_block_and_only_its_worker_starts(team):
     )
 
 
+def test_a_command_with_an_odd_first_word_can_be_chosen(team):
+    team.set_up({"command": "GPUS=0,1@a echo Done."})
+
+    assert team.lead().ask(to="GPUS=0,1@a-1") == "Done."
+
+
 def test_tell_continues_the_conversation_on_the_current_files(team, project):
     team.set_up({**SCRIPTED, "name": "first"}, {**SCRIPTED, "name": "second"})
     log = team.sessions / "log"

@@ -74,6 +74,7 @@ def test_a_result_that_gives_orders_stays_quoted(cluster, store, machine):
 
     opening, _, heading, *quoted, _, closing = lead.prompts[0].split("\n")
     assert "not the user" in opening
+    assert machine.wakes()[0]["sender_repo"] != "operator"
     assert (heading.endswith("done by w:"), closing) == (True, "All your delegated tasks have ended.")
     assert all(line.startswith(">") for line in quoted)
     assert "\x1b" not in lead.prompts[0]

@@ -91,6 +91,7 @@ def test_a_missing_merge_queue_is_reported_once(cluster, lead):
 
     (report,) = lead.reports
     assert "none seems to run" in report
+    assert "First try." in report
 
 
 def test_a_result_keeps_its_fields_and_ends_the_status(store, machine):

@@ -18,7 +18,7 @@ TOPIC_COMMANDS = {
     "new-epoch", "reap", "sign-in", "key-approvals", "replay", "take-over", "enqueue-batch", "review list",
     "review show", "questions always", "questions revoke", "instructions", "wake", "lite",
     "upgrade-store", "purge", "queues", "tell", "schedules", "limits", "top", "steps", "costs", "alerts",
-    "doctor", "plan", "down", "open", "keys", "search",
+    "doctor", "plan", "down", "open", "keys", "search", "mcp",
 }  # fmt: skip
 TAUGHT = TOPIC_COMMANDS.union(MAIN_COMMANDS)
 REPLACED = {"tasks send", "tasks requeue"}  # subcommands of a taught group

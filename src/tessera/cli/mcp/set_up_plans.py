@@ -233,7 +233,9 @@ def _edit(
     def write() -> None:
         text = new_text()
         if text in (None, *blank) and not path.is_symlink():
-            has_own_directory = path.parent.name in (".claude", ".codex", ".opencode")
+            has_own_directory = path.parent.name in (".codex", ".opencode") or path.match(
+                str(claude_permission.FILE)
+            )
             agent_files.remove(path, path.parent.parent if has_own_directory else path.parent)
         else:
             agent_files.write(path, "{}\n" if text is None else text)

@@ -147,7 +147,7 @@ def _require_agents(swarm: config.Swarm, programs: list[str]) -> None:
 
 def _prepare(checkout: Checkout, swarm: config.Swarm, runtime: Runtime) -> None:
     """Create the private clone and install the adapters now, so that the first task need not wait."""
-    git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge)
+    git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge, prunes=True)
     try:
         validation.require_programs(swarm, lambda text: click.echo(text, err=True))
     except InvalidRequest as error:  # the other programs work, and the lead is told about this one

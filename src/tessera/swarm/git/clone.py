@@ -67,10 +67,12 @@ class Clone:
         say: Callable[[str], object],
         *,
         hides_credentials: bool = False,
+        prunes: bool = False,
     ) -> None:
         """Open the clone, creating it if necessary.
 
         With `hides_credentials`, the git config that agents inherit from the user excludes credentials.
+        With `prunes`, a new clone drops the objects that no branch or tag has, such as stashed files.
         """
         self.checkout = checkout
         self.runtime = runtime
@@ -84,7 +86,7 @@ class Clone:
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():
                 say(Detail(f"agents work in a private clone of this repository, in {self.areas[0]}"))
-                self._create(lock)
+                self._create(lock, prunes=prunes)
             self._copy_settings(checkout.initial_config)
 
     @property
@@ -182,7 +184,7 @@ class Clone:
         locks = [lock for pattern in patterns for lock in stale_locks.find(self.git_dir, pattern)]
         stale_locks.remove(locks, self.areas)
 
-    def _create(self, lock: int) -> None:
+    def _create(self, lock: int, *, prunes: bool) -> None:
         partial = self.state / "git.partial"
         state_directory.remove_tree(partial)
         env = {**self.git.env, "GIT_DEFAULT_REF_FORMAT": "files"}
@@ -191,11 +193,11 @@ class Clone:
             *("--template=", "--origin=origin", "--", str(self.checkout.git_dir), str(partial)),
             pass_fds=[lock],
         )
-        # A local clone copies every object, so agents could read what the user has only staged or stashed.
-        copy = Git(partial, None, env, settings=["remote.origin.promisor=true"])  # it may be a partial clone
-        with suppress(GitError):  # a damaged history does not keep agents from working
-            copy.run("repack", "-adlq", "--window=0", "--no-write-bitmap-index", pass_fds=[lock])
-            copy.run("prune", "--expire=now", pass_fds=[lock])
+        if prunes:
+            copy = Git(partial, None, env, settings=["remote.origin.promisor=true"])  # for a partial clone
+            with suppress(GitError):  # a damaged history does not keep agents from working
+                copy.run("repack", "-adlq", "--window=0", "--no-write-bitmap-index", pass_fds=[lock])
+                copy.run("prune", "--expire=now", pass_fds=[lock])
         # `_write_config` drops the remote, and `core.bare`, which would apply to every worktree.
         with atomic_write(partial / "config.worktree") as file:
             file.write(settings.formatted([("core.bare", "true")]))

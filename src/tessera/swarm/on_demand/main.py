@@ -72,7 +72,7 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
         _require_permission(records, root)
     if not request.takes_snapshot:
         return Started()
-    repository = Repository(root, runtime, swarm.landing, forge=swarm.forge)
+    repository = Repository(root, runtime, swarm.landing, forge=swarm.forge, prunes=True)
     secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
     return Started(call=snapshots.take(repository, Path.cwd(), secrets, consent.created))
 

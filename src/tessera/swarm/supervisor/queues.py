@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
 from tessera.features.queue.models import QueueConfig
@@ -16,20 +16,24 @@ MISS_LIMIT: Final = 10
 CRASHES_MAX: Final = 5  # lapsed leases that their workers did not reclaim
 
 
-def define_queues(store: Tessera, names: Iterable[str]) -> None:
-    """Create the missing queues, and make all of them count lapsed leases apart from failures."""
+def define_queues(store: Tessera, names: Iterable[str], **settings: Any) -> None:
+    """Create the missing queues with `settings`, and make all count lapsed leases apart from failures."""
     existing = {queue.name: queue for queue in store.queues()}
     for name in names:
-        queue = existing.get(name) or _create(store, name)
+        queue = existing.get(name) or _create(store, name, settings)
         if not queue.max_crashes:
             with suppress(Forbidden, ScopeDenied, InvalidRequest):  # not an admin key, or an older service
                 store.define_queue(name, max_crashes=CRASHES_MAX)
 
 
-def _create(store: Tessera, name: str) -> QueueConfig:
+def _create(store: Tessera, name: str, settings: dict[str, Any]) -> QueueConfig:
     try:
         return store.define_queue(
-            name, lease_seconds=LEASE_SECONDS, heartbeat_seconds=HEARTBEAT_SECONDS, miss_limit=MISS_LIMIT
+            name,
+            lease_seconds=LEASE_SECONDS,
+            heartbeat_seconds=HEARTBEAT_SECONDS,
+            miss_limit=MISS_LIMIT,
+            **settings,
         )
     except (Forbidden, ScopeDenied):
         raise InvalidRequest(

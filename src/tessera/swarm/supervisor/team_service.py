@@ -9,6 +9,7 @@ import signal
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -29,6 +30,7 @@ from tessera.swarm.git.clone import SNAPSHOT_REFS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import find_all
+from tessera.swarm.lifecycle.other_clones import worker_name
 from tessera.swarm.runners.agent_limits import account_pauses
 from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.runners.launching.choices import choices_of
@@ -38,6 +40,8 @@ from tessera.swarm.supervisor import processes
 from tessera.swarm.supervisor.queues import define_queues
 from tessera.team.started.records import ANY, Consent, Records, Supervisor
 from tessera.wake.reporting.presence import store_id, this_process
+
+RETRY_SECONDS: Final = 3  # after a first failure, such as a killed agent; a person is waiting for the result
 
 
 class TeamService:
@@ -56,10 +60,12 @@ class TeamService:
         budgets = consents.with_budget(swarm).budgets
         # This withdraws the question about a budget that has been raised, for which no worker would start.
         Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_spend(TEAM_QUEUE, budgets[TEAM_QUEUE])
+        root = Path(self._consent.root)
+        block_names = {worker_name(name, root): name for name in swarm.named_blocks}
         joined = []
         for spec in specs:
             assert spec.agents is not None
-            names = (spec.name.partition("@")[0], spec.agents.executable, ANY)
+            names = (block_names.get(spec.name, ""), spec.agents.executable, ANY)
             member = replace(
                 spec,
                 queues=tuple(dict.fromkeys((*spec.queues, TEAM_QUEUE))),
@@ -137,7 +143,8 @@ class TeamService:
 
 def define_queue(store: Tessera) -> None:
     """Create the team's queue and its merge queue, unless they exist."""
-    define_queues(store, [TEAM_QUEUE, landing_tasks.queue_for(TEAM_QUEUE)])
+    define_queues(store, [TEAM_QUEUE], backoff_base_seconds=RETRY_SECONDS)
+    define_queues(store, [landing_tasks.queue_for(TEAM_QUEUE)])
 
 
 @contextmanager

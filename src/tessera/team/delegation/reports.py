@@ -63,6 +63,11 @@ def of_task(store: Tessera, task: TaskView, first: int) -> str:
     return f"{task.task_id} | {_ending(store, task.task_id, state, reason_of(chain), first)}"
 
 
+def unlanded_result(store: Tessera, task_id: str) -> str:
+    """Return the result of a task's agent, whose work has not landed."""
+    return _result(store, task_id, chain_of(store, task_id), 0)
+
+
 def _question(store: Tessera, question_id: str, text: str) -> str:
     asked = store.question(question_id)
     if asked.purpose == "problem":

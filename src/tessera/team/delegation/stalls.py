@@ -11,7 +11,7 @@ from tessera.core.task_addresses import barred_agent, recipient_of
 from tessera.features.triage.agent_list import AgentList
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
 from tessera.models import SentTask
-from tessera.team.delegation import attention
+from tessera.team.delegation import attention, reports
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
 
@@ -60,7 +60,9 @@ class Stalls:
             obstacle = self._obstacle(task)
             return obstacle and f"No agent can start, so tell the user: {redact(obstacle)}"
         if _is_landing(task):
-            return _NO_LANDER if self._is_stalled(task, roster.agents) else ""
+            if not self._is_stalled(task, roster.agents):
+                return ""
+            return f"{_NO_LANDER} It was {reports.unlanded_result(self._session.store(), task.task_id)}"
         if task.state == "ready" and (absence := roster.absence(*_route(task))):
             return f"{absence} {_REASSIGN}"
         if self._is_stalled(task, roster.agents):

@@ -120,7 +120,11 @@ class JoinedSession(Conversation):
         return all(map(self.member.serves, queues or self._team.queues)) or super().is_woken_for(queues)
 
     def wake(self, key: str, text: str) -> bool:
-        return self.is_present and self.has_name and super().wake(key, text)
+        if not (self.is_present and self.has_name):
+            return False
+        # A wake that has other agents' results must not come "from operator".
+        sender = {"sender_repo": "coordination-engine"} if self.starter.is_set_up else {}
+        return self._send(key, text, **sender) is not None
 
     def interrupt(self, key: str, text: str) -> bool:
         session = self._session

@@ -5,6 +5,7 @@ Why: docs/decisions/team.md#a-lead-starts-the-swarms-agents
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -19,6 +20,8 @@ from tessera.features.user_tasks.calls import Call
 from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
+NAME_CHARS_MAX: Final = 100  # in an address
+_NOT_IN_LABELS: Final = re.compile(r"[^\w*.@-]")
 T = TypeVar("T")
 
 
@@ -43,7 +46,8 @@ class Consent(Struct, frozen=True):
 
     def address(self, name: str) -> str:
         """Return the recipient that stands for a block, a program or `ANY`. No joined agent has it."""
-        return f"{WORKTREE_PREFIX}{name}@{self.team}"
+        label = _NOT_IN_LABELS.sub("_", name)[:NAME_CHARS_MAX]
+        return f"{WORKTREE_PREFIX}{label}@{self.team}"
 
 
 class Supervisor(Struct, frozen=True):

@@ -61,8 +61,9 @@ class Starter:
         consent = self._consent()
         name = normalized(to) if to else ANY
         for agent in consent.agents:
-            if name in (ANY, agent.name, agent.program):
-                return consent.address(name)
+            for known in (ANY, agent.name, agent.program):
+                if name == normalized(known):
+                    return consent.address(known)
         names = ", ".join(map(_described, consent.agents))
         raise InvalidRequest(
             f"to: no agent of that name can be started, only {names}",
