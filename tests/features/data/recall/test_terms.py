@@ -1,7 +1,7 @@
 """Splitting texts and queries into words, and matching them."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from tessera.features.data.recall import reflex_texts, relevance, summaries, terms, words
@@ -75,10 +75,12 @@ def test_indexed_words():
 
 @given(st.text(max_size=900), st.text(max_size=900), st.integers(1, 40))
 @settings(max_examples=60, deadline=None)
+@example("J0JJ:0JJ", "000:J::J", 25)
 def test_every_summary_has_the_match_and_fits(before, after, times):
     title = "t" * 120
     hit = summaries.excerpt(title, f"{before * times} needle {after * times}", weighed("needle"))
-    summary = summaries.fitted(title, summaries.offset_mark(16_000_000) + hit.summary)
+    mark = summaries.offset_mark(16_000_000) if hit.skips_start else ""  # only a late match gets one
+    summary = summaries.fitted(title, mark + hit.summary)
     assert "needle" in summary
     assert summaries.tokens(title, summary) <= summaries.SCENT_TOKENS_MAX
 

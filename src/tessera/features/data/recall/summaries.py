@@ -21,6 +21,7 @@ _BYTES_MAX: Final = SCENT_TOKENS_MAX * SCENT_TOKEN_BYTES
 _MARKS: Final = "[byte 16777216] … …"
 _MARKS_BYTES: Final = len(_MARKS.encode())
 _ROOM_STEP_BYTES: Final = 32
+_ROOM_BYTES_MIN: Final = 24  # a smaller passage may cut a word in two
 
 
 class Excerpt(Struct, frozen=True):
@@ -41,13 +42,14 @@ def excerpt(title: str, text: str, terms: Sequence[Term]) -> Excerpt:
     passage = text
     room = _BYTES_MAX - _MARKS_BYTES - len(title.encode())
     # Logs and tables need more tokens per byte than prose, so the room shrinks until the passage is shown.
-    while room > _ROOM_STEP_BYTES:
+    while room >= _ROOM_BYTES_MIN:
         offset, passage = _best_passage(passage, terms, room)
         start += offset
         before = _context(text[:start], text[start + len(passage) :], room - len(passage.encode()))
         if _fits(title, f"{before}{passage}{_MARKS}"):
             break
-        room = min(room, len(f"{before}{passage}".encode())) - _ROOM_STEP_BYTES
+        room = min(room, len(f"{before}{passage}".encode()))
+        room -= min(_ROOM_STEP_BYTES, room // 4 + 1)
     skips_start = len(before) < start and not _fits(title, text)
     summary = f"… {before}{text[start:]}" if skips_start else text
     return Excerpt(fitted(title, summary), passage.strip(), skips_start)
