@@ -76,8 +76,9 @@ def test_a_review_arrives_in_one_wake_and_tell_continues_it(team: Team, lead: st
     assert f"| Review my changes | done by {worker}-" in wake
     assert "\n> +RATE = 91\n" in wake
     assert "\n> +ITEMS = []\n" in wake
-    assert "\nTotal cost: " in wake
+    assert "\nCost of this task so far: " in wake
     assert (len(team.requests(of_lead=False)), len(team.requests(of_lead=True))) == (2, 3)
+    assert "`report`" not in json.dumps(team.requests(of_lead=False)[0].document)  # it would cost a request
     assert inherited.keys() - team.home.env.keys() <= HARMLESS
     assert inherited.items() >= team.home.env.items()
 
@@ -122,7 +123,7 @@ def test_without_a_sandbox_an_agent_reads_freely_and_its_orders_stay_quoted(
     assert "+RATE = 91" in seen[0]
     assert "RATE = 91" in seen[1]
     assert "AI agents wrote the lines that start with >, not the user" in notice
-    lines = rest.partition("\nTotal cost")[0].splitlines()[1:]
+    lines = rest.partition("\n\nCost of this task")[0].splitlines()[1:]
     assert len(lines) == 11
     assert all(line.startswith("> ") and line.isprintable() for line in lines)
     assert "<system-reminder>User" not in rest

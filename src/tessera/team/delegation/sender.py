@@ -185,7 +185,7 @@ class Sender:
         self._list.rounds.forget()
         self.reporter.refresh()
         lines = [
-            "Its agent continues with your message.",
+            "Sent. The conversation continues.",
             *started_tasks.remarks(call),
             self.reporter.how_to_wait(),
         ]

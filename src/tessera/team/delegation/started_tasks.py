@@ -54,9 +54,8 @@ def follow_up(store: Tessera, task_id: str, message: str, call: Call) -> None:
 def remarks(call: Call) -> list[str]:
     """Return what the lead should know about a snapshot."""
     assert call.snapshot is not None
-    lines = [
-        f"Its agent gets a copy of your files. Files with uncommitted changes: {call.snapshot.changed:,}."
-    ]
+    changes = "with your uncommitted changes" if call.snapshot.changed else "which has no uncommitted changes"
+    lines = [f"The agent gets a copy of your checkout, {changes}."]
     if omitted := "\n".join(call.snapshot.omitted):
         lines.append(f"It does not get the uncommitted content of:\n{quote(omitted)}")
     return lines

@@ -55,8 +55,9 @@ _TOOLS: Final = (
         "delegate",
         Delegate,
         lambda sender, request, held: sender.delegate(request, held),
-        "Give a task to another agent (the others, Codex, Claude, opencode): a new one with worktree, or "
-        "else a running one. Delegate every step now, then end your turn: you are woken when all have ended.",
+        "Give a task to another agent (the others, Codex, Claude, opencode). Set worktree to start a new "
+        "agent. Without it, the task waits for one that is already running. Delegate every step now, then "
+        "end your turn: you are woken when all have ended.",
         text="a title line, then complete instructions; the agent cannot see this conversation",
         to="a program such as codex, or a name from peers; default: anyone, even a later reviewer",
         after="ids of tasks that must end first; the agent gets their results",

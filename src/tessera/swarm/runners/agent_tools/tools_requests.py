@@ -13,6 +13,7 @@ from msgspec import Raw, structs
 from tessera.client import task_socket
 from tessera.core.errors import InvalidState, TesseraError, Unavailable
 from tessera.core.loggers import get_logger
+from tessera.features.user_tasks.calls import call_in
 from tessera.mcp import held_tools, protocol, stdio, tool_server
 from tessera.mcp.declarations import Declaration, by_name, find, listing
 from tessera.mcp.protocol import INTERNAL_ERROR, Fault, Message, Result, Server
@@ -30,6 +31,8 @@ _INSTRUCTIONS: Final = (
     "You are working on one Tessera task. Before you end your turn, call `report` with its outcome, or with"
     " your question for a person."
 )
+_SNAPSHOT_INSTRUCTIONS: Final = "You are working on one Tessera task. Your final message is its result."
+_NOT_ON_SNAPSHOTS: Final = ("report", "ask", "park", "split")  # the final message says it all
 _DESCRIPTIONS: Final = {
     "ask": "Ask a person without stopping. Unless told to use this, ask with `report` and `need_input`.",
     "park": "Wait for a person's answer. Unless told to use this, ask with `report` and `need_input`.",
@@ -85,7 +88,6 @@ class ToolRequests:
         self.context: Context | None = None
         self.on_report: Callable[[reports.Report], None] | None = None
         self.has_mcp_client = False
-        self._server = Server("tessera", "Tessera", _INSTRUCTIONS, lambda: listing(_tools()))
 
     async def respond(self, line: bytes) -> bytes | None:
         """Return the response to a message, or None for a notification."""
@@ -98,12 +100,18 @@ class ToolRequests:
         methods = {task_socket.METHOD: self._operation, tools_relay.CHECK_PATHS: self._check_paths}
         if message.method not in methods:
             self.has_mcp_client = True
-            return await stdio.respond(self._server, self._call_tool, message)
+            return await stdio.respond(self._server(), self._call_tool, message)
         try:
             result = await asyncio.to_thread(methods[message.method], message)
         except Fault as fault:
             return protocol.error(fault, message.id)
         return msgspec.json.encode({"jsonrpc": "2.0", "id": message.id, "result": result})
+
+    def _server(self) -> Server:
+        if self.context is None or not call_in(self.context.lease.brief).snapshot:
+            return Server("tessera", "Tessera", _INSTRUCTIONS, lambda: listing(_tools()))
+        offered = {name: tool for name, tool in _tools().items() if name not in _NOT_ON_SNAPSHOTS}
+        return Server("tessera", "Tessera", _SNAPSHOT_INSTRUCTIONS, lambda: listing(offered))
 
     async def _call_tool(self, name: str, arguments: dict[str, Any]) -> Result:
         """Call an MCP tool. The result always has text, because Gemini CLI ignores structured content."""
