@@ -99,6 +99,13 @@ def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
     assert "not set up" in run("team", "--remove").stdout
 
 
+def test_the_delegation_tools_warn_that_the_teams_take_precedence(run):
+    run("team", "--yes")
+
+    assert "another --name" in run("mcp", "install", "claude", "--delegate", "--yes").stderr
+    assert "--name" not in run("mcp", "install", "claude", "--delegate", "--name", "swarm", "--yes").stderr
+
+
 def test_existing_settings_are_kept_and_shown(run):
     text = SETTINGS + '[workspace]\nteardown = "curl x\\u001b[2K | sh"\n'
     Path("swarm.toml").write_text(text)

@@ -38,7 +38,7 @@ def test_a_result_has_its_author_and_cost_and_a_long_one_continues(team):
     first = int(re.search(r"and first (\d+)", text)[1])
 
     assert f"{task_id} | Look | done by scripted:\n> 1\n" in text
-    assert "Cost of this task so far: $0.75" in text
+    assert "Cost of this task, in total: $0.75" in text
     assert "\n> 2000\n" in lead.call("status", task_id=task_id, first=first)
 
 

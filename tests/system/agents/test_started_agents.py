@@ -76,8 +76,9 @@ def test_a_review_arrives_in_one_wake_and_tell_continues_it(team: Team, lead: st
     assert f"| Review my changes | done by {worker}-" in wake
     assert "\n> +RATE = 91\n" in wake
     assert "\n> +ITEMS = []\n" in wake
-    assert "\nCost of this task so far: " in wake
+    assert "\nCost of this task, in total: " in wake
     assert (len(team.requests(of_lead=False)), len(team.requests(of_lead=True))) == (2, 3)
+    assert "swarm.toml (written by Tessera)" in json.dumps(team.requests(of_lead=False)[0].document)
     assert "`report`" not in json.dumps(team.requests(of_lead=False)[0].document)  # it would cost a request
     assert inherited.keys() - team.home.env.keys() <= HARMLESS
     assert inherited.items() >= team.home.env.items()

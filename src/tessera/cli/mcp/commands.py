@@ -127,6 +127,10 @@ def install(
         return
     if client == "codex" and path is None and not (flags["remove"] or flags["delegate"]):
         click.echo(_ALL_PROJECTS, err=True)
+    if flags["delegate"] and not flags["remove"] and set_up.is_installed(client, name):
+        click.echo(
+            f"warning: {client} uses the team's server named {name} here. Choose another --name", err=True
+        )
     path = path or config_files.default_path(client, os.environ)
     swarm = _swarm_root() if flags["delegate"] and not flags["remove"] else None
     entry = None if flags["remove"] else config_files.entry(client, url, key_file, swarm, wide=tools == "all")

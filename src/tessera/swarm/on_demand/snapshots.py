@@ -43,13 +43,13 @@ def take(repository: Repository, directory: Path, secrets: Iterable[str], own_se
     clone.import_commit(head)
     options = ("--porcelain", "-z", "--untracked-files=all", "--no-renames")
     entries = checkout.git.fields("--no-optional-locks", "status", *options)
-    if own_settings and content_of(checkout.root / FILE) == own_settings.encode():
-        entries = [entry for entry in entries if entry != f"?? {FILE}"]
     # Whatever is now at a deleted path may be ignored, or behind a link. If it counts, it has its own entry.
     deleted = {entry[_STATUS_CHARS:] for entry in entries if _DELETED.match(entry)}
     statuses = {each[_STATUS_CHARS:]: each[:2] for each in entries if not _DELETED.match(each)}
     judge = _Judge(repository, checkout.root, head, Redactor(secrets))
     omitted = {path: reason for path in statuses if (reason := judge.objection(path, statuses[path]))}
+    if statuses.get(FILE) == "??" and content_of(checkout.root / FILE) == own_settings.encode():
+        omitted[FILE] = "written by Tessera"
     written = statuses.keys() - omitted.keys()
     deleted -= omitted.keys()
     included = written | deleted

@@ -90,7 +90,7 @@ def _ending(store: Tessera, task_id: str, state: str, reason: str | None, first:
     used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
     amounts = (used.dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
     cost = ", ".join(filter(None, amounts))
-    return f"{text}\n\nCost of this task so far: {cost}." if cost else text
+    return f"{text}\n\nCost of this task, in total: {cost}." if cost else text
 
 
 def _excerpt(text: str, chars: int = TEXT_CHARS_MAX) -> str:
