@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 import tessera
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.wake.paths import state_directory
 from tests.cli.team_commands import LEAD, attention
 from tests.service.running import serving
@@ -71,7 +72,8 @@ def test_a_worker_counts_only_for_its_addresses(cli, store, url, tmp_path, monke
     ]
 
     store.announce_worker("w", ["q"], 1, addresses=["codex", "worktree:codex"])
-    store.enqueue("q", "Hidden", recipient="worktree:codex")
+    store.define_queue(TEAM_QUEUE)
+    store.enqueue(TEAM_QUEUE, "Hidden", recipient="worktree:codex")
     waited = cli("enqueue", "q", "Next", "--to", "Codex", "--wait", "--timeout", "0", code=1)
     assert "it is for codex, which has not claimed it yet" in waited.stderr
     assert not attention(cli)
