@@ -13,7 +13,7 @@ Purpose = Literal[
     "acceptance",  # task: it delivered nothing
     "budget",  # scope, and the amounts
     "closed_issues",  # many issues were closed together, so their tasks may be cancelled
-    "dependency",  # task: it has failed, and blocks the task that asks
+    "dependency",  # task: it has failed, and blocks the task that asks; answerer
     "empty_dependency",  # task: it delivered nothing, and has no landing that could ask
     "failures",  # a worker has stopped, because its tasks keep failing
     "landing",  # target, and each reason why the merge needs approval
@@ -28,6 +28,8 @@ Subject = dict[str, str]
 NoteKind = Literal["general", "message", "revocation", "issue_closed", "issue_reopened"]
 # The subject of a `general` question whose answer can accept an agent's work.
 FOR_PERSON: Final[Subject] = {"answerer": "person"}
+# Part of the subject of a `dependency` question that the agent which has delegated the task may answer.
+FOR_SENDER: Final[Subject] = {"answerer": "sender"}
 
 # The request fields that give a question, answer or note a meaning, by operation. Agents cannot set them.
 RESERVED_FIELDS: Final = {
@@ -40,4 +42,6 @@ RESERVED_FIELDS: Final = {
 
 def is_for_person(purpose: str, subject: Subject) -> bool:
     """Return True if a question asks for a person's decision, which an agent may only relay."""
+    if purpose == "dependency":
+        return not FOR_SENDER.items() <= subject.items()
     return purpose != "general" or subject == FOR_PERSON

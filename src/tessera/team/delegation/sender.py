@@ -74,7 +74,7 @@ class Sender:
         """Add a task, unless the agent still waits for an identical one."""
         session = self._session
         recipient = self._recipient(request, held)
-        after = sorted(set(request.after or ()))
+        after = request.earlier()
         parent = new_tasks.parent_among(held, request.part_of)
         waiter = parent if parent and new_tasks.may_wait(session.store(), parent, after) else None
         origin = origin_of(waiter.task_id if waiter else session.conversation() or self._run_id)

@@ -6,6 +6,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, structs
 
+from tessera.core.errors import InvalidRequest
 from tessera.core.models import After, KnownId, Model, Reason
 from tessera.mcp.delegate_tools import TASK_CHARS_MAX, WAIT_SECONDS_MAX
 from tessera.mcp.short_tools import own_tool
@@ -18,7 +19,16 @@ class Delegate(Model, frozen=True):
     to: str | None = None
     after: list[KnownId] | None = None
     part_of: str | None = None
-    worktree: Literal["read"] | None = None
+    worktree: Literal["read", "change"] | None = None
+    needs: list[KnownId] | None = None
+    review: str | None = None
+    ask_user: bool = False
+
+    def earlier(self) -> list[str]:
+        """Return the ids of the tasks that come first. Raise `InvalidRequest` if only some must succeed."""
+        if self.needs and not {*(self.after or ())} <= {*self.needs}:
+            raise InvalidRequest("after: it cannot be combined with needs", next="List all ids in needs.")
+        return sorted({*(self.needs or self.after or ())})
 
 
 class Status(Model, frozen=True):
@@ -39,6 +49,7 @@ class Tell(Model, frozen=True):
 
     task_id: KnownId
     text: str
+    to: str | None = None
 
 
 class Cancel(Model, frozen=True):
@@ -60,10 +71,14 @@ _TOOLS: Final = (
         "end your turn: you are woken when all have ended.",
         text="a title line, then complete instructions; the agent cannot see this conversation",
         to="a program such as codex, or a name from peers; default: anyone, even a later reviewer",
-        after="ids of tasks that must end first; the agent gets their results",
+        needs="ids of tasks that must succeed first; the agent gets their results",
+        after="like needs, but it runs even if they fail",
         part_of="only if you hold several tasks: the one that this is for",
-        worktree="read: start an agent on a copy of your files, with uncommitted changes, and get its "
-        "answer. Use it for any review, opinion or research. The agent's edits are discarded",
+        worktree="change: for any edit. The agent starts from your branch's last commit, and Tessera tests "
+        "its work and commits it to your branch, resolving conflicts between parallel changes. read: for an "
+        "opinion or research on your files, including uncommitted changes. Its edits are discarded",
+        review="with change: the program that must approve it first, such as codex",
+        ask_user="with change: the user sees the diff, and must approve it first",
     ),
     own_tool(
         "status",
@@ -78,8 +93,9 @@ _TOOLS: Final = (
         "tell",
         Tell,
         lambda sender, request, held: sender.tell(request, held),
-        "Correct a task that you delegated, while its agent works. On a finished worktree task, this "
-        "continues that agent's conversation, with your current files.",
+        "Correct a task that you delegated. On a finished or failed worktree task, this continues that "
+        "agent's conversation, for a further answer or commit.",
+        to="to move a worktree task to another program",
     ),
     own_tool(
         "cancel",
