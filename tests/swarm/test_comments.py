@@ -505,7 +505,8 @@ def test_the_upgrade_starts_a_round_only_for_unread_text_on_unfinished_work(proj
     project.store.close()
     project.env["TESSERA_STORE"] = str(project.path.with_name("released.db"))
     env = project.env | {"PYTHONPATH": str(released_source("03a7432c"))}
-    subprocess.run([sys.executable, "-c", RELEASED], input=msgspec.json.encode(specs), env=env, check=True)
+    known = msgspec.json.encode(specs).replace(b',"name":null', b"")  # that release's blocks have no name
+    subprocess.run([sys.executable, "-c", RELEASED], input=known, env=env, check=True)
     project.store = tessera.open(env["TESSERA_STORE"])
     assert [pull["state"] for pull in team.pulls()] == ["closed", "open"]
     for issue in ids:
