@@ -42,6 +42,13 @@ class Lead(McpClient):
         assert found, response
         return found[1]
 
+    def change(self, *steps, title="Change", **arguments):
+        """Delegate the scripted agent's steps as a change, and return the task's id."""
+        response = self.call("delegate", text="\n".join([title, *steps]), worktree="change", **arguments)
+        found = re.search(r"elegated as (\S+)\.", response)
+        assert found, response
+        return found[1]
+
     def until(self, task_id, pattern):
         """Return the first status of a task that matches."""
         seen = []
@@ -57,7 +64,7 @@ class Lead(McpClient):
         return seen[0]
 
     def result(self, task_id):
-        return self.until(task_id, r"\| (done by|failed|was cancelled)")
+        return self.until(task_id, r"\| (done by|ended without|failed|was cancelled)")
 
     def ask(self, *steps, **arguments):
         """Delegate, and return the agent's answer without its quoting."""

@@ -6,6 +6,7 @@ The keys contain a colon, which a user's own keys cannot.
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -17,6 +18,8 @@ ORIGIN: Final = "tessera:origin"  # a digest of the task or conversation that a 
 DEPTH: Final = "tessera:depth"  # how many delegations led to a task; children inherit only this label
 KEYS: Final = (SENDER, RECIPIENT, ORIGIN, DEPTH)
 WORKTREE_PREFIX: Final = "worktree:"  # of the recipients that are reserved for the swarm's workers
+NAME_CHARS_MAX: Final = 100  # in such a recipient
+_NOT_IN_LABELS: Final = re.compile(r"[^\w*.@-]")
 PART_CANCELLED: Final = "It was part of {}, which was cancelled"  # the reason, given the origin's task id
 
 
@@ -33,6 +36,17 @@ def recipient_of(labels: object) -> str | None:
 def is_reserved(address: str) -> bool:
     """Return True if only the swarm's workers may have this address. Lists do not show it."""
     return address.startswith(WORKTREE_PREFIX)
+
+
+def reserved_address(name: str, team: str) -> str:
+    """Return the recipient that stands for some of a repository's workers. No joined agent has it."""
+    label = _NOT_IN_LABELS.sub("_", name)[:NAME_CHARS_MAX]
+    return f"{WORKTREE_PREFIX}{label}@{team}"
+
+
+def team_of(address: str) -> str:
+    """Return the id of the repository that a reserved address names."""
+    return address.rpartition("@")[2]
 
 
 def origin_of(name: str) -> str:

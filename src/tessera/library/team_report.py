@@ -13,7 +13,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import RECIPIENT, SENDER, barred_agent, is_reserved, recipient_of, sender_of
 from tessera.core.times.timestamps import instant_us
-from tessera.features.user_tasks.names import TEAM_QUEUE
+from tessera.features.user_tasks.names import TEAM_QUEUES
 
 if TYPE_CHECKING:
     from tessera import models
@@ -105,7 +105,7 @@ def _waiting(
             yield Waiting(queue, f"an agent other than {barred}", count, f"{SENDER}={original}", absence)
             remaining[to or ""] -= count
     for to, count in remaining.items():
-        if count > 0 and not (queue == TEAM_QUEUE and is_reserved(to)):
+        if count > 0 and not (queue in TEAM_QUEUES and is_reserved(to)):
             yield Waiting(queue, to, count, f"{RECIPIENT}={to}", agents.absence(queue, to))
 
 

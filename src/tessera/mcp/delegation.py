@@ -22,6 +22,7 @@ from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.library.briefing.untrusted import attributed
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
+from tessera.library.user_tasks.rounds import output_of
 from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Tell
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ class Delegation:
         progress = Progress(task_id, chain.status.value, chain.status not in _UNFINISHED)
         progress.reason = shortened(chain.reason or chain.last.cancel_reason or "", TEXT_CHARS_MAX)
         if done := [task for task in chain.tasks if task.state == "done"]:
-            _add_work(progress, _output(self.store, done[-1].task_id), offset)
+            _add_work(progress, output_of(self.store, done[-1].task_id), offset)
         if isinstance(chain.outcome, stored.Landed):
             progress.commit = chain.outcome.landed
             progress.pull_request = chain.outcome.pull_request
@@ -144,16 +145,11 @@ class Delegation:
 
 def chain_of(store: Tessera, task_id: str) -> chains.Chain[TaskView]:
     """Follow a task to its newest round. Raise `NotFound` if it cannot be read."""
-    records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(_output, store))
+    records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(output_of, store))
     chain = chains.follow(records, task_id)
     if chain is None:
         raise NotFound("this swarm has no task with this id, or retention has removed it")
     return chain
-
-
-def _output(store: Tessera, task_id: str) -> dict[str, Any]:
-    output = next((result.output for result in store.results(task_id) if result.ok), None)
-    return output if isinstance(output, dict) else {}
 
 
 def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:

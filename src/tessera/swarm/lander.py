@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import Lease
-from tessera.features.user_tasks.calls import CHECK_KIND
+from tessera.features.user_tasks.calls import CHECK_KIND, Change, call_in
 from tessera.library import Tessera
 from tessera.swarm.attestation.attester import Attester
 from tessera.swarm.forges.model import Forge
@@ -38,6 +39,14 @@ from tessera.worker.reports import Listener
 from tessera.worker.worker import survive_pauses
 
 RECONCILE_US: Final = 30 * SECOND_US
+
+
+class _Lane(NamedTuple):
+    """The parts that land branches in one target branch."""
+
+    pipeline: Pipeline
+    checker: Checker
+    repairs: Repairs
 
 
 @contextmanager
@@ -82,6 +91,76 @@ def create_worker(
         repository.create_target()
     batch_size = 1 if once else spec.landing.batch
     turns = Turns(spec, store, runtime, batch_size)
+    attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
+    lanes: dict[str | None, _Lane] = {}  # by the target of leads' changes; None is the swarm's own
+    opening = threading.Lock()
+
+    def lane_of(change: Change | None) -> _Lane:
+        target = change.target if change else None
+        with opening:
+            if target not in lanes:
+                own = repository.toward(change)
+                lanes[target] = _lane(spec, store, own, turns, attester, say, runtime, forge, quiet=quiet)
+            return lanes[target]
+
+    if not spec.addresses:
+        lane_of(None)
+    worker = Worker(
+        [tasks.define_queue_for(store, queue) for queue in spec.queues],
+        store,
+        name=spec.name,
+        parallel=batch_size,
+        addresses=spec.addresses,
+        listener=listener,
+        wait_seconds=0,  # a waiting claim could succeed while another lander is at work
+        poll_seconds=POLL_SECONDS,
+        runtime=runtime,
+    )
+
+    @worker.handles()
+    def land(lease: Lease, context: Context) -> Any:
+        turns.claimed()
+        with recording.attempt(context, known_secrets.of_worker(spec, runtime)):
+            if lease.kind == CHECK_KIND:
+                return called_checks.run(repository, lane_of(None).checker, context, say)
+            change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None
+            has_reviewer = spec.review.program or spec.review.command
+            return (has_reviewer and workflow_budget.pause(context)) or lane_of(change).pipeline(
+                lease, context
+            )
+
+    reconcile_at_us = 0
+
+    async def may_claim() -> float:
+        nonlocal reconcile_at_us
+        if runtime.elapsed_us() >= reconcile_at_us:
+            reconcile_at_us = runtime.elapsed_us() + RECONCILE_US
+            with suppress(GitError, GitKilled, OSError, TesseraError):  # landings report such problems
+                await asyncio.to_thread(sharing.reconcile, store, repository, spec.queues)
+        if attester.is_due:
+            await asyncio.to_thread(attester.retry)
+        for lane in lanes.copy().values():
+            if lane.repairs.is_due:
+                await asyncio.to_thread(lane.repairs.recall)
+        return await turns.may_claim()
+
+    survive_pauses(worker)
+    worker.ask_before_claims(may_claim)
+    return worker
+
+
+def _lane(
+    spec: WorkerSpec,
+    store: Tessera,
+    repository: Repository,
+    turns: Turns,
+    attester: Attester,
+    say: Callable[[str], object],
+    runtime: Runtime,
+    forge: Forge | None,
+    *,
+    quiet: bool,
+) -> _Lane:
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
     checker = Checker(repository, workspaces, None if quiet else say)
     destination = destinations.for_repository(repository, say)
@@ -109,42 +188,5 @@ def create_worker(
     else:
         stages += [partial(substance.hold, repository), review]
         target = MergeQueue(repository, checker, destination, turns, hold, say, runtime)
-    attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
     pipeline = Pipeline(repository, stages, target, say, attester.record, hold, quiet=quiet)
-    worker = Worker(
-        [tasks.define_queue_for(store, queue) for queue in spec.queues],
-        store,
-        name=spec.name,
-        parallel=batch_size,
-        listener=listener,
-        wait_seconds=0,  # a waiting claim could succeed while another lander is at work
-        poll_seconds=POLL_SECONDS,
-        runtime=runtime,
-    )
-
-    @worker.handles()
-    def land(lease: Lease, context: Context) -> Any:
-        turns.claimed()
-        with recording.attempt(context, known_secrets.of_worker(spec, runtime)):
-            if lease.kind == CHECK_KIND:
-                return called_checks.run(repository, checker, context, say)
-            has_reviewer = spec.review.program or spec.review.command
-            return (has_reviewer and workflow_budget.pause(context)) or pipeline(lease, context)
-
-    reconcile_at_us = 0
-
-    async def may_claim() -> float:
-        nonlocal reconcile_at_us
-        if runtime.elapsed_us() >= reconcile_at_us:
-            reconcile_at_us = runtime.elapsed_us() + RECONCILE_US
-            with suppress(GitError, GitKilled, OSError, TesseraError):  # landings report such problems
-                await asyncio.to_thread(sharing.reconcile, store, repository, spec.queues)
-        if attester.is_due:
-            await asyncio.to_thread(attester.retry)
-        if repairs.is_due:
-            await asyncio.to_thread(repairs.recall)
-        return await turns.may_claim()
-
-    survive_pauses(worker)
-    worker.ask_before_claims(may_claim)
-    return worker
+    return _Lane(pipeline, checker, repairs)

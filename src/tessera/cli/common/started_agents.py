@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def resume(store: Tessera) -> None:
     """Start the repository's supervisor if it has tasks, because their lead may have exited."""
     from tessera.agent_programs import marker_in
-    from tessera.features.user_tasks.names import TEAM_QUEUE
+    from tessera.features.user_tasks.names import TEAM_QUEUES
     from tessera.team.started.launching import launch
     from tessera.team.started.records import Records, Start
 
@@ -28,8 +28,8 @@ def resume(store: Tessera) -> None:
         records = Records(repository) if repository else None
         if not (records and records.consent()) or records.running():
             return
-        counts = store.backlog(TEAM_QUEUE)
+        has_work = any(counts.ready or counts.leased for counts in map(store.backlog, TEAM_QUEUES))
         # An agent's command may run in its sandbox, so its MCP server starts the supervisor instead.
-        may_start = (counts.ready or counts.leased) and not marker_in(os.environ)
+        may_start = has_work and not marker_in(os.environ)
         if may_start and (problem := launch(Start(), Path.cwd(), os.environ).problem):
             click.echo(f"warning: no agent continues the work: {problem}", err=True)

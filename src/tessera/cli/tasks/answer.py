@@ -67,6 +67,7 @@ def answer(
         if given:
             decision = click.Choice(get_args(Decision)).convert(answers.text_or_json(given[0]), None, None)
             emit(reviews.decide(store, pending, decision, worker=worker, **verdict))
+            started_agents.resume(store)
         else:
             emit(pending, wire=views.document(pending))
     elif given:

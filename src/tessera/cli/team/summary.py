@@ -12,7 +12,7 @@ import click
 from tessera.core.errors import NotFound
 from tessera.core.text.money import amount_text
 from tessera.core.text.safe_text import one_line
-from tessera.features.user_tasks.names import TEAM_QUEUE
+from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.library import Tessera
 from tessera.swarm.config import FILE, Agents, Swarm
 from tessera.swarm.git import state_directory
@@ -51,11 +51,9 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
 
 def consequences(swarm: Swarm, files: list[Path], changed: list[str]) -> Rows:
     """Describe what the user agrees to besides the settings, and the `files` that the set-up edits."""
-    landing = swarm.landing
-    pushed = f", and pushed to {landing.push}" if landing.push else ""
     return {
         "privacy": "the providers of these programs see your files, including uncommitted ones",
-        "changes": f"are committed to {landing.into or 'your current branch'}{pushed}",
+        "changes": f"are committed to {swarm.landing.into or 'your current branch'}, and not pushed",
         "lifetime": "work continues after you close the terminal, until `tessera down`",
         "edits": ", ".join(map(_short, files)),
         "changed": ", ".join(changed) and f"{', '.join(changed)} in {FILE}, since you last agreed",
@@ -71,8 +69,11 @@ def state(records: Records, store: Tessera) -> Rows:
     }
     with suppress(NotFound):  # no agent has been started yet
         tasks = store.backlog(TEAM_QUEUE)
+        landings = store.backlog(TEAM_LANDINGS)
         used = spent_on(store, TEAM_QUEUE, f"{store.counts().as_of[:10]}T00:00:00Z")
         rows["tasks"] = f"{tasks.leased} running, {tasks.ready + tasks.waiting + tasks.parked} waiting"
+        if unlanded := landings.leased + landings.ready + landings.parked:
+            rows["tasks"] += f", {unlanded} not landed yet"
         rows["today"] = f"{used.dollars}, {used.tokens:,} tokens"
     return rows | {"log": _short(records.log) if records.log.exists() else ""}
 

@@ -32,6 +32,16 @@ class Snapshot(Struct, frozen=True):
     omitted: tuple[str, ...]  # the uncommitted files that are left out, each with the reason
 
 
+class Change(Struct, frozen=True, omit_defaults=True):
+    """Where and how the work of a task lands, if a lead has delegated it as a change."""
+
+    target: str  # the branch that the lead had checked out
+    lander: str = ""  # the recipient of its landings, which also stands for its reviewer
+    needs_approval: bool = False  # from the user, before it lands
+    subdirectory: str = "."  # in which the lead works
+    missing: tuple[str, ...] = ()  # the lead's uncommitted files
+
+
 class Call(Struct, frozen=True, omit_defaults=True):
     """How a call differs from an ordinary task."""
 
@@ -41,6 +51,13 @@ class Call(Struct, frozen=True, omit_defaults=True):
     prompts: tuple[str, ...] = ()  # of those calls, in case the conversation is not available
     summary: str = ""  # the first one's answer, for the commit message
     snapshot: Snapshot | None = None  # set if `after` is a commit of a lead's uncommitted files
+    change: Change | None = None
+    runs_after_failures: bool = False  # of its dependencies
+
+    @property
+    def has_lead(self) -> bool:
+        """True if a lead has started an agent for this task."""
+        return bool(self.snapshot or self.change)
 
 
 def call_in(brief: Any) -> Call:

@@ -18,6 +18,8 @@ LANDING_QUEUE_SUFFIX: Final = ".landing"
 POLLING_QUEUE_SUFFIX: Final = ".forge"
 LIMITS_QUEUE: Final = "agent-limits"  # has the questions about budgets, and the pauses of accounts
 TEAM_QUEUE: Final = "team-agents"  # has the tasks for which leads start agents
+TEAM_LANDINGS: Final = TEAM_QUEUE + LANDING_QUEUE_SUFFIX
+TEAM_QUEUES: Final = (TEAM_QUEUE, TEAM_LANDINGS)
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.
 JOIN_KIND: Final = "tessera.join"
 REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for a cancellation

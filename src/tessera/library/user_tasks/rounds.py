@@ -13,23 +13,25 @@ from typing import TYPE_CHECKING, Any, Final
 from tessera.core.errors import InvalidState
 from tessera.core.task_addresses import recipient_of
 from tessera.features.queue.models import TaskView
-from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.calls import CALL_KIND, call_in
+from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.names import (
     CONTINUED,
     LANDING_QUEUE_SUFFIX,
     RETURNED,
-    TEAM_QUEUE,
     WORK_FIELDS,
     Cause,
     derived_id,
 )
 from tessera.features.user_tasks.related_tasks import steps_of
+from tessera.features.user_tasks.stored import Landed, outcome_in
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
 UNFINISHED: Final = ("ready", "leased", "waiting")
 UNKNOWN_COMMIT: Final = "0" * 40  # the worker uses the tip of the branch, if there is a branch
+AUTHOR: Final = "author"  # in the output of a lead's change: the recipient that stands for its agent
 _WORK: Final = (*WORK_FIELDS, "failed")
 
 
@@ -87,7 +89,7 @@ class Round:
 
     def output(self, task: TaskView) -> dict[str, Any]:
         """Read the fields of a task's output. Empty unless the task is done."""
-        return _fields(next((each.output for each in self.store.results(task.task_id) if each.ok), None))
+        return output_of(self.store, task.task_id)
 
     def unlanded_work(self) -> dict[str, Any]:
         """Return the branch and commit that the agent finished or was given, unless they have landed."""
@@ -95,10 +97,12 @@ class Round:
         has_work = work.get("branch") and not self.output(self.last).get("landed")
         return {name: work[name] for name in _WORK if has_work and name in work}
 
-    def start_next(self, cause: Cause, why: str, work: dict[str, Any], **changes: Any) -> Round:
+    def start_next(
+        self, cause: Cause, why: str, work: dict[str, Any], *, title: str = "", to: str = "", **changes: Any
+    ) -> Round:
         """Start a round that continues from `work`, end this one, and return the new one.
 
-        `changes` replace fields of the task's input.
+        `title` replaces the task's title, `to` its recipient, and `changes` fields of its input.
         """
         store = self.store
         task = self.task
@@ -120,6 +124,10 @@ class Round:
         locks = next((each.alone for each in held), recorded.get("alone", []))
         returned = {"branch": "", "commit": UNKNOWN_COMMIT, **work, "why": why, "alone": locks}
         returned["requests"] = [*self.returned.get("requests", ()), *([why] if cause is Cause.REDO else ())]
+        routing = addressing(task, self.output(task))
+        if to:
+            routing["recipient"] = to
+            returned["is_moved"] = True
         causes = [*self.returned.get("causes", ()), cause.value]
         # The new round comes first, so that dependents never see the task as cancelled.
         task_id = store.enqueue(
@@ -131,9 +139,9 @@ class Round:
             | changes
             | {RETURNED: returned | {"times": times + 1, "task": self.original_id, "causes": causes}},
             task_id=derived_id(f"again{times + 1}", self.original_id),
-            title=store.handover(task.task_id).title,
+            title=title or store.handover(task.task_id).title,
             alone=locks,
-            **addressing(task),
+            **routing,
         )
         started = Round.newest(store, task_id)
         started.end_earlier()
@@ -149,9 +157,24 @@ class Round:
                     self.store.dismiss_tasks([task.task_id])
 
 
-def addressing(task: TaskView) -> dict[str, Any]:
-    """Return the arguments of `enqueue` that give a task's next round to the agents that its lead chose."""
-    return {"recipient": recipient_of(task.labels)} if task.queue == TEAM_QUEUE else {}
+def addressing(task: TaskView, output: dict[str, Any]) -> dict[str, Any]:
+    """Return the arguments of `enqueue` that keep a lead's task with its agent, and behind earlier tasks."""
+    if not call_in(task.brief).has_lead:
+        return {}
+    earlier = [] if task.state == "done" else task.depends_on
+    return {"recipient": output.get(AUTHOR) or recipient_of(task.labels), "depends_on": earlier}
+
+
+def landed_rounds(store: Tessera, chain: Chain[TaskView]) -> list[tuple[TaskView, Landed]]:
+    """Return each landing of a task that has added a commit, oldest first. A follow-up adds another."""
+    done = (each for each in chain.landings if each.state == "done")
+    outcomes = ((each, outcome_in(output_of(store, each.task_id))) for each in done)
+    return [(landing, outcome) for landing, outcome in outcomes if isinstance(outcome, Landed)]
+
+
+def output_of(store: Tessera, task_id: str) -> dict[str, Any]:
+    """Read the fields of a task's output. Empty unless the task is done."""
+    return _fields(next((each.output for each in store.results(task_id) if each.ok), None))
 
 
 def _fields(document: Any) -> dict[str, Any]:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import shutil
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
+from tessera.features.user_tasks.calls import Change
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import FILE, Forge, Landing, forge_of, uses_pull_requests
 from tessera.swarm.forges import tokens
@@ -69,6 +73,19 @@ class Repository:
         self.remote = Remote(checkout, clone, self.landing.push, self._forge) if self.landing.push else None
         self.lands_elsewhere = False  # True if this machine may have no merge queue for its finished work
         self._target = self.landing.into
+        self._without_target = f"restart with another branch as `into` under [landing] in {FILE}"
+
+    def toward(self, change: Change | None) -> Repository:
+        """Return the repository as a lead's `change` sees it, with its own target and no remote."""
+        if change is None:
+            return self
+        local = copy.copy(self)
+        local.landing = replace(self.landing, into=change.target, push=None, force=False, tick=False)
+        local.remote = None
+        local.uses_pull_requests = False
+        local._target = change.target
+        local._without_target = "cancel the task"
+        return local
 
     @property
     def target(self) -> str:
@@ -109,8 +126,8 @@ class Repository:
         except InvalidRequest:
             raise Blocked(
                 Kind.SETUP,
-                f"the target branch {self.target} no longer exists in {self.root}. Restore it, or restart"
-                f" with another branch as `into` under [landing] in {FILE}",
+                f"the target branch {self.target} no longer exists in {self.root}. Restore it, or"
+                f" {self._without_target}",
             ) from None
         self.clone.import_commit(commit)
         return commit

@@ -10,6 +10,7 @@ from typing import Any, Final
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import acceptance
+from tessera.features.user_tasks.calls import call_in
 from tessera.library import Tessera
 from tessera.swarm.lifecycle import resolution, tasks
 from tessera.swarm.lifecycle.outcomes import Accepted, NeedsApproval, Refused
@@ -35,10 +36,12 @@ def is_exempt(store: Tessera, task: TaskView, *, has_diff: bool = False) -> bool
     """Return True if `task` need not deliver anything.
 
     That holds for a report, if subtasks did the work, and if the agent's exit decides and no round had
-    a diff.
+    a diff. It also holds for a lead's change without a diff, because the lead is told so.
     """
     brief, returned = split_brief(task.brief)
     if isinstance(brief, dict) and brief.get(acceptance.REPORT) is True:
+        return True
+    if call_in(brief).change and not has_diff:
         return True
     saved = store.handover(task.task_id).checkpoint
     had_diff = has_diff or (returned and returned.branch)

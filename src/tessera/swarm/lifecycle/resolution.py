@@ -12,9 +12,10 @@ from typing import Final
 
 from tessera.features.queue.models import Lease, Outcome, TaskView
 from tessera.features.user_tasks import stored
-from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.features.user_tasks.chains import Status
 from tessera.library import Tessera
+from tessera.library.user_tasks.rounds import landed_rounds
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import stored_output
 from tessera.swarm.plans import JOIN_KIND
@@ -87,6 +88,9 @@ def resolve(store: Tessera, task_id: str) -> Dependency | None:
     failure = (
         (_LANDING_FAILURES if chain.landing else _FAILURES)[chain.last.state] if state is State.FAILED else ""
     )
+    if state is State.DONE and call_in(chain.tasks[-1].brief).change and not landed_rounds(store, chain):
+        state = State.FAILED
+        failure = "changed nothing"
     return Dependency(
         task_id, state, chain.tasks[-1], chain.landing, failure, chain.outcome, chain.has_expired
     )

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -24,6 +24,7 @@ from tessera.features.user_tasks.names import derived_id
 from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.library import Tessera
+from tessera.library.user_tasks.rounds import addressing, output_of
 from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle.work import RETURNED, Cause, Returned, split_brief, stored_output
 from tessera.worker import Context
@@ -56,6 +57,8 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
     Call this before submitting the agent's result, so that a crash cannot leave the branch unmerged. `locks`
     names the exclusive locks that an agent must hold if the branch is returned to it for fixes.
     """
+    change = call_in(store.task(task_id).brief).change if queue == names.TEAM_QUEUE else None
+    addressed: dict[str, Any] = {"recipient": change.lander} if change else {}
     store.enqueue(
         queue=queue_for(queue),
         kind=KIND,
@@ -63,6 +66,7 @@ def enqueue_landing(store: Tessera, queue: str, task_id: str, title: str, locks:
         task_id=landing_id(task_id),
         depends_on=[task_id],
         title=f"{TITLE_PREFIX}{title}"[:TITLE_CHARS_MAX],
+        **addressed,
     )
 
 
@@ -96,6 +100,7 @@ def send_back(store: Tessera, task: TaskView, returned: Returned, title: str, lo
         task_id=derived_id(f"again{returned.times}", returned.task),
         title=title,
         alone=list(locks),
+        **addressing(task, output_of(store, task.task_id)),
     )
 
 

@@ -57,6 +57,7 @@ class Returned(Work, frozen=True, omit_defaults=True):
     pull_request: Record | None = None
     failed: tuple[CommitId, ...] = ()  # the commits of earlier rounds that failed the check or CI
     requests: tuple[str, ...] = ()  # the `why` of each redo, which also applies to later rounds
+    is_moved: bool = False  # to another agent, which starts its own conversation
 
     @property
     def cause(self) -> str:

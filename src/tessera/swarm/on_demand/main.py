@@ -24,7 +24,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.on_demand import snapshots
+from tessera.swarm.on_demand import changes, snapshots
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes, progress
@@ -70,8 +70,10 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     root = Path(consent.root)
     if not records.running():
         _require_permission(records, root)
-    if not request.takes_snapshot:
+    if request.worktree is None:
         return Started()
+    if request.worktree == "change":
+        return Started(call=changes.describe(Path.cwd(), swarm.landing, consent.created))
     repository = Repository(root, runtime, swarm.landing, forge=swarm.forge, prunes=True)
     secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
     return Started(call=snapshots.take(repository, Path.cwd(), secrets, consent.created))
@@ -131,7 +133,7 @@ def _run(records: Records, signals: Signals, say: Callable[[str], object], runti
         try:
             while not (run.is_idle or signals.stop.is_set()):
                 is_replaced = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
-                if is_replaced or (signals.finish and not run.has_workers):
+                if is_replaced or (signals.finish and run.has_finished):
                     return False
                 if consents.approved(records)[1] != run.settings:
                     return not signals.finish

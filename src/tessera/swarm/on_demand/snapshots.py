@@ -6,7 +6,7 @@ import os
 import re
 import stat
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -23,7 +23,7 @@ from tessera.swarm.git.command import joined
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.processes.known_secrets import is_env_file
 
-OMITTED_SHOWN_MAX: Final = 20
+NAMES_SHOWN_MAX: Final = 20
 _STATUS_CHARS: Final = 3  # before each path that `git status` prints
 _DELETED: Final = re.compile("D |[^DU]D")  # unlike a conflict about a deletion, which leaves a file
 _ONE_FLUSH: Final = "core.fsyncMethod=batch"  # instead of one for each file
@@ -41,26 +41,41 @@ def take(repository: Repository, directory: Path, secrets: Iterable[str], own_se
     clone = repository.clone
     head = checkout.git.text("rev-parse", "HEAD")
     clone.import_commit(head)
-    options = ("--porcelain", "-z", "--untracked-files=all", "--no-renames")
-    entries = checkout.git.fields("--no-optional-locks", "status", *options)
+    entries = uncommitted(checkout)
     # Whatever is now at a deleted path may be ignored, or behind a link. If it counts, it has its own entry.
-    deleted = {entry[_STATUS_CHARS:] for entry in entries if _DELETED.match(entry)}
-    statuses = {each[_STATUS_CHARS:]: each[:2] for each in entries if not _DELETED.match(each)}
+    deleted = {path for status, path in entries if _DELETED.match(status)}
+    statuses = {path: status for status, path in entries if not _DELETED.match(status)}
     judge = _Judge(repository, checkout.root, head, Redactor(secrets))
     omitted = {path: reason for path in statuses if (reason := judge.objection(path, statuses[path]))}
-    if statuses.get(FILE) == "??" and content_of(checkout.root / FILE) == own_settings.encode():
+    if has_own_settings(checkout, statuses, own_settings):
         omitted[FILE] = "written by Tessera"
     written = statuses.keys() - omitted.keys()
     deleted -= omitted.keys()
     included = written | deleted
     commit = _commit(repository, checkout.root, head, deleted, written) if included else head
     clone.git.run("update-ref", SNAPSHOT_REFS + commit, commit)
-    names = [f"{_printable(path)} ({reason})" for path, reason in omitted.items()]
-    if len(names) > OMITTED_SHOWN_MAX:
-        names[OMITTED_SHOWN_MAX:] = [f"{len(names) - OMITTED_SHOWN_MAX:,} more"]
+    names = abridged([f"{printable(path)} ({reason})" for path, reason in omitted.items()])
     subdirectory = os.path.relpath(directory, checkout.root)
-    snapshot = Snapshot(_printable(checkout.root), _printable(subdirectory), len(included), tuple(names))
+    snapshot = Snapshot(printable(checkout.root), printable(subdirectory), len(included), names)
     return Call(is_read_only=True, after={"base": head, "commit": commit}, snapshot=snapshot)
+
+
+def uncommitted(checkout: Checkout) -> list[tuple[str, str]]:
+    """Return git's two letters of status, and the path, for each uncommitted or new file."""
+    options = ("--porcelain", "-z", "--untracked-files=all", "--no-renames")
+    entries = checkout.git.fields("--no-optional-locks", "status", *options)
+    return [(entry[:2], entry[_STATUS_CHARS:]) for entry in entries]
+
+
+def has_own_settings(checkout: Checkout, statuses: Mapping[str, str], own_settings: str) -> bool:
+    """Return True if the checkout has an untracked `swarm.toml` that is as Tessera wrote it."""
+    return statuses.get(FILE) == "??" and content_of(checkout.root / FILE) == own_settings.encode()
+
+
+def abridged(names: list[str]) -> tuple[str, ...]:
+    """Return the first names, followed by the number of the others."""
+    more = len(names) - NAMES_SHOWN_MAX
+    return (*names[:NAMES_SHOWN_MAX], f"{more:,} more") if more > 0 else tuple(names)
 
 
 class _Judge:
@@ -119,5 +134,6 @@ def _commit(repository: Repository, root: Path, head: str, deleted: set[str], wr
         return git.text("commit-tree", "--no-gpg-sign", "-p", head, "-m", "Uncommitted changes", tree)
 
 
-def _printable(path: str | Path) -> str:
+def printable(path: str | Path) -> str:
+    """Return a path as valid Unicode."""
     return os.fsencode(path).decode(errors="replace")

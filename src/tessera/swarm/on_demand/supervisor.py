@@ -17,19 +17,17 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.core.task_addresses import recipient_of
-from tessera.features.user_tasks.names import TEAM_QUEUE
+from tessera.features.user_tasks.names import TEAM_LANDINGS
 from tessera.library import Tessera
-from tessera.swarm import blockers
-from tessera.swarm.config import Agents, Swarm
+from tessera.swarm.config import Agents
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import other_clones
-from tessera.swarm.lifecycle.listing import find_all
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import leftovers, parts, validation
 from tessera.swarm.supervisor.processes import stop_all, supervised_worker
-from tessera.swarm.supervisor.team_service import TeamService
+from tessera.swarm.supervisor.team_service import TeamService, only_for_team, unblocked
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.team.started.records import Records
 
@@ -61,8 +59,9 @@ class OnDemand:
         self._repository = Repository(root, runtime, swarm.landing, say, swarm.forge)
         self._workspaces = Workspaces.open(self._repository, swarm.workspace, swarm.sandbox, say)
         self._service = TeamService(records, consent, runtime, is_on_demand=True)
-        specs = self._service.join(store, swarm, parts.agent_specs(_only_for_team(swarm), root))
+        specs = self._service.join(store, swarm, parts.agent_specs(only_for_team(swarm), root))
         self._specs = [replace(spec, poll_seconds=POLL_SECONDS) for spec in specs if spec.addresses]
+        self._lander = self._service.lander(swarm)
         self._processes: dict[str, SupervisedProcess] = {}  # by the worker's name
         self._broken: dict[str, tuple[str, int]] = {}  # the reason, and when to try again
         self._busy_at_us = runtime.elapsed_us()
@@ -77,13 +76,14 @@ class OnDemand:
         return not self._is_working and idle_us >= IDLE_SECONDS * SECOND_US
 
     @property
-    def has_workers(self) -> bool:
-        """True if any worker is running."""
-        return any(process.is_running for process in self._processes.values())
+    def has_finished(self) -> bool:
+        """True if no agent is running, and no change can land."""
+        has_agents = any(process.is_running for process in self._agent_workers())
+        return not (has_agents or self._service.has_work(self._store, [TEAM_LANDINGS]))
 
     def finish(self) -> None:
-        """Let the running tasks end, and start no others."""
-        for process in () if self._is_finishing else self._processes.values():
+        """Let the running tasks end and land, and start no others."""
+        for process in () if self._is_finishing else self._agent_workers():
             process.finish()
         self._is_finishing = True
 
@@ -95,8 +95,8 @@ class OnDemand:
         except (Unavailable, RateLimited, GitError) as error:
             self._say(f"retrying: {error}")
             return
-        for spec in self._specs:
-            if not self._is_finishing and spec.name not in self._broken and wanted & {*spec.addresses}:
+        for spec in (self._lander,) if self._is_finishing else (self._lander, *self._specs):
+            if spec.name not in self._broken and wanted & {*spec.addresses}:
                 self._start(spec)
 
     def look(self) -> set[str | None]:
@@ -105,13 +105,12 @@ class OnDemand:
         broken = {name: reason for name, (reason, _) in self._broken.items()}
         self._broken = {name: each for name, each in self._broken.items() if each[1] > now_us}
         available = self._service.report(self._store, broken)
-        ready = find_all(self._store, TEAM_QUEUE, state="ready")
+        ready = self._service.tasks(self._store, "ready")
         tasks = [task for task in ready if recipient_of(task.labels) in available]
-        running = find_all(self._store, TEAM_QUEUE, state="leased")
+        running = self._service.tasks(self._store, "leased")
         tasks += (task for task in running if self._is_own(task.worker or ""))
         self._is_working = any(task.state == "leased" for task in tasks)
-        blocked = {asked.task_id for asked in blockers.open_questions(self._store, TEAM_QUEUE)}
-        if any(task.task_id not in blocked for task in tasks):
+        if any(unblocked(self._store, tasks)):
             self._busy_at_us = now_us
         return {recipient_of(task.labels) for task in tasks}
 
@@ -123,10 +122,12 @@ class OnDemand:
             self._service.release_snapshots(self._store, self._repository)
             self._repository.branches.collect_garbage()
 
+    def _agent_workers(self) -> list[SupervisedProcess]:
+        return [process for name, process in self._processes.items() if name != self._lander.name]
+
     def _start(self, spec: WorkerSpec) -> None:
         if spec.name not in self._processes:
-            assert spec.agents is not None
-            if problem := self._problem_of(spec.agents):
+            if problem := spec.agents and self._problem_of(spec.agents):
                 self._set_aside(spec.name, problem)
                 return
             # A worker does not start if it lacks a program whose conversations it may have to continue.
@@ -160,19 +161,3 @@ class OnDemand:
     def _clean_up(self, has_exited: Callable[[str], bool]) -> None:
         leftovers.collect(self._store, self._repository, self._workspaces)
         leftovers.release_leases(self._store, has_exited)
-
-
-def _only_for_team(swarm: Swarm) -> Swarm:
-    """Return settings whose agents take no other tasks. No single task may exceed a day's budget."""
-    budget = swarm.budgets[TEAM_QUEUE]
-    blocks = (
-        replace(
-            block,
-            queue=None,
-            queues=(TEAM_QUEUE,),
-            task_usd=block.task_usd or budget.day_usd,
-            task_tokens=block.task_tokens or budget.day_tokens,
-        )
-        for block in swarm.agents
-    )
-    return replace(swarm, agents=tuple(blocks))

@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
+from tessera.features.user_tasks.calls import Change, call_in
 from tessera.features.user_tasks.reviews.verdicts import review_in
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
     from tessera.library import Tessera
+    from tessera.swarm.config import Review
     from tessera.swarm.landing.candidate import Candidate
     from tessera.swarm.landing.destinations import Destination
     from tessera.swarm.landing.pipeline import Stage
     from tessera.swarm.lifecycle.outcomes import Outcome
     from tessera.swarm.spec import WorkerSpec
     from tessera.swarm.workspace.workspaces import Workspaces
+
+_OF_BLOCK: Final = ("program", "command", "model", "account", "task_usd", "task_tokens")
 
 
 def review_stage(
@@ -32,17 +38,28 @@ def review_stage(
     A review that has already begun is enforced even if this worker has no such section. Otherwise a worker
     with different settings could merge a commit that a person has rejected.
     """
-    loaded: list[Stage] = []
+    loaded: dict[Review, Stage] = {}
     loading = threading.Lock()
 
     def stage(candidate: Candidate) -> Outcome | None:
-        if not (spec.review.person or spec.review.agent or review_in(candidate.context.handover.checkpoint)):
+        settings = _settings(spec, call_in(candidate.task.brief).change)
+        if not (settings.person or settings.agent or review_in(candidate.context.handover.checkpoint)):
             return None
         with loading:
-            if not loaded:
+            if settings not in loaded:
                 from tessera.swarm.review.stage import ReviewStage
 
-                loaded.append(ReviewStage(spec, store, workspaces, destination, say, runtime))
-        return loaded[0](candidate)
+                own = replace(spec, review=settings)
+                loaded[settings] = ReviewStage(own, store, workspaces, destination, say, runtime)
+        return loaded[settings](candidate)
 
     return stage
+
+
+def _settings(spec: WorkerSpec, change: Change | None) -> Review:
+    """Return `[review]`, with what a lead has added for its change. A lead can take nothing away."""
+    if change is None:
+        return spec.review
+    block = None if spec.review.agent else spec.reviewers.get(change.lander)
+    chosen = {name: getattr(block, name) for name in _OF_BLOCK} if block else {}
+    return replace(spec.review, person=spec.review.person or change.needs_approval, **chosen)

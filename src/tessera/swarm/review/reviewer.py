@@ -10,6 +10,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.times.timestamps import rfc3339
+from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.reviews.verdicts import Verdict
 from tessera.library import Tessera
 from tessera.swarm import untrusted_files
@@ -138,12 +139,15 @@ class Reviewer:
         if preview.diff.limited(prompt.DIFF_CHARS_MAX).truncation:
             untrusted_files.remove(worktree.path, prompt.DIFF_FILE)
             untrusted_files.write(worktree.path, prompt.DIFF_FILE, prompt.numbered(preview.diff).encode())
-        brief = split_brief(candidate.task.brief)[0]
-        returns = (
-            split_brief(task.brief)[1] for task in tasks.lineage_of(candidate.context.store, candidate.task)
-        )
+        store = candidate.context.store
+        brief, returned = split_brief(candidate.task.brief)
+        lineage = tasks.lineage_of(store, candidate.task)
+        returns = (split_brief(task.brief)[1] for task in lineage)
         reviewed = [each for each in returns if each and {*each.causes[-1:]} & {Cause.PERSON, Cause.REVIEWER}]
-        comments = [note.text for note in issue_messages.received(candidate.context.store, candidate.task)]
+        comments = [note.text for note in issue_messages.received(store, candidate.task)]
+        if call_in(brief).change:  # its lead may have corrected the task
+            messages = issue_messages.all_messages(store, (task.task_id for task in lineage))
+            comments = [*(note.text for note in messages), *(returned.requests if returned else ())]
         return prompt.first(
             review_id,
             preview.review,

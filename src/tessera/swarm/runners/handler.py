@@ -16,10 +16,12 @@ from tessera.core.errors import NotFound, StaleLease, TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
+from tessera.core.task_addresses import reserved_address, team_of
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.queue.limits.models import Budget
 from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
+from tessera.library.user_tasks.rounds import AUTHOR
 from tessera.library.user_tasks.usage import used_by
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
@@ -431,10 +433,17 @@ class TaskHandler(ABC):
             return _reopen(context, saved)
         lease = context.lease
         if lease.kind != CALL_KIND:
-            return results.output(self._repository, context, saved, lands=self._settings.spec.lands)
+            output = results.output(self._repository, context, saved, lands=self._settings.spec.lands)
+            return output | ({AUTHOR: self._address_of(saved)} if call_in(lease.brief).change else {})
         used = used_by(context.store, lease.task_id)
         extra = {"task": lease.task_id, "cost_usd": used.usd, "unpriced": used.unpriced}
         return results.output(self._repository, context, saved, lands=False) | extra
+
+    def _address_of(self, saved: Checkpoint) -> str:
+        """Return the recipient for the repairs of a change. Another block's agent may have written it."""
+        own = self._settings.spec.addresses[0]
+        block = self._block_of(saved)
+        return own if block == self._block else reserved_address(block.executable, team_of(own))
 
 
 def _will_continue(context: Context, saved: Checkpoint) -> bool:

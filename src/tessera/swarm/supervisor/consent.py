@@ -62,7 +62,12 @@ def renewed(earlier: Consent | None, root: Path, swarm: Swarm) -> Consent:
     is_copy = known.root != str(root) and Path(known.root).exists()  # a moved repository keeps its tasks
     team = place if is_copy else known.team
     return replace(
-        known, root=str(root), team=team, settings=msgspec.to_builtins(swarm), agents=startable(swarm)
+        known,
+        root=str(root),
+        team=team,
+        settings=msgspec.to_builtins(swarm),
+        agents=startable(swarm),
+        reviewer=swarm.review.agent.executable if swarm.review.agent else "",
     )
 
 

@@ -6,38 +6,35 @@ One process at a time does so: the supervisor that was started on demand, or the
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.errors import Forbidden, NotFound
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
-from tessera.core.task_addresses import recipient_of
-from tessera.core.times.timestamps import rfc3339
+from tessera.core.task_addresses import recipient_of, team_of
 from tessera.features.triage.models import FoundTask
-from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUE
+from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
 from tessera.library import Tessera
 from tessera.library.user_tasks.rounds import UNFINISHED
-from tessera.mcp.delegation import ask_user
 from tessera.swarm import blockers
-from tessera.swarm.config import Swarm
+from tessera.swarm.config import Agents, Provenance, Swarm
 from tessera.swarm.git.clone import SNAPSHOT_REFS
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.listing import find_all
 from tessera.swarm.lifecycle.other_clones import worker_name
-from tessera.swarm.runners.agent_limits import account_pauses
+from tessera.swarm.lifecycle.resolution import State
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.swarm.runners.launching.choices import choices_of
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
-from tessera.swarm.supervisor import processes
+from tessera.swarm.supervisor import parts, processes
 from tessera.swarm.supervisor.queues import define_queues
+from tessera.swarm.supervisor.team_obstacles import Obstacles, Route
 from tessera.team.started.records import ANY, Consent, Records, Supervisor
 from tessera.wake.reporting.presence import store_id, this_process
 
@@ -52,7 +49,7 @@ class TeamService:
         self._consent = consent
         self._runtime = runtime
         self._report = Supervisor(this_process(), is_on_demand)
-        self._specs: list[WorkerSpec] = []
+        self._routes: list[Route] = []
 
     def join(self, store: Tessera, swarm: Swarm, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
         """Return the settings of a swarm's agent workers, so that they also take the team's tasks."""
@@ -73,78 +70,94 @@ class TeamService:
                 budgets=spec.budgets | budgets,
             )
             joined.append(member if spec.agents.is_startable else spec)
-        self._specs = [spec for spec in joined if spec.addresses]
+        self._routes += (Route(to, spec.name, spec.agents) for spec in joined for to in spec.addresses)
         return joined
+
+    def lander(self, swarm: Swarm) -> WorkerSpec:
+        """Return the settings of the worker that reviews and lands the changes, in their leads' branches."""
+        consent = self._consent
+        root = Path(consent.root)
+        team = only_for_team(consents.with_budget(swarm))
+        reviewers: dict[str, Agents] = {}
+        for name, block in team.named_blocks.items():
+            for each in (name, block.executable, ANY) if block.is_startable else ():
+                reviewers.setdefault(consent.lander(each), replace(block, fallback=()))
+        spec = replace(
+            parts.lander_spec(team, root),
+            name=worker_name("team-landing", root),
+            forge=swarm.forge and replace(swarm.forge, pull_requests=None, issues=None),
+            provenance=Provenance(publish=False),
+            addresses=(consent.lander(), *reviewers),
+            reviewers=reviewers,
+        )
+        self._routes += (Route(to, spec.name, reviewers.get(to, swarm.review.agent)) for to in spec.addresses)
+        return spec
 
     def report(self, store: Tessera, broken: Mapping[str, str]) -> set[str]:
         """Tell the leads why agents do not start. Return the addresses whose tasks need no person to start.
 
         `broken` has the reason for each worker that cannot run.
         """
-        held = {**self._unanswered(store), **broken}
-        pauses = self._pauses(store)
+        found = Obstacles(store, broken, self._runtime.now_us())
         reasons: dict[str, list[str]] = {}
-        for spec in self._specs:
-            for address in spec.addresses:
-                reasons.setdefault(address, []).append(held.get(spec.name) or pauses.get(spec.name, ""))
+        for route in self._routes:
+            reasons.setdefault(route.address, []).append(found.for_person(route) or found.pause(route))
         obstacles = {address: each[0] if all(each) else "" for address, each in reasons.items()}
         self._report = replace(self._report, obstacles=obstacles)
         if self._records.supervisor() != self._report:
             with suppress(OSError):  # a full disk must not stop the agents
                 self._records.save(self._report)
-        return {address for spec in self._specs if spec.name not in held for address in spec.addresses}
+        return {route.address for route in self._routes if not found.for_person(route)}
 
-    def has_work(self, store: Tessera) -> bool:
+    def has_work(self, store: Tessera, queues: Sequence[str] = TEAM_QUEUES) -> bool:
         """Return True if a task of this repository is running, or can start without a person or a pause."""
         served = {address for address, obstacle in (self._report.obstacles or {}).items() if not obstacle}
-        blocked = {asked.task_id for asked in blockers.open_questions(store, TEAM_QUEUE)}
-        tasks = (task for task in self._tasks(store, "ready", "leased") if task.task_id not in blocked)
+        tasks = unblocked(store, self.tasks(store, "ready", "leased", queues=queues))
         return any(task.state == "leased" or recipient_of(task.labels) in served for task in tasks)
 
     def release_snapshots(self, store: Tessera, repository: Repository) -> None:
         """Let git collect the snapshots, unless a task is unfinished. Retries work for two more weeks."""
         git = repository.clone.git
-        if (refs := git.refs(SNAPSHOT_REFS)) and not any(self._tasks(store, *UNFINISHED)):
+        if (refs := git.refs(SNAPSHOT_REFS)) and not any(self.tasks(store, *UNFINISHED)):
             git.run("update-ref", "--stdin", stdin="".join(f"delete {ref}\n" for ref in refs).encode())
 
-    def _tasks(self, store: Tessera, *states: str) -> Iterator[FoundTask]:
-        """Return this repository's tasks in these states. Others may share the queue."""
-        tasks = (task for state in states for task in find_all(store, TEAM_QUEUE, state=state))
-        return (
-            task for task in tasks if (recipient_of(task.labels) or "").endswith(f"@{self._consent.team}")
+    def tasks(self, store: Tessera, *states: str, queues: Sequence[str] = TEAM_QUEUES) -> Iterator[FoundTask]:
+        """Return this repository's tasks and landings in these states. Others may share the queues."""
+        tasks = (task for queue in queues for state in states for task in find_all(store, queue, state=state))
+        return (task for task in tasks if team_of(recipient_of(task.labels) or "") == self._consent.team)
+
+
+def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]:
+    """Yield the tasks that wait neither for a person to fix a problem, nor for an earlier change to land."""
+    blocked = {asked.task_id for queue in TEAM_QUEUES for asked in blockers.open_questions(store, queue)}
+    for task in tasks:
+        was_postponed = task.queue == TEAM_QUEUE and task.attempts > 0
+        earlier = store.task(task.task_id).depends_on if was_postponed else ()
+        states = {each.state for task_id in earlier if (each := resolution.resolve(store, task_id))}
+        if task.task_id not in blocked and states.isdisjoint((State.LANDING, State.UNFINISHED)):
+            yield task
+
+
+def only_for_team(swarm: Swarm) -> Swarm:
+    """Return settings whose agents take no other tasks. No single task may exceed a day's budget."""
+    budget = swarm.budgets[TEAM_QUEUE]
+    blocks = (
+        replace(
+            block,
+            queue=None,
+            queues=(TEAM_QUEUE,),
+            task_usd=block.task_usd or budget.day_usd,
+            task_tokens=block.task_tokens or budget.day_tokens,
         )
-
-    def _unanswered(self, store: Tessera) -> dict[str, str]:
-        """Describe the questions about the budget and about repeated failures, by the worker that waits."""
-        found = {}
-        with suppress(Forbidden, NotFound):
-            for asked in blockers.all_open_questions(store, LIMITS_QUEUE):
-                for spec in self._specs:
-                    is_own = (asked.purpose, asked.asked_by) == ("failures", spec.name)
-                    if is_own or asked.subject.get("queue") == TEAM_QUEUE:
-                        found[spec.name] = f"{asked.question} {ask_user(asked.question_id)}"
-        return found
-
-    def _pauses(self, store: Tessera) -> dict[str, str]:
-        """Describe the usage limits and outages, by the worker that has no other account."""
-        found = {}
-        with suppress(Forbidden, NotFound):
-            pauses = account_pauses(store)
-            for spec in self._specs:
-                assert spec.agents is not None
-                end_us, reason = min(pauses.get(each.account, (0, "")) for each in choices_of(spec.agents))
-                if end_us > self._runtime.now_us():
-                    found[spec.name] = (
-                        f"{spec.agents.executable} is paused until {rfc3339(end_us)[:16]} UTC, and then"
-                        f" continues by itself. To get a result sooner, use another program. {reason}"
-                    )
-        return found
+        for block in swarm.agents
+    )
+    return replace(swarm, agents=tuple(blocks))
 
 
 def define_queue(store: Tessera) -> None:
     """Create the team's queue and its merge queue, unless they exist."""
     define_queues(store, [TEAM_QUEUE], backoff_base_seconds=RETRY_SECONDS)
-    define_queues(store, [landing_tasks.queue_for(TEAM_QUEUE)])
+    define_queues(store, [TEAM_LANDINGS])
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
-from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
+from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, TEAM_LANDINGS
 from tessera.library import Tessera
 from tessera.swarm import gates
 from tessera.swarm.blockers import Blocked
@@ -134,8 +134,9 @@ class RunningSwarm:
         self._drains = drain
         ends_by_itself = drain or bool(app and app.task)
         lander_spec = msgspec.structs.replace(parts.lander_spec(swarm, root), drains=ends_by_itself)
-        lander = supervised_worker(lander_spec, state, env, runtime)
-        self._processes = [*self._services(env), *self._agents, lander, *workflows]
+        lander_specs = [lander_spec, team.lander(swarm)] if team else [lander_spec]
+        landers = [supervised_worker(spec, state, env, runtime) for spec in lander_specs]
+        self._processes = [*self._services(env), *self._agents, *landers, *workflows]
         self._exited: set[str] = set()  # the names of processes that have not been cleaned up after
         self._other_clones: set[str] = set()
         self._maintain_at_us = self._news_at_us = 0
@@ -251,6 +252,7 @@ class RunningSwarm:
             finish
             and not any(process.is_running for process in self._agents)
             and not self._drain.is_landing()
+            and not (self._team and self._team.has_work(self._store, [TEAM_LANDINGS]))
         ):
             return True
         for process in self._processes:

@@ -9,7 +9,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.core.times.timestamps import instant_us
-from tessera.features.user_tasks.names import TEAM_QUEUE
+from tessera.features.user_tasks.names import TEAM_QUEUES
 from tessera.models import SentTask
 
 STALLED_SECONDS: Final = 600
@@ -48,7 +48,7 @@ def stall_of(task_id: str) -> str:
 
 def _is_stuck(task: SentTask, stranded: Container[str]) -> bool:
     """Return True if a started agent waits for help, which must not hold back the others' results."""
-    return task.queue == TEAM_QUEUE and bool(task.question_id or task.task_id in stranded)
+    return task.queue in TEAM_QUEUES and bool(task.question_id or task.task_id in stranded)
 
 
 def _reasons(

@@ -10,7 +10,8 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
 from tessera.models import Lease, SentTask
-from tessera.team.delegation import attention, reports
+from tessera.team.delegation import attention
+from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.result_wakes import REPORTS_BYTES_MAX, ResultWakes, Shown
 from tessera.team.delegation.sent_list import SentList
 from tessera.team.delegation.stalls import Stalls
@@ -122,14 +123,14 @@ class Reporter:
         task = store.task(task_id, follow=True)
         sent = self._list.tasks.get(task.task_id)
         if sent is None:
-            return reports.of_task(store, task, first)
+            return Reports(self._session).of_task(task, first)
         text = self._describe(sent, first)
         self._mark_shown(self._shown([sent], held))
         return text if sent.state in ENDED_STATES else f"{text}\n{self.how_to_wait()}"
 
     def _describe(self, task: SentTask, first: int = 0) -> str:
         try:
-            text = reports.of_sent(self._session.store(), task, first)
+            text = Reports(self._session).of_sent(task, first)
         except NotFound:
             return f"{task.task_id} | {task.title} | has been removed from the store"
         return "\n".join(filter(None, [text, self._stalls.explain(task)]))

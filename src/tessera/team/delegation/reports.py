@@ -2,127 +2,182 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
+from tessera.core.errors import NotFound
 from tessera.core.purposes import is_for_person
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import recipient_of
 from tessera.core.text.safe_text import shortened
+from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.chains import Chain, Status
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
-from tessera.library import Tessera
+from tessera.features.user_tasks.reviews.verdicts import review_in
+from tessera.features.user_tasks.stored import Landed
 from tessera.library.briefing.untrusted import quote
 from tessera.library.user_tasks.usage import used_by
 from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user, chain_of
 from tessera.models import SentTask, TaskView
+from tessera.team.delegation import change_reports
 from tessera.team.delegation.rounds import reason_of, state_of
 from tessera.team.delegation.started_tasks import is_started
+from tessera.team.sessions.joined_session import JoinedSession
+from tessera.team.started.records import relay
 
 QUESTION_CHARS_MAX: Final = 3_000
 _ANSWER: Final = (
     "If you know, call answer with question_id {question_id}. If only the user can decide, ask them to run: "
     "tessera answer"
 )
+_DECIDE: Final = (
+    'Decide: cancel this task, or start it anyway with answer "run" to question_id {question_id}.{repair}'
+)
+_REPAIR: Final = " If you continue the earlier task with tell, this one follows once that has succeeded."
 
 
-def of_sent(store: Tessera, task: SentTask, first: int = 0) -> str:
-    """Describe a task that is on its sender's list. A result is shown from the character `first`."""
-    heading = f"{task.task_id} | {task.title}"
-    if task.state in ENDED_STATES:
-        return f"{heading} | {_ending(store, task.task_id, task.state, task.reason, first)}"
-    if task.question_id:
-        return f"{heading} | {_question(store, task.question_id, task.question or '')}"
-    if task.queue.endswith(LANDING_QUEUE_SUFFIX):
-        progress = Delegation(store, [], is_running=True).progress(task.task_id)
-        awaited = " ".join(filter(None, (progress.waits_for, progress.pull_request)))
-        return f"{heading} | its agent has finished, but the work has not landed. It waits for {awaited}"
-    handover = store.handover(chain_of(store, task.task_id).last.task_id)
-    if task.state == "leased":
-        progress_line = handover.progress and handover.progress.line
-        line = f": {shortened(progress_line, TEXT_CHARS_MAX)}" if progress_line else ""
-        return f"{heading} | {_short_name(task.worker or '', task)} is working on it{line}"
-    if task.wait_reason:
-        return f"{heading} | waits for its {task.wait_reason}"
-    recipient = "its agent to start" if is_started(task) else recipient_of(task.labels)
-    lines = [f"{heading} | waits for {recipient or 'a free agent'}"]
-    if task.reason:
-        lines += ["An attempt failed:", _excerpt(task.reason)]
-    if notes := [note for note in handover.notes if note.task_id]:
-        lines += [f"Last note, from {notes[-1].worker or 'somebody'}:", _excerpt(notes[-1].text)]
-    return "\n".join(lines)
+class Reports:
+    """Describes the tasks of one sender. A long text is shown from the character `first`."""
+
+    def __init__(self, session: JoinedSession) -> None:
+        self._store = session.store()
+        self._starter = session.starter
+
+    def of_sent(self, task: SentTask, first: int = 0) -> str:
+        """Describe a task that is on its sender's list."""
+        heading = f"{task.task_id} | {task.title}"
+        if task.state in ENDED_STATES:
+            return f"{heading} | {self._ending(task.task_id, task.state, task.reason, first)}"
+        if task.question_id:
+            return f"{heading} | {self._question(task, task.question_id, first)}"
+        if task.queue.endswith(LANDING_QUEUE_SUFFIX):
+            return f"{heading} | its agent has finished, but the work has not landed. {self._landing(task)}"
+        return f"{heading} | {self._progress(task)}"
+
+    def of_task(self, task: TaskView, first: int) -> str:
+        """Describe any other task, such as one whose result has been read before."""
+        chain = chain_of(self._store, task.task_id)
+        state = state_of(chain)
+        if state not in ENDED_STATES:
+            return f"{task.task_id} | {state}"
+        return f"{task.task_id} | {self._ending(task.task_id, state, reason_of(chain), first)}"
+
+    def unlanded_result(self, task_id: str) -> str:
+        """Return the result of a task's agent, whose work has not landed."""
+        return self._result(task_id, chain_of(self._store, task_id), 0)
+
+    def _progress(self, task: SentTask) -> str:
+        last = chain_of(self._store, task.task_id).last
+        if is_started(task) and any(map(self._is_unfinished, last.depends_on)):
+            return "waits for the tasks that come first"
+        handover = self._store.handover(last.task_id)
+        if task.state == "leased":
+            progress_line = handover.progress and handover.progress.line
+            line = f": {shortened(progress_line, TEXT_CHARS_MAX)}" if progress_line else ""
+            return f"{_short_name(task.worker or '', task)} is working on it{line}"
+        if task.wait_reason:
+            return f"waits for its {task.wait_reason}"
+        recipient = "its agent to start" if is_started(task) else recipient_of(task.labels)
+        lines = [f"waits for {recipient or 'a free agent'}"]
+        if task.reason:
+            lines += ["An attempt failed:", _excerpt(task.reason)]
+        if notes := [note for note in handover.notes if note.task_id]:
+            lines += [f"Last note, from {notes[-1].worker or 'somebody'}:", _excerpt(notes[-1].text)]
+        return "\n".join(lines)
+
+    def _is_unfinished(self, task_id: str) -> bool:
+        with suppress(NotFound):
+            return state_of(chain_of(self._store, task_id)) not in ENDED_STATES
+        return False
+
+    def _landing(self, task: SentTask) -> str:
+        if is_started(task) and task.state == "leased":
+            progress = self._store.handover(chain_of(self._store, task.task_id).last.task_id).progress
+            if progress and progress.line:
+                return f"Now:\n{_excerpt(progress.line)}"
+        found = Delegation(self._store, [], is_running=True).progress(task.task_id)
+        return f"It waits for {' '.join(filter(None, (found.waits_for, found.pull_request)))}"
+
+    def _question(self, task: SentTask, question_id: str, first: int) -> str:
+        asked = self._store.question(question_id)
+        question = _excerpt(task.question or "", QUESTION_CHARS_MAX)
+        if asked.purpose == "problem":
+            return f"is blocked. Tell the user:\n{question}"
+        if not is_for_person(asked.purpose, asked.subject):
+            if asked.purpose == "dependency":
+                advice = _DECIDE.format(question_id=question_id, repair=_REPAIR if is_started(task) else "")
+                return f"has not started:\n{question}\n{advice}"
+            return f"its agent asks:\n{question}\n{_ANSWER.format(question_id=question_id)}"
+        if not is_started(task):
+            return f"waits for the user's answer:\n{question}\n{ask_user(question_id)}"
+        if asked.purpose == "review" and (
+            review := review_in(self._store.handover(asked.task_id).checkpoint)
+        ):
+            diff = _page(task.task_id, change_reports.diff_text(review.diff), first)
+            reason = f"\n{_excerpt(review.escalation)}" if review.escalation else ""
+            question += f"{reason}\nThe diff, which `{review.git_command}` also prints:\n{diff}"
+        return f"waits for the user's answer:\n{question}\n{relay(question_id)}"
+
+    def _ending(self, task_id: str, state: str, reason: str | None, first: int) -> str:
+        store = self._store
+        chain = chain_of(store, task_id)
+        change = call_in(chain.tasks[-1].brief).change
+        if state == "done":
+            lines = [self._result(task_id, chain, first)]
+        else:
+            ending = "failed, and is not retried again" if state == "dead" else "was cancelled"
+            lines = [f"{ending}:\n{_excerpt(reason or 'No reason was given.')}"]
+            if change:
+                lines.append(change_reports.of_unlanded(store, chain, change, self._starter.has_branch))
+        if change:
+            lines += change_reports.of_earlier_commits(store, chain)
+        if is_started(chain.tasks[0]):
+            used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
+            amounts = (used.dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
+            if cost := ", ".join(filter(None, amounts)):
+                lines.append(f"\nCost of this task, in total: {cost}.")
+        return "\n".join(lines)
+
+    def _result(self, task_id: str, chain: Chain[TaskView], first: int) -> str:
+        store = self._store
+        task = chain.tasks[-1]
+        result = next((each for each in reversed(store.results(task.task_id)) if each.ok), None)
+        change = call_in(task.brief).change
+        if result is None or (change and chain.has_expired):
+            return f"{'has ended' if change else 'done'}, but its result is no longer stored"
+        author = _short_name(result.worker, task)
+        if change:
+            summaries = _page(task_id, change_reports.summaries(store, chain), first)
+            if not isinstance(chain.outcome, Landed):
+                return f"ended without a change. {author} wrote:\n{summaries}"
+            landing = change_reports.of_landing(store, chain, chain.outcome)
+            return "\n".join([f"done by {author}:", summaries, *landing])
+        output = result.output
+        if isinstance(output, dict) and is_started(task):
+            output = output.get("answer", output)
+        text = _page(task_id, output if isinstance(output, str) else json_text(output), first)
+        return f"done by {author}:\n{text}{self._commit(task_id) if chain.status is Status.LANDED else ''}"
+
+    def _commit(self, task_id: str) -> str:
+        found = Delegation(self._store, [], is_running=True).progress(task_id)
+        where = " ".join(filter(None, (found.commit and f"as commit {found.commit}", found.pull_request)))
+        return f"\nIt has landed {where}. Changed files ({found.file_count:,}): {json_text(found.files)}"
 
 
-def of_task(store: Tessera, task: TaskView, first: int) -> str:
-    """Describe any other task, such as one whose result has been read before."""
-    chain = chain_of(store, task.task_id)
-    state = state_of(chain)
-    if state not in ENDED_STATES:
-        return f"{task.task_id} | {state}"
-    return f"{task.task_id} | {_ending(store, task.task_id, state, reason_of(chain), first)}"
-
-
-def unlanded_result(store: Tessera, task_id: str) -> str:
-    """Return the result of a task's agent, whose work has not landed."""
-    return _result(store, task_id, chain_of(store, task_id), 0)
-
-
-def _question(store: Tessera, question_id: str, text: str) -> str:
-    asked = store.question(question_id)
-    if asked.purpose == "problem":
-        return f"is blocked. Tell the user:\n{_excerpt(text, QUESTION_CHARS_MAX)}"
-    question = _excerpt(text, QUESTION_CHARS_MAX)
-    if is_for_person(asked.purpose, asked.subject):
-        return f"waits for the user's answer:\n{question}\n{ask_user(question_id)}"
-    return f"its agent asks:\n{question}\n{_ANSWER.format(question_id=question_id)}"
-
-
-def _ending(store: Tessera, task_id: str, state: str, reason: str | None, first: int) -> str:
-    chain = chain_of(store, task_id)
-    if state == "done":
-        text = _result(store, task_id, chain, first)
-    else:
-        cause = _excerpt(reason or "No reason was given.")
-        text = f"{'failed, and is not retried again' if state == 'dead' else 'was cancelled'}:\n{cause}"
-    if not is_started(chain.tasks[0]):
-        return text
-    used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
-    amounts = (used.dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
-    cost = ", ".join(filter(None, amounts))
-    return f"{text}\n\nCost of this task, in total: {cost}." if cost else text
-
-
-def _excerpt(text: str, chars: int = TEXT_CHARS_MAX) -> str:
-    return quote(shortened(redact(text), chars))
-
-
-def _result(store: Tessera, task_id: str, chain: Chain[TaskView], first: int) -> str:
-    task = chain.tasks[-1]
-    result = next((each for each in reversed(store.results(task.task_id)) if each.ok), None)
-    if result is None:
-        return "done, but its result is no longer stored"
-    output = result.output
-    if isinstance(output, dict) and is_started(task):
-        output = output.get("answer", output)
-    text = output if isinstance(output, str) else json_text(output)
+def _page(task_id: str, text: str, first: int) -> str:
+    """Quote a part of a long text, and say how to get the next."""
     part = text[first : first + ANSWER_CHARS_MAX]
     while len(quote(part).encode()) > 2 * ANSWER_CHARS_MAX:  # clients count bytes, and cut out the middle
         part = part[: len(part) // 2]
     end = first + len(part)
     rest = f"\n[For the rest, call status with task_id {task_id} and first {end}.]" if end < len(text) else ""
-    author = _short_name(result.worker, task)
-    return f"done by {author}:\n{quote(part)}{rest}{_landing(store, task_id, chain)}"
+    return f"{quote(part)}{rest}"
 
 
-def _landing(store: Tessera, task_id: str, chain: Chain[TaskView]) -> str:
-    if chain.status is not Status.LANDED:
-        return ""
-    progress = Delegation(store, [], is_running=True).progress(task_id)
-    where = " ".join(
-        filter(None, (progress.commit and f"as commit {progress.commit}", progress.pull_request))
-    )
-    return f"\nIt has landed {where}. Changed files ({progress.file_count:,}): {json_text(progress.files)}"
+def _excerpt(text: str, chars: int = TEXT_CHARS_MAX) -> str:
+    return quote(shortened(redact(text), chars))
 
 
 def _short_name(worker: str, task: SentTask | TaskView) -> str:

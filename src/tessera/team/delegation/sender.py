@@ -18,14 +18,19 @@ from tessera.library.user_tasks.cancelling import Canceller
 from tessera.mcp import delegation
 from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
-from tessera.team.delegation import attention, new_tasks, reports, started_tasks
+from tessera.team.delegation import attention, follow_ups, new_tasks, started_tasks
 from tessera.team.delegation.reporter import Held, Reporter
+from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.rounds import state_of
 from tessera.team.delegation.sent_list import SentList
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Tell
 
 _UPGRADE: Final = "Do not retry. Tell the user, who may need to upgrade the Tessera service."
+_CANCELLED: Final = (
+    "Cancelled. Any task that was to run after it still runs, without its result. One that needs it waits"
+    " for your decision."
+)
 
 
 class Sender:
@@ -33,6 +38,7 @@ class Sender:
 
     def __init__(self, session: JoinedSession, directory: Path, runtime: Runtime) -> None:
         self._session = session
+        self._runtime = runtime
         self._run_id = runtime.new_id("run")  # stands for the conversation of an unknown client
         self._list = SentList(session, directory)
         self.reporter = Reporter(session, self._list, runtime)
@@ -91,12 +97,12 @@ class Sender:
             recipient,
             after,
         ]
+        call = started_tasks.options(session, request)
+        started_tasks.require_order(session.store(), after, call)
         remarks = []
-        if request.worktree:
-            started_tasks.require_settled(session.store(), after)
-            call = session.starter.snapshot()
+        if call:
             fields |= started_tasks.fields(fields["brief"], call)
-            identity.append(call.after)  # the same words about other files are another task
+            identity.append(started_tasks.identity(call))
             remarks = started_tasks.remarks(call)
         self.reporter.move_on()
         task_id = self._id_for(identity)
@@ -155,8 +161,12 @@ class Sender:
         name = self._session.name
         task = self._own(request.task_id)
         text = steering.checked(request.text)
-        if started_tasks.is_started(task) and self._has_ended(task):
-            return self._follow_up(task.task_id, text, held)
+        if started_tasks.is_started(task):
+            return self._tell_started(task.task_id, text, request.to, held)
+        if request.to:
+            raise InvalidRequest(
+                "to: only a worktree task can move", next="Cancel it, and delegate it again."
+            )
         task_id = self._unfinished(task.task_id).task_id
         if steering.is_coding_task(store, task_id):  # a swarm shares the queue
             try:
@@ -170,33 +180,25 @@ class Sender:
         task = self._unfinished(task_id)
         return f"Sent to {task.worker}." if task.worker else "Added. The agent that claims the task gets it."
 
-    def _follow_up(self, task_id: str, text: str, held: Held) -> str:
+    def _tell_started(self, task_id: str, text: str, to: str | None, held: Held) -> str:
         session = self._session
-        _require_lead(held)
-        call = session.starter.snapshot()
-        store = session.store()
-        is_unread = task_id in self._list.tasks
-        earlier = [reports.of_task(store, store.task(task_id), 0)] if is_unread else []
-        self._list.add([task_id])
-        started_tasks.follow_up(
-            store, task_id, attributed("message", text, f"The AI agent {session.name}"), call
-        )
+        unread = self._list.tasks.get(task_id)
+        has_ended = unread is not None and unread.state in ENDED_STATES
+        earlier = [Reports(session).of_task(session.store().task(task_id), 0)] if has_ended else []
+        if has_ended or unread is None:
+            _require_lead(held)
+        lines = follow_ups.send(session, task_id, text, to, self._runtime, lambda: self._list.add([task_id]))
         self.reporter.move_on()
         self._list.rounds.forget()
         self.reporter.refresh()
-        lines = [
-            "Sent. The conversation continues.",
-            *started_tasks.remarks(call),
-            self.reporter.how_to_wait(),
-        ]
-        return "\n".join([*earlier, *lines])
+        return "\n".join([*earlier, *lines, self.reporter.how_to_wait()])
 
     def cancel(self, request: Cancel) -> str:
         """Cancel a task, which then needs no reading."""
         task_id = self._unfinished(request.task_id).task_id
         Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
         self._list.mark_read([task_id])
-        return "Cancelled. Any task that was to run after it still runs, without its result."
+        return _CANCELLED
 
     def _own(self, task_id: str) -> TaskView:
         """Return a task of this sender, or raise an error that tells the agent what to do."""

@@ -11,7 +11,8 @@ from tessera.core.task_addresses import barred_agent, recipient_of
 from tessera.features.triage.agent_list import AgentList
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
 from tessera.models import SentTask
-from tessera.team.delegation import attention, reports
+from tessera.team.delegation import attention
+from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
 
@@ -49,20 +50,24 @@ class Stalls:
                 seen.discard(attention.stall_of(task.task_id))
             if cause or task.state == "leased":
                 self._causes[task.task_id] = cause
-        unreported = [task for task in tasks if attention.stall_of(task.task_id) not in seen]
+        # A started agent's stall counts even once it is reported, so that it holds back no other result.
+        relevant = [
+            each for each in tasks if is_started(each) or attention.stall_of(each.task_id) not in seen
+        ]
         agents = cache(self._session.roster.agents)
-        self.task_ids = {task.task_id for task in unreported if self._is_stalled(task, agents)}
+        self.task_ids = {task.task_id for task in relevant if self._is_stalled(task, agents)}
 
     def explain(self, task: SentTask) -> str:
         """Return why a task makes no progress and what to do, or "" if nothing is known to be wrong."""
         roster = self._session.roster
         if is_started(task):
             obstacle = self._obstacle(task)
-            return obstacle and f"No agent can start, so tell the user: {redact(obstacle)}"
+            what = "Its review or merge cannot" if _is_landing(task) else "No agent can"
+            return obstacle and f"{what} start, so tell the user: {redact(obstacle)}"
         if _is_landing(task):
             if not self._is_stalled(task, roster.agents):
                 return ""
-            return f"{_NO_LANDER} It was {reports.unlanded_result(self._session.store(), task.task_id)}"
+            return f"{_NO_LANDER} It was {Reports(self._session).unlanded_result(task.task_id)}"
         if task.state == "ready" and (absence := roster.absence(*_route(task))):
             return f"{absence} {_REASSIGN}"
         if self._is_stalled(task, roster.agents):

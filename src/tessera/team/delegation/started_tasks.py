@@ -1,4 +1,4 @@
-"""Build and continue the tasks for which a lead starts an agent."""
+"""Build the tasks for which a lead starts an agent."""
 
 from __future__ import annotations
 
@@ -6,56 +6,99 @@ from collections.abc import Iterable
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import is_reserved, recipient_of
 from tessera.features.user_tasks import acceptance
-from tessera.features.user_tasks.calls import CALL, Call
-from tessera.features.user_tasks.names import TEAM_QUEUE, Cause
+from tessera.features.user_tasks.calls import CALL, Call, Change, call_in
+from tessera.features.user_tasks.names import TEAM_QUEUE, TEAM_QUEUES
 from tessera.library import Tessera
 from tessera.library.briefing.untrusted import quote
-from tessera.library.user_tasks.rounds import Round
 from tessera.mcp.delegation import chain_of
 from tessera.models import SentTask, TaskView
+from tessera.team.delegation.rounds import state_of
+from tessera.team.sessions.joined_session import JoinedSession
+from tessera.team.tools.delegation_tools import Delegate
 
 
 def is_started(task: SentTask | TaskView) -> bool:
-    """Return True if an agent is started for a task. A user's own queue may have the same name."""
-    return task.queue == TEAM_QUEUE and is_reserved(recipient_of(task.labels) or "")
+    """Return True for a started agent's task or its landing. A user's own queue may have the same name."""
+    return task.queue in TEAM_QUEUES and is_reserved(recipient_of(task.labels) or "")
+
+
+def options(session: JoinedSession, request: Delegate) -> Call | None:
+    """Return the options of a new task on the lead's checkout, or None if it starts no agent."""
+    if request.worktree != "change" and (request.review or request.ask_user):
+        raise InvalidRequest(
+            "review and ask_user apply only to a change", next='Set worktree to "change", or omit them.'
+        )
+    if request.worktree is None:
+        return None
+    lander = session.starter.lander(request.review)
+    call = session.starter.prepare(request.worktree)
+    change = call.change
+    if change:
+        change = replace(change, lander=lander, needs_approval=request.ask_user or session.is_read_only())
+    return replace(call, change=change, runs_after_failures=bool(request.after and not request.needs))
 
 
 def fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
-    """Return the fields that turn a delegated task into one on the snapshot `call`."""
-    return {"queue": TEAM_QUEUE, "brief": {**brief, acceptance.REPORT: True, CALL: msgspec.to_builtins(call)}}
+    """Return the fields that turn a delegated task into one with the options `call`."""
+    report = {} if call.change else {acceptance.REPORT: True}
+    return {"queue": TEAM_QUEUE, "brief": {**brief, **report, CALL: msgspec.to_builtins(call)}}
 
 
-def require_settled(store: Tessera, after: Iterable[str]) -> None:
-    """Raise `InvalidRequest` if any of these tasks may still change the files that a snapshot would have."""
-    for task_id in after:
+def identity(call: Call) -> list[Any]:
+    """Return what makes the same words another task, such as other files or another branch."""
+    change = call.change and (call.change.target, call.change.lander, call.change.needs_approval)
+    return [call.after, change, call.runs_after_failures]
+
+
+def require_order(store: Tessera, earlier: Iterable[str], call: Call | None) -> None:
+    """Raise `InvalidRequest` if a new task would lack the files of an unfinished one that comes first.
+
+    Only a change can wait for a change. A snapshot is taken now, and other tasks do not wait for landings.
+    """
+    for task_id in earlier:
         try:
-            last = chain_of(store, task_id).last
+            chain = chain_of(store, task_id)
         except NotFound:
             raise InvalidRequest(
                 "after: a task does not exist", next="Use ids that delegate returned."
             ) from None
-        if last.state not in ENDED_STATES and not is_started(last):
+        first = call_in(chain.tasks[-1].brief)
+        if state_of(chain) in ENDED_STATES or first.snapshot:
+            continue
+        if (first.change and _target(first) != _target(call)) or (call and call.snapshot):
+            advice = " To have a change reviewed before it lands, set its review." if first.change else ""
             raise InvalidRequest(
-                f"after: the agent would get your files as they are now, without the changes of {task_id}",
-                next="Delegate this task once that one has ended.",
+                f"the agent would get your files as they are now, without the changes of {task_id}",
+                next=f"Delegate this task once that one has ended.{advice}",
             )
 
 
-def follow_up(store: Tessera, task_id: str, message: str, call: Call) -> None:
-    """Continue the conversation of an ended task with a message, on the snapshot `call`."""
-    Round.newest(store, task_id).start_next(Cause.REDO, message, {}, **{CALL: msgspec.to_builtins(call)})
-
-
 def remarks(call: Call) -> list[str]:
-    """Return what the lead should know about a snapshot."""
+    """Return what the lead should know about the files that an agent gets."""
+    if call.change:
+        return _remarks_on(call.change)
     assert call.snapshot is not None
     changes = "with your uncommitted changes" if call.snapshot.changed else "which has no uncommitted changes"
     lines = [f"The agent gets a copy of your checkout, {changes}."]
     if omitted := "\n".join(call.snapshot.omitted):
         lines.append(f"It does not get the uncommitted content of:\n{quote(omitted)}")
     return lines
+
+
+def _remarks_on(change: Change) -> list[str]:
+    approved = ", once the user has approved its diff" if change.needs_approval else ""
+    lines = [f"Tessera commits the change to the branch {change.target}{approved}."]
+    if missing := "\n".join(change.missing):
+        lines.append(f"The agent lacks your uncommitted changes to:\n{quote(missing)}")
+        lines.append("If it edits one of these files, its change waits until yours is committed or stashed.")
+    return lines
+
+
+def _target(call: Call | None) -> str | None:
+    return call.change.target if call and call.change else None

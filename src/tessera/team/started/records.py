@@ -5,23 +5,21 @@ Why: docs/decisions/team.md#a-lead-starts-the-swarms-agents
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Struct
 
 from tessera.core.locations.repository_store import Repository
 from tessera.core.system.atomic_write import atomic_write
-from tessera.core.task_addresses import WORKTREE_PREFIX
+from tessera.core.task_addresses import reserved_address
 from tessera.features.user_tasks.calls import Call
 from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
-NAME_CHARS_MAX: Final = 100  # in an address
-_NOT_IN_LABELS: Final = re.compile(r"[^\w*.@-]")
+Worktree = Literal["read", "change"]
 T = TypeVar("T")
 
 
@@ -43,11 +41,15 @@ class Consent(Struct, frozen=True):
     key_file: str | None = None
     created: str = ""  # the text of the `swarm.toml` that `tessera team` wrote, if it did
     added_leads: list[str] = []  # the programs that had no set-up before
+    reviewer: str = ""  # the program that `swarm.toml` has review every change
 
     def address(self, name: str) -> str:
-        """Return the recipient that stands for a block, a program or `ANY`. No joined agent has it."""
-        label = _NOT_IN_LABELS.sub("_", name)[:NAME_CHARS_MAX]
-        return f"{WORKTREE_PREFIX}{label}@{self.team}"
+        """Return the recipient that stands for a block, a program or `ANY`."""
+        return reserved_address(name, self.team)
+
+    def lander(self, reviewer: str = "") -> str:
+        """Return the recipient of the landings that a block or a program reviews, or that none does."""
+        return reserved_address(f"*lander.{reviewer}", self.team)
 
 
 class Supervisor(Struct, frozen=True):
@@ -62,14 +64,14 @@ class Supervisor(Struct, frozen=True):
 class Start(Struct, frozen=True):
     """A request to start the supervisor, unless it runs."""
 
-    takes_snapshot: bool = False
+    worktree: Worktree | None = None  # also describe the lead's checkout for such a task
 
 
 class Started(Struct, frozen=True):
     """The response to `Start`."""
 
     problem: str = ""  # why no agent can start, and what the user can do
-    call: Call | None = None  # the options of a task that reads the snapshot
+    call: Call | None = None  # the options of the task
 
 
 class Records:
@@ -110,6 +112,14 @@ class Records:
         """Withdraw the consent, and delete the other files."""
         for path in (self._consent, self._supervisor, self.stopped, self.log, self.lock):
             path.unlink(missing_ok=True)
+
+
+def relay(question_id: str) -> str:
+    """Tell a lead what to do with a question that only its user may answer."""
+    return (
+        "Only the user can decide. Show them the question, then call answer with only question_id"
+        f" {question_id}, which asks them."
+    )
 
 
 def _read(path: Path, record: type[T]) -> T | None:

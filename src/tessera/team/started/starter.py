@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -13,7 +15,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.triage.agent_list import normalized
 from tessera.features.user_tasks.calls import Call
 from tessera.team.started.launching import launch
-from tessera.team.started.records import ANY, Consent, Records, Start, Startable
+from tessera.team.started.records import ANY, Consent, Records, Start, Startable, Worktree
 from tessera.wake.reporting.presence import store_id
 
 RESTART_SECONDS: Final = 3  # between two starts of the supervisor
@@ -23,7 +25,7 @@ _SET_UP: Final = "Ask the user to run `tessera team` in a terminal of their own.
 _FOR_USER: Final = "Tell the user, and call again once they have fixed it. Do not run that command yourself."
 _NOT_SERVED: Final = (
     "the running agents do not include its recipient. If `tessera up` is running, the user must restart it."
-    " Otherwise cancel the task, and delegate it again"
+    " Otherwise move the task with tell, or cancel it"
 )
 
 
@@ -59,26 +61,37 @@ class Starter:
     def recipient(self, to: str | None) -> str:
         """Return the address of the agents that `to` names. Raise an error if there are none."""
         consent = self._consent()
-        name = normalized(to) if to else ANY
-        for agent in consent.agents:
-            for known in (ANY, agent.name, agent.program):
-                if name == normalized(known):
-                    return consent.address(known)
-        names = ", ".join(map(_described, consent.agents))
-        raise InvalidRequest(
-            f"to: no agent of that name can be started, only {names}",
-            next="If the user wants this one, ask them to add it to swarm.toml and run `tessera team`.",
-        )
+        return consent.address(_known_name(consent, "to", to or ANY))
 
-    def snapshot(self) -> Call:
-        """Take a snapshot of the lead's checkout, and return the options of a task that reads it."""
+    def lander(self, review: str | None) -> str:
+        """Return the address of the landings that `review` reviews. Raise an error if it cannot."""
+        consent = self._consent()
+        if not review or normalized(review) == normalized(consent.reviewer):
+            return consent.lander()
+        if consent.reviewer:
+            raise InvalidRequest(
+                f"review: the user's swarm.toml has {consent.reviewer} review every change",
+                next="Call again without review, and tell the user.",
+            )
+        return consent.lander(_known_name(consent, "review", review))
+
+    def has_branch(self, name: str) -> bool:
+        """Return True if the lead's repository has a branch."""
+        assert self._records is not None
+        argv = ("git", "-C", self._records.repository.state, "show-ref", "--verify", f"refs/heads/{name}")
+        with suppress(OSError):
+            return subprocess.run(argv, capture_output=True, check=False).returncode == 0  # noqa: S603
+        return False
+
+    def prepare(self, worktree: Worktree) -> Call:
+        """Start the supervisor, and return the options of a task on the lead's checkout as it is now."""
         self._consent()
         if not self._directory.is_dir():
             raise InvalidState(
                 f"worktree: your directory {self._directory} no longer exists, so it has no files to give",
                 next="Ask the user to restart you in a checkout of the repository.",
             )
-        call = self._start(Start(takes_snapshot=True))
+        call = self._start(Start(worktree))
         if call is None:
             raise InvalidState(f"no agent was started: {self._problem}", next=_FOR_USER)
         return call
@@ -122,6 +135,19 @@ class Starter:
                 next="Ask the user to restart you without TESSERA_STORE.",
             )
         return consent
+
+
+def _known_name(consent: Consent, argument: str, wanted: str) -> str:
+    """Return the block or program that a tool's argument names."""
+    for agent in consent.agents:
+        for known in (ANY, agent.name, agent.program):
+            if normalized(wanted) == normalized(known):
+                return known
+    names = ", ".join(map(_described, consent.agents))
+    raise InvalidRequest(
+        f"{argument}: no agent of that name can be started, only {names}",
+        next="If the user wants this one, ask them to add it to swarm.toml and run `tessera team`.",
+    )
 
 
 def _described(agent: Startable) -> str:

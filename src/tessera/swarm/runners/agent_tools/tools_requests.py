@@ -108,10 +108,14 @@ class ToolRequests:
         return msgspec.json.encode({"jsonrpc": "2.0", "id": message.id, "result": result})
 
     def _server(self) -> Server:
-        if self.context is None or not call_in(self.context.lease.brief).snapshot:
-            return Server("tessera", "Tessera", _INSTRUCTIONS, lambda: listing(_tools()))
-        offered = {name: tool for name, tool in _tools().items() if name not in _NOT_ON_SNAPSHOTS}
-        return Server("tessera", "Tessera", _SNAPSHOT_INSTRUCTIONS, lambda: listing(offered))
+        call = call_in(self.context and self.context.lease.brief)
+        hidden = _NOT_ON_SNAPSHOTS if call.snapshot else ("split",) if call.change else ()
+        instructions = _SNAPSHOT_INSTRUCTIONS if call.snapshot else _INSTRUCTIONS
+
+        def offered() -> Raw:
+            return listing({name: tool for name, tool in _tools().items() if name not in hidden})
+
+        return Server("tessera", "Tessera", instructions, offered)
 
     async def _call_tool(self, name: str, arguments: dict[str, Any]) -> Result:
         """Call an MCP tool. The result always has text, because Gemini CLI ignores structured content."""

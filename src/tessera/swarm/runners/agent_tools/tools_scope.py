@@ -66,7 +66,7 @@ def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
     """
     if operation not in _OPERATIONS:
         raise Forbidden("this operation is not available to an agent", next=_OWN_TASK_ONLY)
-    if operation == "split" and call_in(context.lease.brief).snapshot:
+    if operation == "split" and call_in(context.lease.brief).has_lead:
         raise Forbidden(
             "an agent that was started for a task cannot start others", next="Do the work yourself."
         )

@@ -61,6 +61,7 @@ def finish(
     lease = context.lease
     title = title_of(context.handover.title, lease.brief) or lease.task_id
     call = call_in(lease.brief)
+    repository = repository.toward(call.change)
     saved.answer = saved.report = None
     room = max(0, CHECKPOINT_BYTES_MAX - CHECKPOINT_RESERVE_BYTES - len(msgspec.json.encode(saved))) // 2
     place = saved.worktree

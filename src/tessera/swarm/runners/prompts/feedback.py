@@ -28,7 +28,7 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
     conversation, if:
 
     - the task was not created by a reviewer's request for changes or a workflow's follow-up,
-    - the task has already failed once, or
+    - the task has already failed once, or has been moved to another agent, or
     - the conversation is not on this machine, or another follow-up has continued it.
     """
     store = context.store
@@ -36,7 +36,7 @@ def author_of(context: Context, repository: Repository) -> Checkpoint | None:
     returned = split_brief(lease.brief)[1]
     repairs = Cause.MERGE_QUEUE, Cause.CONFLICT
     has_author = returned.cause not in repairs if returned else bool(call_in(lease.brief).earlier)
-    if not has_author or lease.failures:
+    if not has_author or lease.failures or (returned and returned.is_moved):
         return None
     with suppress(NotFound):  # deleted after its retention period
         earlier = store.task(

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from tessera.core.canonical_json import json_text
 from tessera.features.queue.models import Handover, Lease, Outcome, Question
 from tessera.features.user_tasks.acceptance import REPORT
-from tessera.features.user_tasks.calls import CALL, Snapshot, call_in
+from tessera.features.user_tasks.calls import CALL, Change, Snapshot, call_in
 from tessera.mcp.answer_authors import attributed
 from tessera.swarm import gates
 from tessera.swarm.git.worktrees import TaskBranch
@@ -59,9 +59,10 @@ _TOOLS: Final = """\
 The MCP server `{server}` has tools for this task ({task_id}):
 - `note` leaves a note for others.
 - `overview` lists the queue's tasks. The work of a `done` task may not be merged yet.
-- `split` divides this task into smaller tasks.
+{split}\
 - `match_reflex`, `search_nouns` and `read_noun` look up saved procedures, failed tasks and shared documents.
 """
+_SPLIT: Final = "- `split` divides this task into smaller tasks.\n"
 _COMMAND_END: Final = """\
 When the task is done, summarize your change in a few sentences. The summary becomes the commit message.
 Exiting ends the task and stops your background commands, so wait for them first.
@@ -79,6 +80,7 @@ or with one that starts with `NEED INPUT:` or `FAILED:`."""
 _REPORT_AGAIN: Final = """\
 Report the outcome as before. Your summary follows the earlier ones in the commit message, so say what the
 code now does differently, and correct what is no longer true. Do not mention reviews or merge conflicts."""
+_REPORT_FURTHER: Final = "Report the outcome as before. Your summary becomes the message of a new commit."
 _KEPT: Final = "Your worktree has the earlier work on this task, and what has landed since."
 _RESTARTED: Final = """\
 Your worktree starts from the current target branch. Earlier work on this task may be in it, or may have been
@@ -152,7 +154,8 @@ def first(
         )
     template = rules.read_only if call.is_read_only else rules.writing
     how = template.format(
-        landing=_landing_rules(spec),
+        landing=_landing_rules(spec) + (_of_change(call.change) if call.change else ""),
+        split="" if call.change else _SPLIT,
         path=place.path,
         branch=place.branch,
         task_id=lease.task_id,
@@ -184,6 +187,17 @@ def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules) -> str:
     return "\n".join([*lines, rules.snapshot_end])
 
 
+def _of_change(change: Change) -> str:
+    """Describe how the worktree of a change differs from the checkout of its sender."""
+    lines = [f"You start from the branch {change.target}, in which your work lands."]
+    if change.subdirectory != ".":
+        lines.append(f"The sender works in the subdirectory {change.subdirectory}.")
+    if change.missing:
+        lines.append(f"You lack the sender's uncommitted changes to:\n{bullets(change.missing)}")
+        lines.append("If the task needs those changes, ask. Do not recreate them.")
+    return "".join(f"{line}\n" for line in lines)
+
+
 def _landing_rules(spec: WorkerSpec) -> str:
     lines = (
         spec.workspace.setup and "The project's setup command, which installs dependencies, has already run.",
@@ -212,6 +226,9 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
         f"Your worktree was created again at the same path, on the branch {place.branch}."
         f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
     )
+    if returned and returned.cause == Cause.REDO and (change := call_in(lease.brief).change):
+        ending = _REPORT_AGAIN if returned.branch else _REPORT_FURTHER
+        return "\n\n".join([returned.why, worktree, *situation, _of_change(change) + ending])
     if returned is not None and returned.cause in _RESPONSES:
         parts = [returned.why, worktree]
     elif returned is not None:

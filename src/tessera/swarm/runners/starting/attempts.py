@@ -84,10 +84,11 @@ class Attempts:
 
         The caller prepares it again and saves the checkpoint. After a crash, this is safe to repeat.
         """
-        will_write = saved.answer is None and not call_in(lease.brief).is_read_only
+        call = call_in(lease.brief)
+        will_write = saved.answer is None and not call.is_read_only
         if not will_write or saved.includes or worktree.has_changes() or side_work.local_commits(worktree):
             return []
-        tip = earlier_work.starting_point(self.repository)
+        tip = earlier_work.starting_point(self.repository.toward(call.change))
         if tip == saved.worktree.base or not worktree.git.is_ancestor(worktree.head(), tip):
             return []
         self.workspaces.release(worktree)
@@ -107,9 +108,9 @@ class Attempts:
         whose conversation the new attempt continues.
         """
         lease = context.lease
-        repository = self.repository
-        at = Path(author.worktree.path) if author else None
         call = call_in(lease.brief)
+        repository = self.repository.toward(call.change)
+        at = Path(author.worktree.path) if author else None
         reviewed = earlier_work.reviewed_commit(context, repository)
         base = reviewed or earlier_work.starting_point(repository)
         works, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)

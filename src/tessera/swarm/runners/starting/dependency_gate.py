@@ -10,9 +10,10 @@ from typing import Any, Final
 
 from tessera.core.errors import Forbidden, NotFound, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import DAY_SECONDS, SECOND_US
+from tessera.core.purposes import FOR_SENDER
 from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Lease
-from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
 from tessera.swarm.dependencies import blocked
@@ -134,10 +135,11 @@ class Gate:
             return None
         dependencies = resolution.of_lease(self._store, lease)
         failed = next((each for each in dependencies if each.state is State.FAILED), None)
-        if failed is not None and not blocked.may_run_anyway(context.handover.questions):
+        call = call_in(lease.brief)
+        if failed and not (call.runs_after_failures or blocked.may_run_anyway(context.handover.questions)):
             return self._block(context, failed)
         # A list, so that a person gets all questions together.
-        lands = self._lands and lease.kind != CALL_KIND
+        lands = self._lands and lease.kind != CALL_KIND and not call.has_lead
         for held in [self._require_acceptance(context, each) for each in dependencies if lands]:
             if held is not None:
                 return held
@@ -222,7 +224,8 @@ class Gate:
                 return Release()
         own_id = failed.task_id if failed.landing else landing_tasks.original_id(failed.retry_id or "")
         command = f"retry {own_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
-        fix = f" To continue: tessera {command}"
+        has_lead = call_in(lease.brief).has_lead
+        fix = f" Its id is {failed.task_id}." if has_lead else f" To continue: tessera {command}"
         failed_id = failed.retry_id or failed.task_id
         if failed_id not in self._reported:
             self._reported.add(failed_id)
@@ -230,7 +233,8 @@ class Gate:
             self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")
         recheck = None if self._may_resume else _recheck_seconds(lease)
         question = f'This task {cause}. Answer "{blocked.RUN}" to start it without that work.{fix}'
-        return Park(question, recheck, blocked.ANSWER_SCHEMA, "dependency", {"task": failed.task_id})
+        subject = {"task": failed.task_id, **(FOR_SENDER if has_lead else {})}
+        return Park(question, recheck, blocked.ANSWER_SCHEMA, "dependency", subject)
 
     @cached_property
     def _may_resume(self) -> bool:

@@ -69,6 +69,7 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
     """
     store = context.store
     lease = context.lease
+    call = call_in(lease.brief)
     git = repository.clone.git
 
     def is_absent(work: Work) -> bool:
@@ -86,15 +87,15 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
         landed = dependency.landed if dependency else None
         if landed and git.is_ancestor(landed.landed, base):
             continue
-        if landed and _was_dropped(repository, work, landed):
+        if landed and (call.change or _was_dropped(repository, work, landed)):
             notes.append(
                 f"The work of {task.task_id} landed, but {repository.target} does not have that commit."
                 " Do not restore any of that work that your worktree lacks."
             )
-        else:
+        elif not call.change:  # a change starts from what has landed, so that no work reaches another branch
             needed.append(work)
     returned = split_brief(lease.brief)[1]
-    if not returned and (after := work_in(call_in(lease.brief).after)) and is_absent(after):
+    if not returned and (after := work_in(call.after)) and is_absent(after):
         needed.append(after)
     if returned and (returned.branch or returned.commit != UNKNOWN_COMMIT):
         try:

@@ -1,0 +1,35 @@
+"""Describe a lead's checkout for a change: the branch in which it lands, and the files that it lacks."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from tessera.core.errors import InvalidRequest
+from tessera.features.user_tasks.calls import Call, Change
+from tessera.swarm import intervention
+from tessera.swarm.config import FILE, Landing
+from tessera.swarm.git.checkout import BRANCH_PREFIXES, Checkout
+from tessera.swarm.on_demand import snapshots
+
+
+def describe(directory: Path, landing: Landing, own_settings: str) -> Call:
+    """Return the options of a change for the checkout that contains `directory`.
+
+    Raise `InvalidRequest` if no change may land in its branch. See `snapshots.take` for `own_settings`.
+    """
+    checkout = Checkout(directory)
+    target = checkout.current_branch()
+    if landing.into not in (None, target):
+        raise InvalidRequest(
+            f"{target} is checked out, but {FILE} lets changes land only in {landing.into}. The user can"
+            " switch to that branch, or remove `into` and run `tessera team`"
+        )
+    if target.startswith((*BRANCH_PREFIXES, intervention.BRANCH_PREFIX)):
+        raise InvalidRequest(f"{target} is an agent's branch. The user must switch to one of their own")
+    statuses = {path: status for status, path in snapshots.uncommitted(checkout)}
+    if snapshots.has_own_settings(checkout, statuses, own_settings):
+        del statuses[FILE]
+    missing = snapshots.abridged(list(map(snapshots.printable, statuses)))
+    subdirectory = snapshots.printable(os.path.relpath(directory, checkout.root))
+    return Call(change=Change(target, subdirectory=subdirectory, missing=missing))

@@ -1,0 +1,62 @@
+"""Find out why a lead's tasks are not claimed. A task that is never claimed cannot ask a question itself."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.times.timestamps import rfc3339
+from tessera.features.queue.models import Question
+from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUE
+from tessera.library import Tessera
+from tessera.swarm import blockers
+from tessera.swarm.config import Agents
+from tessera.swarm.runners.agent_limits import account_pauses
+from tessera.swarm.runners.launching.choices import choices_of
+from tessera.team.started.records import relay
+
+
+class Route(NamedTuple):
+    """A worker that takes the tasks of an address, and the agents that it needs for them, if any."""
+
+    address: str
+    worker: str
+    block: Agents | None
+
+
+class Obstacles:
+    """The open questions and the paused accounts at one moment."""
+
+    def __init__(self, store: Tessera, broken: Mapping[str, str], now_us: int) -> None:
+        """Read them from the store. `broken` has the reason for each worker that cannot run."""
+        self._broken = broken
+        self._now_us = now_us
+        self._questions: list[Question] = []
+        self._pauses: Mapping[str, tuple[int, str]] = {}
+        with suppress(Forbidden, NotFound):
+            self._questions = list(blockers.all_open_questions(store, LIMITS_QUEUE))
+            self._pauses = account_pauses(store)
+
+    def for_person(self, route: Route) -> str:
+        """Describe a broken worker, a spent budget or repeated failures. Return "" if there are none."""
+        if route.worker in self._broken:
+            return self._broken[route.worker]
+        for asked in self._questions if route.block else ():
+            is_own = (asked.purpose, asked.asked_by) == ("failures", route.worker)
+            if is_own or asked.subject.get("queue") == TEAM_QUEUE:
+                return f"{asked.question} {relay(asked.question_id)}"
+        return ""
+
+    def pause(self, route: Route) -> str:
+        """Describe a usage limit or an outage, unless the agents have another account."""
+        if route.block is None:
+            return ""
+        end_us, reason = min(self._pauses.get(each.account, (0, "")) for each in choices_of(route.block))
+        if end_us <= self._now_us:
+            return ""
+        return (
+            f"{route.block.executable} is paused until {rfc3339(end_us)[:16]} UTC, and then continues by"
+            f" itself. To get a result sooner, use another program. {reason}"
+        )

@@ -1,0 +1,89 @@
+"""Describe what has become of a lead's change: its commits, or else where its work is."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import msgspec
+
+from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
+from tessera.core.documents import lenient
+from tessera.core.text.safe_text import shortened
+from tessera.features.user_tasks.calls import Change
+from tessera.features.user_tasks.chains import Chain
+from tessera.features.user_tasks.reviews.diffs import Diff
+from tessera.features.user_tasks.reviews.display import revealed
+from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
+from tessera.features.user_tasks.stored import Checkpoint, Landed
+from tessera.library import Tessera
+from tessera.library.briefing.untrusted import quote
+from tessera.library.user_tasks.rounds import landed_rounds, output_of
+from tessera.mcp.delegation import TEXT_CHARS_MAX
+from tessera.models import TaskView
+
+FILES_SHOWN_MAX: Final = 20
+TESTS_SHOWN_MAX: Final = 5
+
+
+def summaries(store: Tessera, chain: Chain[TaskView]) -> str:
+    """Return the agents' final messages on the newest commit's work. A repair describes only itself."""
+    earlier = [each.brief["task"] for each, _ in landed_rounds(store, chain) if each != chain.landing]
+    task_ids = [task.task_id for task in chain.tasks]
+    own = task_ids[task_ids.index(earlier[-1]) + 1 :] if earlier and earlier[-1] in task_ids else task_ids
+    answers = (str(output_of(store, task_id).get("answer") or "") for task_id in own)
+    return "\n\n".join(dict.fromkeys(filter(None, answers)))
+
+
+def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed) -> Iterator[str]:
+    """Yield the lines that describe the newest commit, its files, its check and its review."""
+    output = output_of(store, chain.tasks[-1].task_id)
+    files = output.get("files", [])
+    count = output.get("file_count", len(files))
+    yield f"It has landed in {landed.into} as commit {landed.landed[:COMMIT_CHARS_SHOWN]}."
+    yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}"
+    encoded = msgspec.json.encode(store.handover(chain.last.task_id).checkpoint)
+    saved = lenient.decode(encoded, Checkpoint) or Checkpoint()
+    check = saved.advance and saved.advance.check
+    yield f"It passed the check `{check}`." if check else "It is unchecked: Tessera ran no tests on it."
+    review = saved.review
+    yield f"Approved by {' and '.join(review.approvers)}." if review and review.approvers else "Not reviewed."
+    if review and review.verdict and review.verdict.has_reasons:
+        comments = (f"{each.place}: {each.text}" for each in review.verdict.comments)
+        remarks = " ".join([review.verdict.comment, *comments])
+        yield f"The reviewer agent's remarks:\n{quote(shortened(remarks, TEXT_CHARS_MAX))}"
+    if tests := "\n".join(f"{each.reason}: {each.place}" for each in landed.worth_reading[:TESTS_SHOWN_MAX]):
+        yield f"Worth the user's attention:\n{quote(tests)}"
+
+
+def of_earlier_commits(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
+    """Yield a line on the commits of earlier rounds, if there are any."""
+    earlier = (landed for landing, landed in landed_rounds(store, chain) if landing != chain.landing)
+    if commits := ", ".join(each.landed[:COMMIT_CHARS_SHOWN] for each in earlier):
+        yield f"Earlier commits of this task, which have landed: {commits}."
+
+
+def of_unlanded(
+    store: Tessera, chain: Chain[TaskView], change: Change, has_branch: Callable[[str], bool]
+) -> str:
+    """Return where the work of a failed or cancelled change is."""
+    for task in reversed(chain.tasks):
+        saved = store.handover(task.task_id).checkpoint
+        attempt = saved.get("worktree", {}).get("branch") if isinstance(saved, dict) else None
+        branch = output_of(store, task.task_id).get("branch") or attempt
+        if branch and has_branch(branch):
+            command = shlex.join(["git", "diff", f"{change.target}...{branch}"])
+            return f"This work has not landed. It is on the branch {branch}: {command}"
+    return "This work has not landed, and no branch has it."
+
+
+def diff_text(diff: Diff) -> str:
+    """Return a diff as text, with invisible characters revealed."""
+    files = (
+        f"{'; '.join([f'--- {file.path}', *file.remarks])}\n{file.patch}".splitlines() for file in diff.files
+    )
+    return redact(
+        "\n".join([*(revealed(line) for lines in files for line in lines), diff.truncation]).strip()
+    )

@@ -1,0 +1,93 @@
+"""Bring a lead's message to a started agent at any stage. If no agent works on the task, begin a round."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidState
+from tessera.core.runtime import Runtime
+from tessera.features.user_tasks.calls import CALL, Call, Change, call_in
+from tessera.features.user_tasks.names import Cause
+from tessera.library.briefing.untrusted import attributed
+from tessera.library.user_tasks import steering
+from tessera.library.user_tasks.rounds import UNFINISHED, Round
+from tessera.mcp.delegation import title_of
+from tessera.team.delegation import started_tasks
+from tessera.team.sessions.joined_session import JoinedSession
+
+TRIES_MAX: Final = 20  # a task is between two stages only for a moment, unless its worker is killed there
+RETRY_SECONDS: Final = 0.25
+_MOVED: Final = "Moved. The new agent starts from the last finished work, if there is any."
+
+
+def send(
+    session: JoinedSession,
+    task_id: str,
+    text: str,
+    to: str | None,
+    runtime: Runtime,
+    await_task: Callable[[], None],
+) -> list[str]:
+    """Send `text`, and move the task to the agents `to`, if given. Return what the lead should know.
+
+    `await_task` is called before a round begins, so that a crash cannot leave a result that no lead reads.
+    """
+    store = session.store()
+    recipient = session.starter.recipient(to) if to else ""
+    message = attributed("message", text, f"The AI agent {session.name}")
+    for _ in range(TRIES_MAX):
+        current = Round.newest(store, task_id)
+        if recipient or current.task.state not in UNFINISHED:
+            call = _options(session, current)
+            await_task()
+            if _begin_round(current, text, message, call, recipient):
+                return [_MOVED if to else "Sent. The conversation continues.", *started_tasks.remarks(call)]
+        else:
+            _require_approval_if_planning(session, call_in(current.task.brief).change)
+            with suppress(InvalidState):  # its agent has just finished
+                return [steering.tell(store, task_id, message, session.name)]
+        runtime.sleep(RETRY_SECONDS)
+    raise InvalidState("its agent is just finishing, so the message was not sent", next="Call tell again.")
+
+
+def _options(session: JoinedSession, current: Round) -> Call:
+    """Return the options of the next round. A change keeps its branch, its reviewer and its approval."""
+    call = call_in(current.task.brief)
+    if call.change is None:
+        return replace(session.starter.prepare("read"), runs_after_failures=call.runs_after_failures)
+    now = session.starter.prepare("change").change
+    assert now is not None
+    is_here = now.target == call.change.target
+    if not is_here and current.last.state not in UNFINISHED:
+        raise InvalidState(
+            f"that change was for the branch {call.change.target}, but {now.target} is checked out",
+            next="Delegate a new change, or ask the user to switch back.",
+        )
+    missing = now.missing if is_here else ()
+    needs_approval = call.change.needs_approval or session.is_read_only()
+    return replace(call, change=replace(call.change, missing=missing, needs_approval=needs_approval))
+
+
+def _begin_round(current: Round, text: str, message: str, call: Call, recipient: str) -> bool:
+    """Begin the next round. Return False if the merge queue has just begun one for a repair."""
+    has_landed = bool(current.output(current.last).get("landed"))
+    work = current.unlanded_work() if call.change else {}
+    title = title_of(text) if has_landed else ""  # the subject of the further commit
+    with suppress(IdempotencyConflict):
+        options = {CALL: msgspec.to_builtins(call)}
+        started = current.start_next(Cause.REDO, message, work, title=title, to=recipient, **options)
+        return bool(started.returned["why"] == message)
+    return False
+
+
+def _require_approval_if_planning(session: JoinedSession, change: Change | None) -> None:
+    if change and not change.needs_approval and session.is_read_only():
+        raise Forbidden(
+            "you are in a plan or read-only mode, and this change would land without the user's approval",
+            next="Call again after the user has left that mode, or cancel the task.",
+        )

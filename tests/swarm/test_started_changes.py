@@ -1,0 +1,330 @@
+"""A lead delegates changes, which land through a real supervisor and the merge queue."""
+
+import json
+import re
+
+import pytest
+
+from tessera.features.user_tasks.names import TEAM_LANDINGS
+from tests.support.waiting import until
+from tests.swarm.started_team import SCRIPTED
+
+pytestmark = pytest.mark.costly
+
+LANDING = {"check": "test ! -e broken", "strategy": "squash", "gates": True}
+# It saves its prompt, and requests changes for as long as the change has a file `bug`.
+REVIEWER = r"""
+prompt=$(cat); echo "$prompt" >> $SCRIPTED_SESSIONS/reviews
+id=$(echo "$prompt" | sed -n 's/.*{"review": "\([^"]*\)".*/\1/p' | tail -1)
+decision=approve; test -e bug && decision=request-changes
+printf '{"review": "%s", "decision": "%s", "comment": "> sh rm -f bug"}' $id $decision
+"""
+
+
+@pytest.fixture
+def critic(team):
+    script = team.sessions / "critic"
+    script.write_text(REVIEWER)
+    return {"command": f"sh {script}", "name": "critic"}
+
+
+def commit_in(text):
+    return re.search(r"as commit (\w+)", text)[1]
+
+
+def question_in(text):
+    return re.search(r"question_id ([\w:-]+)", text)[1]
+
+
+def subjects(project, branch="main"):
+    return project.git("log", "--format=%s", branch).splitlines()
+
+
+def test_changes_land_in_the_leads_branch_despite_a_conflict_and_a_failed_check(team, project):
+    project.git("switch", "--quiet", "-c", "feature")
+    team.set_up({**SCRIPTED, "count": 3}, landing=LANDING)
+    lead = team.lead()
+
+    ids = [
+        lead.change("await go", "write shared a", "fix write shared a+b", "say Added a.", title="Add a"),
+        lead.change("await go", "write shared b", "fix write shared a+b", title="Add b"),
+        lead.change("await go", "write c c", "break broken", title="Add c"),
+    ]
+    until(lambda: len(project.worktrees()) == 3, 60)
+    (team.sessions / "go").touch()
+    results = [lead.result(task_id) for task_id in ids]
+
+    for title, text in zip(("Add a", "Add b", "Add c"), results, strict=True):
+        assert project.git("log", "-1", "--format=%s", commit_in(text)).strip() == title
+        assert "It has landed in feature as commit" in text
+        assert "It passed the check `test ! -e broken`.\nNot reviewed." in text
+    assert 'Changed files (1): ["c"]' in results[2]
+    assert sorted(subjects(project, "feature")[:3]) == ["Add a", "Add b", "Add c"]
+    assert (project.path / "shared").read_text() == "a+b\n"
+    assert project.files("main") == ["README"]
+    assert project.branches() == ["feature", "main"]
+
+
+def test_both_are_told_which_files_a_change_lacks_and_that_it_is_unchecked(team, project):
+    team.set_up(landing={"gates": True})
+    lead = team.lead(project.path / "user")
+    steps = ["show cat user/edited", "prompt", "split More", "write a a"]
+
+    response = lead.call("delegate", text="\n".join(["Add a", *steps]), worktree="change")
+    task_id = re.search(r"as (\S+)\.", response)[1]
+    text = lead.result(task_id)
+    answer = json.dumps(team.project.outputs(task_id))
+
+    assert "to the branch main.\nThe agent lacks your uncommitted changes to:\n" in response
+    assert "> user/edited\n> user/staged\n" in response
+    assert "It is unchecked" in text
+    assert "cannot start others" in answer
+
+
+def test_a_change_is_not_done_while_an_edit_of_the_users_is_in_its_way(team, project):
+    team.set_up(landing=LANDING)
+    project.write("README", "The user's.")
+    lead = team.lead()
+    task_id = lead.change("write README new")
+
+    assert "commit or stash README" in lead.until(task_id, "is blocked. Tell the user")
+    assert (project.path / "README").read_text() == "The user's.\n"
+    project.git("checkout", "README")
+
+    assert "done by scripted" in lead.result(task_id)
+    assert (project.path / "README").read_text() == "new\n"
+
+
+def test_each_change_lands_where_its_lead_was(team, project, tmp_path):
+    team.set_up(landing=LANDING)
+    linked = tmp_path / "linked"
+    project.git("worktree", "add", "--quiet", "-b", "linked", str(linked))
+    lead = team.lead()
+    first = lead.change("await go", "write a a")
+    project.git("switch", "--quiet", "-c", "other")
+    second = lead.change("write b b")
+    other_lead = team.lead(linked)
+    third = other_lead.change("write c c")
+
+    assert "landed in other" in lead.result(second)
+    assert "landed in linked" in other_lead.result(third)
+    assert "without the changes of" in lead.error("delegate", text="Next", worktree="change", needs=[first])
+    (team.sessions / "go").touch()
+    assert "landed in main" in lead.result(first)
+    assert "landed in other" in lead.result(lead.change("write d d", needs=[first]))
+
+    files = {name: project.files(name) for name in ("main", "other", "linked")}
+    assert files == {"main": ["README", "a"], "other": ["README", "b", "d"], "linked": ["README", "c"]}
+    assert (linked / "c").exists()
+    assert "was for the branch main, but other is" in lead.error("tell", task_id=first, text="More")
+
+
+def test_a_change_is_refused_where_it_cannot_land(team, project):
+    team.set_up(landing={"into": "agents"})
+    lead = team.lead()
+
+    assert "land only in agents" in lead.error("delegate", text="Add a", worktree="change")
+    assert "apply only to a change" in lead.error("delegate", text="Look", worktree="read", review="scripted")
+    assert "review: no agent of that" in lead.error(
+        "delegate", text="Add", worktree="change", review="gemini"
+    )
+    project.git("switch", "--quiet", "--detach")
+    assert "is not on a branch" in lead.error("delegate", text="Add a", worktree="change")
+
+
+def test_a_change_is_never_pushed(team, project, origin):
+    team.set_up(landing={**LANDING, "push": "origin"})
+    lead = team.lead()
+    before = project.git("ls-remote", "origin")
+
+    assert "landed in main" in lead.result(lead.change("write a a"))
+    assert (project.git("ls-remote", "origin"), project.files()) == (before, ["README", "a"])
+
+
+def test_a_reviewers_findings_go_back_to_the_authors_conversation(team, project, critic):
+    team.set_up(SCRIPTED, critic, landing=LANDING)
+    log = team.sessions / "log"
+    lead = team.lead()
+
+    reviewed = lead.change(f"log {log}", "write a a", "write bug x", to="scripted", review="critic")
+    text = lead.result(reviewed)
+    unreviewed = lead.result(lead.change("write b b", to="scripted"))
+
+    assert re.search(r"Approved by .*, reviewer agent\.", text)
+    assert "Not reviewed." in unreviewed
+    assert project.files() == ["README", "a", "b"]
+    rounds = [team.project.store.handover(each).checkpoint for each in (reviewed, f"again1:{reviewed}")]
+    assert rounds[0]["session"] == rounds[1]["session"]
+    assert (team.sessions / "reviews").read_text().count('{"review": ') >= 2
+
+
+def test_a_lead_cannot_replace_the_users_reviewer(team, critic):
+    team.set_up(landing=LANDING, review={"command": critic["command"]})
+    lead = team.lead()
+
+    assert "has sh review every change" in lead.error(
+        "delegate", text="A", worktree="change", review="scripted"
+    )
+    assert "Approved by" in lead.result(lead.change("write a a"))
+
+
+def test_a_repair_goes_to_the_agent_that_wrote_the_change(team, project):
+    blocks = [{**SCRIPTED, "name": name, "count": 1} for name in ("one", "two", "three")]
+    team.set_up(*blocks, landing=LANDING)
+    lead = team.lead()
+
+    ids = [lead.change(f"write {name} x", "break broken") for name in "abc"]
+
+    for task_id in ids:
+        assert "done by" in lead.result(task_id)
+        workers = {project.store.results(each)[-1].worker for each in (task_id, f"again1:{task_id}")}
+        assert len(workers) == 1
+
+
+def test_the_user_sees_the_diff_and_only_they_can_approve_it(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    task_id = lead.change("write a hello", ask_user=True)
+
+    text = lead.until(task_id, "waits for the user's answer")
+    assert "> --- a; new file\n> @@ -0,0 +1 @@\n> +hello\n" in text
+    assert "forbidden" in lead.call("answer", question_id=question_in(text), answer={"decision": "approve"})
+    assert project.files() == ["README"]
+    lead.kill()
+    until(lambda: not team.processes(), 90)
+
+    project.run("answer", task_id, "approve")
+    until(lambda: project.files() == ["README", "a"], 60)
+
+
+def test_a_step_waits_for_what_it_needs_to_land(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    first = lead.change("write a a", "break broken")
+    second = lead.change("sh cp a b", needs=[first])
+
+    assert "waits for the tasks that come first" in lead.call("status", task_id=second)
+    assert "set its review" in lead.error("delegate", text="Look", worktree="read", needs=[first])
+    assert "without the changes of" in lead.error("delegate", text="Push", after=[first])
+    assert 'Changed files (1): ["b"]' in lead.result(second)
+
+
+@pytest.mark.parametrize("ending", ["failed", "was cancelled", "changed nothing"])
+def test_the_sender_decides_about_a_step_whose_need_did_not_succeed(team, project, ending):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    first = lead.change("await go", *(["report gave_up No."] if ending == "failed" else []))
+    needing = lead.change("write b b", needs=[first])
+    later = lead.change("write c c", after=[first])
+    if ending == "failed":
+        project.store.define_queue("team-agents", max_attempts=1)
+    if ending == "was cancelled":
+        lead.call("cancel", task_id=first)
+    (team.sessions / "go").touch()
+
+    text = lead.until(needing, "has not started")
+    assert f"which {ending}" in text
+    assert "done by" not in lead.result(first)
+    assert "done by" in lead.result(later)
+    assert project.files() == ["README", "c"]
+
+    lead.call("answer", question_id=question_in(text), answer="run")
+    assert "done by" in lead.result(needing)
+
+
+def test_a_chain_continues_after_its_first_task_has_moved_or_been_repaired(team, project):
+    team.set_up({**SCRIPTED, "name": "one"}, {**SCRIPTED, "name": "two"}, landing=LANDING)
+    lead = team.lead()
+    first = lead.change("await never", to="one")
+    second = lead.change("sh cp a b", needs=[first], to="one")
+    third = lead.change("sh cp b c", needs=[second], to="one")
+    lead.until(first, "one is working on it")
+
+    assert "Moved" in lead.call("tell", task_id=third, text="say Moved.", to="two")
+    lead.call("cancel", task_id=first)
+    lead.until(second, "has not started")
+    (team.sessions / "never").touch()
+    assert "Moved" in lead.call("tell", task_id=first, text="write a a", to="two")
+
+    assert "done by two" in lead.result(first)
+    assert "done by two" in lead.result(third)
+    assert project.files() == ["README", "a", "b", "c"]
+
+
+def test_a_message_after_the_landing_gives_a_further_commit_from_the_same_conversation(team, project, critic):
+    team.set_up(SCRIPTED, critic, landing=LANDING)
+    log = team.sessions / "log"
+    lead = team.lead()
+    task_id = lead.change(f"log {log}", "write a large", "report done Large.", to="scripted", review="critic")
+    first = commit_in(lead.result(task_id))
+
+    lead.call("tell", task_id=task_id, text=f"Make it smaller\nlog {log}\nwrite a small\nreport done Small.")
+    text = lead.result(task_id)
+
+    assert subjects(project)[:2] == ["Make it smaller", "Change"]
+    assert project.git("rev-parse", "main").startswith(commit_in(text))
+    assert f"Earlier commits of this task, which have landed: {first}." in text
+    assert "> Small." in text
+    assert "Large." not in text
+    assert len(set(log.read_text().splitlines())) == 1
+    assert "Make it smaller" in (team.sessions / "reviews").read_text()
+
+
+@pytest.mark.parametrize("tool", ["tell", "cancel"])
+def test_a_change_can_be_steered_during_its_check(team, project, tool):
+    team.set_up(
+        landing={**LANDING, "check": f"while test -e a; do touch {team.sessions}/slow; sleep 1; done"}
+    )
+    lead = team.lead()
+    task_id = lead.change("write a a", "write b b")
+    until((team.sessions / "slow").exists, 60)
+    assert "has not landed. Now:\n> running while" in lead.until(task_id, "running while")
+
+    lead.call(tool, task_id=task_id, **({"text": "sh rm a"} if tool == "tell" else {}))
+    text = lead.result(task_id)
+
+    if tool == "tell":
+        assert (project.files(), subjects(project)[0]) == (["README", "b"], "Change")
+    else:
+        branch = re.search(r"It is on the branch (\S+):", text)[1]
+        assert (project.files(), project.files(branch)) == (["README"], ["README", "a", "b"])
+
+
+def test_a_landing_continues_after_its_worker_is_killed(team, project):
+    go = team.sessions / "go"
+    team.set_up(landing={**LANDING, "check": f"until test -e {go}; do sleep 0.1; done"})
+    lead = team.lead()
+    task_id = lead.change("write a a")
+    lead.until(task_id, "running until")
+
+    (lander,) = (each for each in team.supervisor().children() if each.cmdline()[-1:] == ["land"])
+    lander.kill()
+    until(lambda: project.store.task(f"land:{task_id}").attempts > 1, 60)
+    go.touch()
+
+    assert "done by" in lead.result(task_id)
+    assert subjects(project).count("Change") == 1
+
+
+def test_a_spent_budget_stops_a_review_and_tells_the_lead(team, project, critic):
+    team.set_up(SCRIPTED, critic, landing=LANDING, budgets={"team-agents": {"day_usd": 0.2}})
+    lead = team.lead()
+    task_id = lead.change("write a a", "report done Added.", to="scripted", review="critic")
+
+    text = lead.until(task_id, "Its review or merge cannot start.*May the agents")
+    project.run("answer", question_in(text), "allow")
+
+    assert "Approved by" in lead.result(task_id)
+
+
+def test_beside_a_swarm_a_change_still_lands_in_its_leads_branch(team, project):
+    team.set_up(landing=LANDING)
+    with project.start("up") as up:
+        until(lambda: (running := team.records.running()) and running.obstacles, 60)
+        project.git("switch", "--quiet", "-c", "feature")
+        lead = team.lead()
+        assert "landed in feature" in lead.result(lead.change("write a a"))
+        up.terminate()
+
+    assert (project.files("main"), project.files("feature")) == (["README"], ["README", "a"])
+    assert project.store.backlog(TEAM_LANDINGS).ready == 0
