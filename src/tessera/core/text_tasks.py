@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from tessera.core import needs
 from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.errors import InvalidRequest
 
@@ -49,7 +50,9 @@ def words_of(brief: object, labels: object) -> str | None:
 
 def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels that the user chose, which are the ones to display and to pass on to children."""
-    return {key: value for key, value in labels.items() if (key, value) != (LABEL, TEXT)}
+    return {
+        key: value for key, value in labels.items() if (key, value) != (LABEL, TEXT) and key != needs.LABEL
+    }
 
 
 def own_words(brief: Any) -> tuple[str, str]:

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from tessera.core import errors
+from tessera.core import errors, needs
 from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents.model_documents import encode_with_models
@@ -94,7 +94,7 @@ class Attempt:
         self.held.apply(lease_state.given_up)
         self._loop.call_soon_threadsafe(self._lose)
 
-    async def run(self, handler: Handler, on_loop: bool) -> Report:
+    async def run(self, handler: Handler, on_loop: bool, checks_needs: bool = True) -> Report:
         """Run the handler, end the lease and return a report. Set `on_loop` for an `async` handler."""
         held = self.held
         held.start(self._hasten_heartbeat)
@@ -104,7 +104,9 @@ class Attempt:
         try:
             if seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
                 self._lose()  # the claim's response was read too late
-            if held.lease.children and children.may_lack_outputs(held.lease):
+            if held.lease.labels and checks_needs and needs.count(held.lease.labels):
+                await self._check_needs()
+            if held.lease.children and children.may_lack_outputs(held.lease) and not self._ended.done():
                 await self._load_child_outputs()
             if not self.context._slot.enter():  # its lender took it back during the claim
                 await self.context._enter_slot(self._is_unwanted)
@@ -132,6 +134,17 @@ class Attempt:
                     await self._heartbeat
 
     # While the handler runs
+
+    async def _check_needs(self) -> None:
+        """If the step may not start yet, store its outcome in `_ended`, so that the handler does not run."""
+        from tessera.worker import needed_tasks  # imported lazily: few tasks need it
+
+        check = asyncio.to_thread(needed_tasks.check, self.context.store, self.held.lease)
+        self._ended = self._loop.create_task(check)
+        await self._until_ended()
+        if isinstance(results := self._outcome(), list):
+            self.held.amend(dependencies=results)
+            self._ended = self._loop.create_future()
 
     async def _load_child_outputs(self) -> None:
         """Fetch the child task outputs that were too large to come with the claim.

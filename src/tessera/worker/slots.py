@@ -69,6 +69,7 @@ class Settings(Struct, frozen=True):
     claim_once: bool = False  # claim once without waiting, process the task if there is one, and exit
     on_stuck: Callable[[str], None] | None = None  # gets the reason, in the watchdog's thread
     survives_pauses: bool = False  # see `pauses`
+    checks_needs: bool = True  # see `needed_tasks`
 
 
 class WorkerRun:
@@ -615,7 +616,9 @@ class WorkerRun:
             if self._stopping.is_set():
                 attempt.stop()
             try:
-                self._last = report = await attempt.run(self._handlers[kind], self._is_async(kind))
+                self._last = report = await attempt.run(
+                    self._handlers[kind], self._is_async(kind), self._settings.checks_needs
+                )
             finally:
                 del self._attempts[attempt]
             if span is not None:

@@ -382,6 +382,7 @@ def _check_no_loop(method: str, alternative: str) -> None:
 def survive_pauses(worker: Worker) -> None:
     """Make a worker's running programs continue after a pause of the machine. Call this before it runs.
 
-    A pause counts no failure if the queues have `max_crashes`.
+    A pause counts no failure if the queues have `max_crashes`. This is for a swarm's workers, so it also
+    leaves the check of a task's dependencies to their own gate.
     """
-    worker._settings = replace(worker._settings, survives_pauses=True)
+    worker._settings = replace(worker._settings, survives_pauses=True, checks_needs=False)

@@ -13,6 +13,9 @@ from typing import Final
 
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
+from tessera.core.needs import ANSWER_SCHEMA as ANSWER_SCHEMA
+from tessera.core.needs import RECHECK
+from tessera.core.needs import RUN as RUN
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import Question, QueueCounts
 from tessera.library import Tessera
@@ -22,9 +25,6 @@ from tessera.swarm.lifecycle.listing import read_title, tasks_in
 from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.plans import JOIN_KIND
 
-RUN: Final = "run"
-RECHECK: Final = "recheck"
-ANSWER_SCHEMA: Final = {"enum": [RUN, RECHECK]}
 RESUME_INTERVAL_US: Final = SECOND_US
 RESUME_IDLE_FACTOR: Final = 20  # the pause after a search, as a multiple of its duration
 RESUME_PAUSE_US_MAX: Final = 10 * SECOND_US

@@ -104,6 +104,9 @@ class Sender:
             fields |= started_tasks.fields(fields["brief"], call)
             identity.append(started_tasks.identity(call))
             remarks = started_tasks.remarks(call)
+        elif request.needs:
+            fields["labels"] |= new_tasks.needs_mark(session.store(), after)
+            identity.append("needs")
         self.reporter.move_on()
         task_id = self._id_for(identity)
         if task_id in self._list.tasks:

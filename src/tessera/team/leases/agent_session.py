@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
+from tessera.core import needs
 from tessera.core.errors import InvalidState, StaleLease, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import Empty, Lease
@@ -18,6 +19,7 @@ from tessera.team.leases.lease_tokens import Chain, LeaseTokens
 from tessera.team.leases.news import News
 from tessera.team.leases.own_questions import OwnQuestions
 from tessera.team.sessions.holder import Holder
+from tessera.team.sessions.joined_session import JoinedSession
 
 _PROGRESS: Final = ("progress", "fraction", "checkpoint")
 
@@ -75,11 +77,24 @@ class AgentSession:
         response = await self._execute(tool, arguments)
         match tool.row.name:
             case "claim":
-                return await self._claimed(response, arguments)
+                return await self._claimed(await self._startable(response, tool, arguments), arguments)
             case "note":
                 self._own_notes.add(response.note_id)
             case "handover" if (kept := self.leases.get(str(task_id))) and kept.news:
                 return kept.news.show(response)
+        return response
+
+    async def _startable(self, response: Any, tool: Tool, arguments: dict[str, Any]) -> Any:
+        """Claim again for as long as a joined agent gets a step that must wait, so that it never sees one."""
+        holder = self._holder
+        while (
+            isinstance(response, Lease) and needs.count(response.labels) and isinstance(holder, JoinedSession)
+        ):
+            from tessera.worker import needed_tasks  # imported lazily: it would slow the server's start
+
+            if lease := await asyncio.to_thread(needed_tasks.unless_held, holder.store(), response):
+                return lease
+            response = await self._execute(tool, {**arguments, "wait_seconds": 0})  # or the call may time out
         return response
 
     async def _claimed(self, response: Lease | Empty, arguments: dict[str, Any]) -> Lease | Empty:
