@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 
+from tessera.core import needs
 from tessera.core.errors import Forbidden, NotFound, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.purposes import FOR_SENDER
@@ -224,8 +225,8 @@ class Gate:
                 return Release()
         own_id = failed.task_id if failed.landing else landing_tasks.original_id(failed.retry_id or "")
         command = f"retry {own_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
-        has_lead = call_in(lease.brief).has_lead
-        fix = f" Its id is {failed.task_id}." if has_lead else f" To continue: tessera {command}"
+        has_sender = call_in(lease.brief).has_lead or needs.count(lease.labels)
+        fix = f" Its id is {failed.task_id}." if has_sender else f" To continue: tessera {command}"
         failed_id = failed.retry_id or failed.task_id
         if failed_id not in self._reported:
             self._reported.add(failed_id)
@@ -233,7 +234,7 @@ class Gate:
             self._say(f"blocked: {title}: {cause}. No task that needs it will start.{fix}")
         recheck = None if self._may_resume else _recheck_seconds(lease)
         question = f'This task {cause}. Answer "{blocked.RUN}" to start it without that work.{fix}'
-        subject = {"task": failed.task_id, **(FOR_SENDER if has_lead else {})}
+        subject = {"task": failed.task_id, **(FOR_SENDER if has_sender else {})}
         return Park(question, recheck, blocked.ANSWER_SCHEMA, "dependency", subject)
 
     @cached_property
