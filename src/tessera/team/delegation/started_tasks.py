@@ -65,8 +65,11 @@ def require_order(store: Tessera, earlier: Iterable[str], call: Call | None) -> 
         try:
             chain = chain_of(store, task_id)
         except NotFound:
+            if call is None:  # the store decides, and may accept a task that this key cannot read
+                continue
             raise InvalidRequest(
-                "after: a task does not exist", next="Use ids that delegate returned."
+                "an earlier task does not exist, or retention has removed it",
+                next="Use ids that delegate returned.",
             ) from None
         first = call_in(chain.tasks[-1].brief)
         if state_of(chain) in ENDED_STATES or first.snapshot:
