@@ -22,6 +22,7 @@ import psutil
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tests.system.agents import tool_calls
 from tests.system.agents.leads import TASK, Team
+from tests.system.agents.parallel_changes import FEATURES, GOAL, Features
 from tests.system.agents.scripts import Say, Steps
 from tests.system.agents.waiting import until
 
@@ -59,6 +60,19 @@ def count_requests(lead: str, worker: str) -> None:
         print(f"  answered after 2 commands in 1 terminal: `tessera team`, `{lead}`   (goal: 2 and 1)")
         print(f"  model requests, worker + lead: {counts[0]} + {counts[1]}   (goal: 2 + 3)")
         print(f"  further requests for titles:   {own} + {len(titles) - own}")
+
+
+def count_requests_for_changes(lead: str, author: str) -> None:
+    """Print the model requests for three reviewed changes. Each author runs one command, and reports."""
+    with Features(author) as team:
+        team.start(lead)
+        team.terminal.enter(GOAL)
+        assert team.wake().count("It has landed") == len(FEATURES)
+        until(lambda: not team.store.sent_tasks().tasks, "the results to count as read")
+        authors, reviewers = (len(team.of_role(role)) / len(FEATURES) for role in ("author", "reviewer"))
+        print(f"{lead} has {author} write {len(FEATURES)} changes, and codex review them:")
+        print(f"  model requests per change, author + reviewer: {authors:g} + {reviewers:g}")
+        print(f"  the lead, in total: {len(team.of_role('lead'))} requests, {len(team.wakes())} wake")
 
 
 def bare_seconds(team: Team) -> float:
@@ -158,6 +172,8 @@ def main(rounds: int = 3) -> None:
     """Print all measurements, and the machine's load."""
     count_requests("claude", "codex")
     count_requests("codex", "claude")
+    count_requests_for_changes("claude", "codex")
+    count_requests_for_changes("codex", "claude")
     time_starts(rounds)
     print(f"  load average: {os.getloadavg()[0]:.1f}")
     print("after a kill (goal: queued within 10 s):")
