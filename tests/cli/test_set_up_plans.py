@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from tessera.cli.mcp import set_up, set_up_plans
+from tessera.cli.mcp.claude_permission import ASK_RULES
 from tessera.errors import InvalidRequest
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.support import allowed_set_up
@@ -16,6 +17,7 @@ pytestmark = pytest.mark.usefixtures("home")
 CLIENTS = ["claude", "codex", "opencode"]
 CLAUDE = Path(".claude/settings.local.json")
 CODEX = Path(".codex/config.toml")
+OPENCODE = Path(".opencode/opencode.json")
 
 
 def allow(*args):
@@ -52,7 +54,8 @@ def test_several_clients_are_set_up_from_a_worktree_and_removed(monkeypatch):
     allow(*CLIENTS)
 
     assert allow(*CLIENTS) == []
-    assert json.loads(("../api" / CLAUDE).read_text()) == {"permissions": {"allow": ["mcp__tessera"]}}
+    permissions = {"allow": ["mcp__tessera"], "ask": list(ASK_RULES)}
+    assert json.loads(("../api" / CLAUDE).read_text()) == {"permissions": permissions}
     assert git("status", "--short") == git("status", "--short", cwd="../api") == ""
     remove("claude", "codex")
     assert [set_up.is_installed(client, "tessera") for client in CLIENTS] == [False, False, True]
@@ -71,6 +74,8 @@ def test_several_clients_are_set_up_from_a_worktree_and_removed(monkeypatch):
         (CLAUDE, '{\n  "permissions": {\n    "allow": [],\n    "deny": []\n  }\n}\n'),
         (CLAUDE, '{\r\n\t"permissions": {"allow": ["Read"]}\r\n}'),
         (CLAUDE, '{"permissions": {"allow": ["mcp__tessera"]}}'),
+        (CLAUDE, '{"permissions": {"ask": ["Read"]}}'),
+        (OPENCODE, '{\n  "permission": {\n    "bash": "ask"\n  }\n}\n'),
         (CODEX, '# Mine\r\nmodel = "a"\r\n\r\n[tui]\r\n'),
         (CODEX, "mcp_optional_startup_grace_ms = 10000\n"),
     ],
@@ -84,6 +89,26 @@ def test_removal_restores_the_users_settings(path, text):
     assert tomllib.loads(CODEX.read_text())["mcp_optional_startup_grace_ms"] == 10_000
     remove(*CLIENTS)
 
+    assert everything() == before
+
+
+@pytest.mark.parametrize(("own", "kept"), [({"bash": "deny"}, {"bash": "deny"}), ("ask", {"*": "ask"})])
+def test_opencode_asks_before_it_decides_and_keeps_the_users_rules(own, kept):
+    write(OPENCODE, json.dumps({"permission": own}))
+    allow("opencode")
+    *others, (tool, rules) = json.loads(OPENCODE.read_text())["permission"].items()
+
+    assert (dict(others), tool, rules["*tessera *answer *"]) == (kept, "bash*", "ask")
+
+
+def test_an_earlier_set_up_gains_the_rules_that_ask():
+    before = everything()
+    allow("claude")
+    write(CLAUDE, '{"permissions": {"allow": ["mcp__tessera"]}}')
+    allow("claude")
+
+    assert json.loads(CLAUDE.read_text())["permissions"]["ask"] == list(ASK_RULES)
+    remove("claude")
     assert everything() == before
 
 
@@ -115,7 +140,9 @@ def test_tracked_settings_get_no_permission():
     write(CLAUDE, "{}")
     git("add", "--force", CLAUDE)
 
-    assert "claude --allowedTools mcp__tessera" in allow("claude")[-1]
+    warning = allow("claude")[-1]
+    assert "claude --allowedTools mcp__tessera" in warning
+    assert ASK_RULES[0] in warning
     assert CLAUDE.read_text() == "{}"
 
 

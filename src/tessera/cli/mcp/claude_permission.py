@@ -1,6 +1,6 @@
-"""The rule with which Claude Code uses an MCP server's tools without asking.
+"""The rules with which Claude Code uses an MCP server's tools without asking, but asks before it decides.
 
-It belongs in the local settings of the main checkout, which also apply in subdirectories and worktrees.
+They belong in the local settings of the main checkout, which also apply in subdirectories and worktrees.
 """
 
 from __future__ import annotations
@@ -12,10 +12,13 @@ from typing import Final
 from msgspec import Struct
 
 from tessera.agent_programs.record import table
+from tessera.cli.mcp.user_commands import PATTERNS
 from tessera.core.documents.agent_files import json_object, text_of, with_json
 from tessera.core.errors import InvalidRequest
 
 FILE: Final = Path(".claude/settings.local.json")
+# These apply even in the default mode, where a model approves commands, and when permissions are bypassed.
+ASK_RULES: Final = tuple(f"Bash({pattern})" for pattern in PATTERNS)
 
 
 class Before(Struct, frozen=True):
@@ -42,19 +45,28 @@ def before(path: Path, name: str) -> Before | None:
 
 
 def text_with(path: Path, name: str) -> str:
-    """Return the text of the settings with the rule for the server `name`."""
+    """Return the text of the settings with the rules for the server `name`."""
     settings = json_object(path)
     if before(path, name):
         settings["permissions"] = table(settings, "permissions") | {"allow": [*_rules(path), f"mcp__{name}"]}
+    asked = _rules(path, "ask")
+    settings["permissions"]["ask"] = [*asked, *(rule for rule in ASK_RULES if rule not in asked)]
     return with_json(path, settings)
 
 
-def text_without(path: Path, name: str, earlier: Before) -> str | None:
-    """Return the text of the settings without the rule, or None if the file existed only for the rule."""
-    if before(path, name):
-        return text_of(path)
+def text_without(path: Path, name: str, earlier: Before | None, *, keeps_asking: bool) -> str | None:
+    """Return the text of the settings without the rules, or None if the file existed only for them.
+
+    `earlier` is None if the user has allowed the server. Set `keeps_asking` if another server remains.
+    """
     settings = json_object(path)
-    permissions = settings["permissions"]
+    permissions = settings.get("permissions", {})
+    if not keeps_asking and (asked := _rules(path, "ask")):
+        permissions["ask"] = [rule for rule in asked if rule not in ASK_RULES]
+        if not permissions["ask"]:
+            del permissions["ask"]
+    if earlier is None or before(path, name):
+        return with_json(path, settings)
     permissions["allow"].remove(f"mcp__{name}")
     if not (permissions["allow"] or earlier.has_allow):
         del permissions["allow"]
@@ -63,9 +75,9 @@ def text_without(path: Path, name: str, earlier: Before) -> str | None:
     return with_json(path, settings) if settings else earlier.blank_text
 
 
-def _rules(path: Path) -> list[object]:
+def _rules(path: Path, kind: str = "allow") -> list[object]:
     permissions = json_object(path).get("permissions", {})
-    rules = permissions.get("allow", []) if isinstance(permissions, dict) else None
+    rules = permissions.get(kind, []) if isinstance(permissions, dict) else None
     if not isinstance(rules, list):
-        raise InvalidRequest(f"{path}: permissions.allow must be a list of rules; fix the file by hand")
+        raise InvalidRequest(f"{path}: permissions.{kind} must be a list of rules; fix the file by hand")
     return rules

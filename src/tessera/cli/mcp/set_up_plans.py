@@ -15,7 +15,7 @@ import click
 from msgspec.structs import replace
 
 from tessera.cli.common import options
-from tessera.cli.mcp import claude_permission, config_files, project_files, set_up_record
+from tessera.cli.mcp import claude_permission, config_files, project_files, set_up_record, user_commands
 from tessera.cli.mcp.config_files import Entry
 from tessera.cli.mcp.set_up_record import Installed, SetUp
 from tessera.core.documents import agent_files
@@ -68,7 +68,7 @@ def installation(
     """Plan to make `clients` join `queues`. `url` comes from the running command's `options.takes_url`.
 
     With `allows_tools`, they call the tools without a permission dialog, and delegate without a look-up.
-    That stays so until the set-up is removed.
+    They ask before they run a command that decides for the user. That stays so until the set-up is removed.
     """
     url = _store_to_record(repository, url)
     key = key_file and options.read_key(key_file)
@@ -99,10 +99,13 @@ def installation(
             if claude_permission.is_tracked(repository.main):
                 start = config_files.start_command(client, name)
                 warnings.append(
-                    f"{file} is tracked by git, so the tools are not allowed in it: run `{start}`"
+                    f"{file} is tracked by git, so the tools are not allowed in it: run `{start}`. "
+                    "To be asked before it answers for you, "
+                    f"put {claude_permission.ASK_RULES[0]} in permissions.ask"
                 )
-            elif found := claude_permission.before(file, name):
-                installed = replace(installed, before_permission=found)
+            else:
+                found = claude_permission.before(file, name)
+                installed = replace(installed, before_permission=found or installed.before_permission)
                 changes += _edit(file, partial(claude_permission.text_with, file, name))
         if own_file and not (repository.main / own_file).exists():
             excluded.append(client)
@@ -131,9 +134,11 @@ def removal(repository: Repository, clients: Sequence[str], *, name: str = "tess
         all_paths += paths
         for path in paths:
             changes += _edit(path, partial(_text_without, installed, path, repository, others))
-        if earlier := installed.before_permission:
+        if _is_ready(installed, "claude"):
             file = repository.main / claude_permission.FILE
-            changes += _edit(file, partial(claude_permission.text_without, file, name, earlier), blank=())
+            asks = any(_is_ready(each, "claude") for each in others)
+            text = partial(claude_permission.text_without, file, name, installed.before_permission)
+            changes += _edit(file, partial(text, keeps_asking=asks), blank=())
     unused = _with_excluded_files(removed) - _with_excluded_files(others)
     changes += _exclusion(sorted(unused), repository, excludes=False)
     if before.registered and not others:
@@ -156,16 +161,23 @@ def _with_excluded_files(servers: list[Installed]) -> set[str]:
 
 def _text_with(installed: Installed, path: Path, repository: Repository, entry: Entry) -> str:
     text = project_files.text_with(installed.client, path, repository, installed.name, entry)
-    return config_files.with_startup_wait(text, path) if _waits_at_startup(installed) else text
+    if _is_ready(installed, "opencode"):
+        return user_commands.opencode_text_with(text)
+    return config_files.with_startup_wait(text, path) if _is_ready(installed, "codex") else text
 
 
 def _text_without(installed: Installed, path: Path, repository: Repository, others: list[Installed]) -> str:
     text = project_files.text_with(installed.client, path, repository, installed.name, None)
-    return text if any(map(_waits_at_startup, others)) else config_files.without_startup_wait(text)
+    if any(_is_ready(each, installed.client) for each in others):
+        return text
+    if installed.client == "opencode":
+        return user_commands.opencode_text_without(text)
+    return config_files.without_startup_wait(text)
 
 
-def _waits_at_startup(installed: Installed) -> bool:
-    return installed.client == "codex" and installed.allows_tools
+def _is_ready(installed: Installed, client: str) -> bool:
+    """Return True for a server that was set up for `client` with `allows_tools`."""
+    return installed.client == client and installed.allows_tools
 
 
 def _store_to_record(repository: Repository, url: str) -> str:
