@@ -45,7 +45,7 @@ def test_no_decision_can_be_answered_or_resumed(store, machine, tools):
             agent.call("resume", task_id=task_id, input="allow", park=1),
         ):
             assert refusal["code"] == "forbidden"
-            assert f"`tessera answer {question_id}`" in refusal["next"]
+            assert f"call answer with only question_id {question_id}" in refusal["next"]
         assert store.task(task_id).state == "waiting"
 
 

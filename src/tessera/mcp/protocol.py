@@ -60,6 +60,21 @@ class Meta(Struct, frozen=True):
     thread: Any = msgspec.field(name="threadId", default=None)  # Codex names the calling conversation
 
 
+class FormReply(Struct, frozen=True):
+    """A client's reply to a form (an elicitation). Clients may decline or cancel without asking the user."""
+
+    action: str
+    content: dict[str, Any] | None = None
+
+
+class Caller(Struct, frozen=True):
+    """What a client sends with a tool call, apart from the arguments that its model has chosen."""
+
+    thread: str = ""  # the id of the calling conversation, which only some clients send
+    takes_forms: bool = False  # the result may have `forms`
+    replies: dict[str, FormReply] = {}  # to the `forms` of an earlier result, if the call is repeated
+
+
 class Message(Struct, frozen=True):
     """A JSON-RPC request, or a notification if it has no id."""
 
@@ -89,6 +104,15 @@ class Message(Struct, frozen=True):
         """Return the message's `_meta`, or an empty one."""
         return self.param("_meta", Meta | None, None) or Meta()
 
+    def caller(self) -> Caller:
+        """Describe the sender of a tool call. Forms are supported only in the stateless protocol."""
+        meta = self.meta()
+        thread = meta.thread if isinstance(meta.thread, str) else ""
+        modes = (meta.capabilities or {}).get("elicitation")
+        if not (self.is_stateless and isinstance(modes, dict) and "form" in modes):
+            return Caller(thread)
+        return Caller(thread, True, self.param("inputResponses", dict[str, FormReply] | None, None) or {})
+
     @property
     def cancels(self) -> int | str | None:
         """The id of the request that this message cancels, or None."""
@@ -114,6 +138,7 @@ class Result(Struct, frozen=True):
     structured: Any = UNSET
     is_error: bool = False
     further_text: str | None = None  # a second block, for news that is not part of the result
+    forms: dict[str, dict[str, Any]] = {}  # to show first; the client then repeats the call with the replies
 
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Result]]  # takes a tool's name and arguments
@@ -210,7 +235,7 @@ class Server:
                 result = await _call_tool(request, call)
             case _:
                 raise Fault(METHOD_NOT_FOUND, "Method not found")
-        return {**result, "resultType": "complete", "_meta": {f"{_META}serverInfo": self._info}}
+        return {"resultType": "complete", **result, "_meta": {f"{_META}serverInfo": self._info}}
 
     def _list(self, request: Message) -> dict[str, Any]:
         request.param("cursor", str | None, None)
@@ -220,6 +245,9 @@ class Server:
 async def _call_tool(request: Message, call: Call) -> dict[str, Any]:
     name = request.param("name", str)
     result = await call(name, request.param("arguments", dict[str, Any] | None, None) or {})
+    if result.forms:
+        forms = {key: {"method": "elicitation/create", "params": form} for key, form in result.forms.items()}
+        return {"resultType": "input_required", "inputRequests": forms}
     texts = (result.text, result.further_text)
     content = [{"type": "text", "text": text} for text in texts if text is not None]
     response: dict[str, Any] = {"content": content, "isError": result.is_error}

@@ -13,17 +13,16 @@ from typing import Any, BinaryIO, Final
 from msgspec import UNSET
 
 from tessera.mcp import protocol
-from tessera.mcp.protocol import CALL, INTERNAL_ERROR, Call, Fault, Message, Result, Server
+from tessera.mcp.protocol import CALL, INTERNAL_ERROR, Call, Caller, Fault, Message, Result, Server
 
 LINES_MAX: Final = 16  # read-ahead limit
 _ENDED: Final = Fault(INTERNAL_ERROR, "stdin was closed before the request completed")
-# Like `Call`, but first takes the id of the calling conversation, which only some clients send.
-ConversationCall = Callable[[str, str, dict[str, Any]], Awaitable[Result]]
+ConversationCall = Callable[[Caller, str, dict[str, Any]], Awaitable[Result]]
 
 
 async def serve(server: Server, call: Call) -> None:
     """Serve requests until stdin is closed, without distinguishing the client's conversations."""
-    await serve_conversations(server, lambda _thread, name, arguments: call(name, arguments))
+    await serve_conversations(server, lambda _caller, name, arguments: call(name, arguments))
 
 
 async def serve_conversations(server: Server, call: ConversationCall) -> None:
@@ -113,8 +112,7 @@ class _Session:
 
     async def _respond(self, request: Message) -> bytes:
         def call(name: str, arguments: dict[str, Any]) -> Awaitable[Result]:
-            thread = request.meta().thread
-            return self._call(thread if isinstance(thread, str) else "", name, arguments)
+            return self._call(request.caller(), name, arguments)
 
         return await respond(self._server, call, request)
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.runtime import Runtime
-from tessera.mcp.protocol import Result
+from tessera.mcp.protocol import Caller, Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.team.launch import Launch
@@ -38,16 +38,16 @@ class Conversations:
         self._opening = asyncio.Lock()
         self._sessions = OwnSessions(launch, self._runtime)
 
-    async def call(self, thread: str, name: str, arguments: dict[str, Any]) -> Result:
+    async def call(self, caller: Caller, name: str, arguments: dict[str, Any]) -> Result:
         """Call a tool for a conversation."""
         try:
-            tools = await self._tools_of(thread)
+            tools = await self._tools_of(caller.thread)
         except TesseraError as error:
             return error_result(error)
         except OSError as error:
             return error_result(Unavailable(f"cannot set up this session: {error}", definite=True))
         if isinstance(tools, Teammate):
-            return await tools.call(name, arguments)
+            return await tools.call(name, arguments, caller)
         return await tool_sets.call(self._launch.form, name, arguments, tools.execute)
 
     async def keep_joined(self) -> None:

@@ -15,7 +15,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.models import decode
 from tessera.core.runtime import Runtime
 from tessera.mcp.declarations import Declaration
-from tessera.mcp.protocol import Result
+from tessera.mcp.protocol import Caller, Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.mcp.tool_server import Form
@@ -31,10 +31,11 @@ from tessera.team.leases.own_leases import OwnLeases
 from tessera.team.notices import BETWEEN_TURNS, IN_TURN, Announcer, Notice
 from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
-from tessera.team.tools import decisions, delegation_tools, identity, tool_sets
+from tessera.team.tools import decisions, delegation_tools, identity, tool_sets, user_answers
 
 log = get_logger("tessera.mcp")
 NEWS_SECONDS_MAX: Final = 3  # for which a tool's result may wait for the store's news
+_PLAIN_CALLER: Final = Caller()
 _MAIL: Final = "You have Tessera mail. Call read_mail now. Reply with send_mail only if it needs an answer."
 _TAKEN_OVER: Final = (
     "Parts of your task {task_id} were already delegated. Call status before you repeat them."
@@ -61,11 +62,11 @@ class Teammate:
         # Separate loops, so that mail arrives while the store is unreachable.
         self._loops = [asyncio.create_task(_repeat(step)) for step in (self._poll, self._announce)]
 
-    async def call(self, name: str, arguments: dict[str, Any]) -> Result:
+    async def call(self, name: str, arguments: dict[str, Any], caller: Caller = _PLAIN_CALLER) -> Result:
         """Call a tool, and add any news to its result."""
         await asyncio.to_thread(self._session.note_call, name)
-        result = await self._call(name, arguments)
-        if result.is_error:
+        result = await self._call(name, arguments, caller)
+        if result.is_error or result.forms:
             return result
         with suppress(TesseraError, TimeoutError):  # the agent must get its result
             async with asyncio.timeout(NEWS_SECONDS_MAX):
@@ -85,8 +86,10 @@ class Teammate:
         await asyncio.gather(*self._loops, return_exceptions=True)
         await self._agent.close()
 
-    async def _call(self, name: str, arguments: dict[str, Any]) -> Result:
+    async def _call(self, name: str, arguments: dict[str, Any], caller: Caller) -> Result:
         session = self._session
+        if name == "answer" and "answer" not in arguments:
+            return await asyncio.to_thread(user_answers.ask, session, arguments, caller)
         tool = tool_sets.own_tools(self._form).get(name)
         if tool is None:
             arguments = identity.with_identity(name, arguments, session.name, session.member.queues)

@@ -131,10 +131,10 @@ class Program(Agent, own_agent.Agent):
         self._machine.running.discard(self._process.pid)
         self.node.kill()
 
-    def result(self, tool, **arguments):
-        """Return a tool's whole result."""
+    def result(self, tool, *caller, **arguments):
+        """Return a tool's whole result. A joined agent may also pass a `Caller`."""
         loop = self._loop.result()
-        return asyncio.run_coroutine_threadsafe(self._call(tool, arguments), loop).result()
+        return asyncio.run_coroutine_threadsafe(self._call(tool, arguments, *caller), loop).result()
 
     def call(self, tool, **arguments):
         """Return a tool's structured result, its text, or its error document."""

@@ -21,7 +21,7 @@ from tessera.core.locations.store_urls import is_service
 from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.mcp import stdio, tool_server
-from tessera.mcp.protocol import Result, Server
+from tessera.mcp.protocol import Caller, Result, Server
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool
@@ -63,12 +63,12 @@ async def _serve(launch: Launch, held: bool) -> None:
 
         return Conversations(launch, lambda key: partial(execute, key), real_runtime())
 
-    async def call(thread: str, name: str, arguments: dict[str, Any]) -> Result:
+    async def call(caller: Caller, name: str, arguments: dict[str, Any]) -> Result:
         if held:
             return await tool_server.call(
                 launch.form, name, arguments, partial(execute, launch.key), held=True
             )
-        return await conversations().call(thread, name, arguments)
+        return await conversations().call(caller, name, arguments)
 
     async def join() -> None:
         await asyncio.sleep(JOIN_SECONDS)

@@ -21,6 +21,7 @@ from tessera.team.roster import Roster
 from tessera.team.sessions import names
 from tessera.team.sessions.conversation import Conversation, Host
 from tessera.team.sessions.membership import Membership
+from tessera.team.sessions.terminal import Terminal, terminal_size
 from tessera.team.started.starter import Starter
 from tessera.team.task_wakes import TaskWakes
 from tessera.wake import delay_reasons
@@ -115,6 +116,17 @@ class JoinedSession(Conversation):
         """Return True if the session has this name right now. `has_name` may be a poll behind."""
         self._membership.report()
         return self.has_name and self.name == name
+
+    def is_read_only(self) -> bool:
+        """Return True if the program records a plan or read-only mode. Call it during a tool call."""
+        return self._host.agent.is_read_only(self._thread, self._host.runtime)
+
+    def terminal(self) -> Terminal | None:
+        """Describe the terminal in which the user sees the conversation, if there is one."""
+        session = self._session
+        if session is None or session.place != "terminal":
+            return None
+        return Terminal(*terminal_size(session.pid), self._host.agent.form_lines_max)
 
     def is_woken_for(self, queues: Collection[str]) -> bool:
         return all(map(self.member.serves, queues or self._team.queues)) or super().is_woken_for(queues)

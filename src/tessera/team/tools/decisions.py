@@ -16,7 +16,6 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.purposes import is_for_person
 from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUE, helper_queues, with_landings
 from tessera.library import Tessera
-from tessera.mcp.delegation import ask_user
 from tessera.mcp.tool_catalog import Tool, internal
 from tessera.team.leases.agent_session import AgentSession
 from tessera.team.sessions.joined_session import JoinedSession
@@ -32,7 +31,11 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
     if tool.row.name == "answer":
         asked = await agent.execute(internal("question"), {"question_id": arguments["question_id"]})
         if is_for_person(asked.purpose, asked.subject):
-            raise Forbidden("only a person may answer this question", next=ask_user(asked.question_id))
+            raise Forbidden(
+                "only a person may answer this question",
+                next=f"Show it to the user, then call answer with only question_id {asked.question_id}, "
+                "which asks them.",
+            )
     for queue in await _queues(agent, arguments) - {*session.member.queues}:
         if queue == TEAM_QUEUE and queue in await asyncio.to_thread(_swarm_queues, session.store()):
             raise Forbidden(f"only started agents work in the queue {queue}", next="Use delegate's worktree.")

@@ -91,7 +91,11 @@ _JOINED: Final = by_name(
         "wakes you, and a note names its author.",
     ),
     _release(),
-    *(TOOLS[name] for name in ("read", "submit", "split", "park", "overview", "answer", "resume")),
+    *(TOOLS[name] for name in ("read", "submit", "split", "park", "overview")),
+    TOOLS["answer"].adapted(
+        optional=["answer"], description="Answer a question. Omit answer to ask the user."
+    ),
+    TOOLS["resume"],
     short_tool(
         "get_record", "Read a shared JSON record.", _RECORD, None,
         lambda record: {"version": record.version, "value": record.value},

@@ -191,7 +191,7 @@ def _taken(session: Session, message_ids: set[str]) -> set[str]:
 
 def holds_wake(home: Path, session_id: str) -> bool:
     """Return True if Claude Code has held a wake for the user's approval, and has had no turn since."""
-    for path in _transcripts(home, session_id):
+    for path in transcripts_of(home, session_id):
         for line in reversed(list(last_lines(path))):
             if '"type":"system"' in line and _HELD.search(line):
                 return True
@@ -202,8 +202,9 @@ def holds_wake(home: Path, session_id: str) -> bool:
 
 def transcripts(session: Session) -> Iterable[Path]:
     """Return the session's transcript files. There are none before the first message."""
-    return _transcripts(Path(session.home), session.session_id)
+    return transcripts_of(Path(session.home), session.session_id)
 
 
-def _transcripts(home: Path, session_id: str) -> Iterable[Path]:
+def transcripts_of(home: Path, session_id: str) -> Iterable[Path]:
+    """Return the transcript files of a conversation, which need not be in a live session."""
     return (home / "projects").glob(f"*/{session_id}.jsonl")

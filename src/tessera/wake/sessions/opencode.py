@@ -271,6 +271,14 @@ def _agent(session: Session, conversation: str | None) -> str | None:
     return next((name for name in choices if name in known), None)
 
 
+def is_planning(session: Session, conversation: str) -> bool:
+    """Return True if a conversation's latest prompt went to the agent `plan`."""
+    with suppress(_RequestError):
+        prompt = _last_prompt(session, conversation)
+        return prompt is not None and prompt.agent == "plan"
+    return False
+
+
 def _last_prompt(session: Session, conversation: str) -> _Author | None:
     path = f"/session/{conversation}/message"
     last = next((each.info for each in _request(session.address, f"{path}?limit=1", list[_Message])), None)

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from tessera.agent_programs import PROGRAMS
+from tessera.core.runtime import Runtime
 from tessera.team.sessions.holder import Activity
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions.session import Session
@@ -21,10 +22,13 @@ class Agent:
 
     Attributes:
         environ: The environment of the program, which may pass on only a part of it.
+        form_lines_max: The most lines of a form's message that the program shows in a terminal. It is 0
+            unless tests have shown that only the user can fill in a form there.
     """
 
     program = "agent"
     environ: Mapping[str, str] = os.environ
+    form_lines_max = 0
 
     def sessions(self) -> dict[str, Session]:
         """Return the interactive sessions that use this MCP server, by thread."""
@@ -56,6 +60,10 @@ class Agent:
     def activity(self, conversation: str) -> Activity:
         """Return what the agent is doing in a conversation."""
         return "unknown"
+
+    def is_read_only(self, thread: str, runtime: Runtime) -> bool:
+        """Return True if the program records a plan or read-only mode for a thread that is calling a tool."""
+        return False
 
     def terminal_variable(self, thread: str, name: str) -> str | None:
         """Return a variable of a thread's terminal, if this process may have inherited another terminal's."""

@@ -7,10 +7,11 @@ from typing import Final
 
 import psutil
 
+from tessera.core.runtime import Runtime
 from tessera.team.sessions.holder import Activity
 from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent, unrecognized
 from tessera.wake.reporting.presence import Problem
-from tessera.wake.sessions import claude, running_programs
+from tessera.wake.sessions import claude, recorded_modes, running_programs
 from tessera.wake.sessions.session import Session
 
 _ACTIVITY: Final[dict[str, Activity]] = {
@@ -26,6 +27,7 @@ class Claude(Agent):
     """
 
     program = claude.PROGRAM
+    form_lines_max = 4
 
     def __init__(self, process: psutil.Process) -> None:
         self._home = claude.home_of(os.environ)
@@ -65,6 +67,9 @@ class Claude(Agent):
         # Accepting a plan can clear the conversation in the middle of the work.
         is_cleared = record.get("sessionId", "") != conversation and activity in ("idle", "background")
         return "ended" if is_cleared else activity
+
+    def is_read_only(self, thread: str, runtime: Runtime) -> bool:
+        return recorded_modes.claude_is_planning(self._home, self.conversation(thread), runtime.sleep)
 
     def _is_vacant(self) -> bool:
         record = self._record()

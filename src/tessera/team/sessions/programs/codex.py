@@ -10,11 +10,12 @@ from typing import Final
 
 import psutil
 
+from tessera.core.runtime import Runtime
 from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.team.sessions.holder import Activity
 from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent, unrecognized
 from tessera.wake.reporting.presence import Problem
-from tessera.wake.sessions import codex, running_programs
+from tessera.wake.sessions import codex, recorded_modes, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected
 from tessera.wake.sessions.session import Session
 
@@ -26,6 +27,7 @@ class Codex(Agent):
     """A Codex process. Normally it is the background server, which runs all terminals' conversations."""
 
     program = codex.PROGRAM
+    form_lines_max = 200  # it shows as many as fit
 
     def __init__(self, process: psutil.Process, server: str, instance: str) -> None:
         self._inherited = running_programs.environment(process)
@@ -69,6 +71,10 @@ class Codex(Agent):
     def activity(self, conversation: str) -> Activity:
         activity = self._status(conversation)
         return "ended" if activity == "idle" and conversation in self._closed else activity
+
+    def is_read_only(self, thread: str, runtime: Runtime) -> bool:
+        threads = {thread, self._root(thread)}  # a subagent is bound by its user's mode
+        return any(recorded_modes.codex_is_read_only(self._home, each) for each in threads)
 
     def terminal_variable(self, thread: str, name: str) -> str | None:
         is_configured = os.environ.get(name) != self._inherited.get(name)  # or deliberately not passed on

@@ -6,6 +6,7 @@ import os
 
 import psutil
 
+from tessera.core.runtime import Runtime
 from tessera.team.sessions.holder import Activity
 from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent
 from tessera.wake.reporting.presence import Problem
@@ -48,6 +49,10 @@ class Opencode(Agent):
     def activity(self, conversation: str) -> Activity:
         status = "unknown" if self._reachable is None else opencode.status_of(self._reachable)
         return "ended" if status == "idle" and conversation not in ("", self._conversation) else status
+
+    def is_read_only(self, thread: str, runtime: Runtime) -> bool:
+        session = self._reachable
+        return session is not None and opencode.is_planning(session, self.conversation(thread))
 
     def _follow_conversation(self) -> None:
         session = self._reachable
