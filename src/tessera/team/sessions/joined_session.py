@@ -145,10 +145,6 @@ class JoinedSession(Conversation):
         response = self._send(key, text, metadata=INTERRUPT_METADATA, require=[INTERRUPT])
         return response is not None and "differs" not in response  # from an ordinary wake with this key
 
-    def is_read_only(self) -> bool:
-        """Return True if the agent's program records that it is in a plan or read-only mode."""
-        return False
-
     def note_call(self, tool: str) -> None:
         """Prepare for a tool call, which must use the current name and strengthens the right to it."""
         agent = self._host.agent
