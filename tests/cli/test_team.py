@@ -11,6 +11,7 @@ from tessera.agent_programs import PROGRAMS
 from tessera.core.locations.repository_store import repository_of
 from tessera.errors import InvalidRequest
 from tessera.swarm import config
+from tessera.swarm.init import sandbox
 from tessera.swarm.supervisor import consent
 from tessera.team.started.records import Records
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
@@ -97,6 +98,12 @@ def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
     with pytest.raises(InvalidRequest, match="has not allowed"):
         approved()
     assert "not set up" in run("team", "--remove").stdout
+
+
+def test_it_warns_that_the_sandbox_hides_a_registrys_settings(run, monkeypatch):
+    monkeypatch.setattr(sandbox, "plan", lambda *_: sandbox.SandboxPlan(registry_files=("~/.npmrc",)))
+
+    assert "the sandbox hides ~/.npmrc" in run("team", "--yes").stderr
 
 
 def test_the_delegation_tools_warn_that_the_teams_take_precedence(run):

@@ -42,7 +42,7 @@ def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> No
     checkout = Checkout(_root(records, earlier), runtime)
     path = checkout.root / config.FILE
     clients = leads.choose(records.repository, programs, is_set_up=earlier is not None)
-    draft = "" if path.exists() else _draft(checkout, programs or installed_programs())
+    draft, warnings = ("", []) if path.exists() else _draft(checkout, programs or installed_programs())
     swarm = consents.with_budget(config.parse(draft.encode(), path) if draft else config.read(path))
     _require_agents(swarm, programs)
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
@@ -75,7 +75,7 @@ def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> No
         records.save(replace(consent, key_file=key_file, created=draft or consent.created, added_leads=added))
         records.stopped.unlink(missing_ok=True)
         started_agents.resume(store)
-    _conclude(checkout, clients, consent, list(pending.warnings))
+    _conclude(checkout, clients, consent, [*warnings, *pending.warnings])
 
 
 def remove(url: str, key_file: str | None, *, yes: bool) -> None:
@@ -123,14 +123,20 @@ def _root(records: Records, earlier: Consent | None) -> Path:
     return next((each for each in checkouts if (each / config.FILE).exists()), checkouts[0])
 
 
-def _draft(checkout: Checkout, programs: list[str]) -> str:
-    """Return the `swarm.toml` that `tessera init` would write, with a budget."""
+def _draft(checkout: Checkout, programs: list[str]) -> tuple[str, list[str]]:
+    """Return the `swarm.toml` that `tessera init` would write, with a budget, and the warnings about it."""
     from tessera.swarm.init import forge
 
     detected = detection.detect(checkout)
     choices = template.Choices(dict.fromkeys(programs), team_budget=consents.DEFAULT_BUDGET)
     found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
-    return template.render(choices, detected, sandbox.plan(None, detected.toolchains), found)
+    plan = sandbox.plan(None, detected.toolchains)
+    warnings = [
+        f"the sandbox hides {name}. If it names a mirror or a private registry, uncomment `read` under"
+        f" [sandbox] in {config.FILE}, and run `tessera team` again"
+        for name in plan.registry_files
+    ]
+    return template.render(choices, detected, plan, found), warnings
 
 
 def _require_agents(swarm: config.Swarm, programs: list[str]) -> None:
