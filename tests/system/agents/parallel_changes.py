@@ -22,6 +22,7 @@ class Features(Team):
     def __init__(self, author: str) -> None:
         super().__init__()
         self.author = author
+        self.features: tuple[str, ...] = FEATURES
         self.command: Callable[[str, str], str] = lambda feature, _: f"echo 'X = 1' > {feature}.py"
         self.home.write("api/Makefile", "test:\n\ttest ! -e broken\n")
         self.git("switch", "-c", "feature")
@@ -51,7 +52,7 @@ class Features(Team):
         return say("Here are the commits.") if WAKE in text else self._delegate_all
 
     def _delegate_all(self) -> Steps:
-        for feature in FEATURES:
+        for feature in self.features:
             fields = {"text": f"Add {feature}", "to": self.author, "worktree": "change", "review": "codex"}
             yield Call("delegate", fields)
         yield Say("Waiting.")

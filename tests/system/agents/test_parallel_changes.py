@@ -75,3 +75,23 @@ def test_they_land_despite_a_kill_a_conflict_a_failed_check_and_a_closed_termina
 
         verify(team, team.wake())
         assert (team.home.project / "colors.py").read_text() == "COLORS = 2\n"
+
+
+@pytest.mark.slow
+def test_a_change_from_a_read_only_lead_waits_for_the_user():
+    with Features("claude") as team:
+        team.features = ("red",)
+        team.home.run("tessera", "team", "--yes")
+        team.terminal = team.enter_context(closing(Terminal(team.home, plain=True)))
+        team.terminal.enter("codex -s read-only")
+        team.terminal.until_ready("codex")
+        team.terminal.enter(GOAL)
+
+        wake = team.wake()
+        assert "waits for the user's answer" in wake
+        assert "+X = 1" in wake
+        assert "Add red" not in landed(team)
+
+        team.home.run("tessera", "answer", re.search(r"\bq_\w+", wake)[0], "approve")
+        assert "It has landed in feature" in team.wake(2)
+        assert "Add red" in landed(team)
