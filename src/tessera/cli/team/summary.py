@@ -43,7 +43,7 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
         "agents": f"up to {', '.join(map(_block, blocks))} at a time",
         "budget": f"{daily}; beyond that, you are asked",
         "setup": swarm.workspace.setup or "",
-        "check": swarm.landing.check or "none, so changes are not tested",
+        "check": _check(swarm),
         "sandbox": _sandbox(swarm, checkout),
         "also": "" if is_own else "; ".join(_further(swarm, blocks)),
     }
@@ -81,6 +81,13 @@ def state(records: Records, store: Tessera) -> Rows:
 def _block(block: Agents) -> str:
     details = ", ".join(filter(None, (block.name, block.model, block.mode)))
     return f"{block.count} x {block.runs}" + (f" ({details})" if details else "")
+
+
+def _check(swarm: Swarm) -> str:
+    if swarm.landing.check:
+        return swarm.landing.check
+    advice = "" if swarm.review.person else f"; to approve each, set `person = true` under [review] in {FILE}"
+    return f"none, so changes are not tested{advice}"
 
 
 def _sandbox(swarm: Swarm, checkout: Checkout) -> str:
