@@ -62,7 +62,7 @@ def test_they_land_despite_a_kill_a_conflict_a_failed_check_and_a_closed_termina
         team.command = command
         team.start("claude")
         team.terminal.enter(GOAL)
-        until(lambda: len(team.of_role("lead")) == 4 and len(team.of_role("author")) == 2, "two agents")
+        until(lambda: len(team.of_role("lead")) == 4 and len(team.of_role("author")) == 3, "the agents")
         team.terminal.close()
         homes.kill(
             next(each for each in team.supervisor().children(recursive=True) if each.name() == "codex")

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tessera.core.task_addresses import recipient_of
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tests.system.agents import homes, tool_calls
 from tests.system.agents.leads import Team
@@ -54,6 +55,14 @@ def only_task(team: Team) -> str:
 def until_read(team: Team) -> None:
     """Wait until nothing is left of which the lead could be reminded."""
     team.terminal.wait(lambda: not team.store.sent_tasks().tasks, "the result to count as read")
+
+
+def test_a_task_without_a_recipient_goes_to_the_leads_own_program(team: Team) -> None:
+    team.start("codex")
+    team.call("delegate", text="Review my changes", worktree="read")
+
+    assert "done by codex" in team.wake()
+    assert recipient_of(team.store.task(only_task(team)).labels) == team.records.consent().address("codex")
 
 
 @pytest.mark.parametrize(("lead", "worker"), [*PAIRS, *slow(*WITH_OPENCODE)])

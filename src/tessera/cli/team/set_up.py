@@ -9,6 +9,7 @@ import os
 import signal
 from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import Final
 
 import click
 from msgspec.structs import replace
@@ -32,6 +33,8 @@ from tessera.swarm.init import detection, sandbox, template
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import processes, team_service, undo, validation
 from tessera.team.started.records import Consent, Records
+
+AGENTS_PER_PROGRAM: Final = 3
 
 
 def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> None:
@@ -128,7 +131,9 @@ def _draft(checkout: Checkout, programs: list[str]) -> tuple[str, list[str]]:
     from tessera.swarm.init import forge
 
     detected = detection.detect(checkout)
-    choices = template.Choices(dict.fromkeys(programs), team_budget=consents.DEFAULT_BUDGET)
+    choices = template.Choices(
+        dict.fromkeys(programs), AGENTS_PER_PROGRAM, team_budget=consents.DEFAULT_BUDGET
+    )
     found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
     plan = sandbox.plan(None, detected.toolchains)
     warnings = [

@@ -136,7 +136,7 @@ class Sender:
         session = self._session
         if request.worktree:
             _require_lead(held)
-            return session.starter.recipient(request.to)
+            return session.starter.recipient(request.to, session.member.program)
         recipient = session.roster.resolve(request.to) if request.to else None
         if recipient == session.name:
             raise InvalidRequest("to: that is your own name", next="Do the work, or name another agent.")

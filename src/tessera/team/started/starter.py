@@ -58,10 +58,14 @@ class Starter:
         names = ", ".join(map(_described, consent.agents))
         return f"With worktree, delegate starts a new agent. You can start: {names}."
 
-    def recipient(self, to: str | None) -> str:
-        """Return the address of the agents that `to` names. Raise an error if there are none."""
+    def recipient(self, to: str | None, own_program: str | None = None) -> str:
+        """Return the address of the agents that `to` names. Raise an error if there are none.
+
+        The default is the lead's own program, because the others may be installed but never used.
+        """
         consent = self._consent()
-        return consent.address(_known_name(consent, "to", to or ANY))
+        own = next((agent.program for agent in consent.agents if agent.program == own_program), ANY)
+        return consent.address(_known_name(consent, "to", to or own))
 
     def lander(self, review: str | None) -> str:
         """Return the address of the landings that `review` reviews. Raise an error if it cannot."""

@@ -70,7 +70,8 @@ _TOOLS: Final = (
         "agent. Without it, the task waits for one that is already running. Delegate every step now, then "
         "end your turn: you are woken when all have ended.",
         text="a title line, then complete instructions; the agent cannot see this conversation",
-        to="a program such as codex, or a name from peers; default: anyone, even a later reviewer",
+        to="a program such as codex, or a name from peers; default: your own program with worktree, "
+        "else anyone, even a later reviewer",
         needs="ids of tasks that must succeed first; the agent gets their results",
         after="like needs, but it runs even if they fail",
         part_of="only if you hold several tasks: the one that this is for",
