@@ -197,6 +197,21 @@ def test_the_user_sees_the_diff_and_only_they_can_approve_it(team, project):
     until(lambda: project.files() == ["README", "a"], 60)
 
 
+def test_a_change_is_no_unread_result_until_it_has_ended(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    task_id = lead.change("write a hello", ask_user=True)
+    lead.until(task_id, "waits for the user's answer")
+    lead.kill()
+
+    assert "has not read" not in project.run("status")
+    assert project.run("tasks", "unread", "--dismiss") == "No unread results.\n"
+
+    project.run("answer", task_id, "approve")
+    until(lambda: "has not read 1 result" in project.run("status"), 60)
+    assert project.git("rev-parse", "main").strip() in project.run("tasks", "unread")
+
+
 def test_a_step_waits_for_what_it_needs_to_land(team, project):
     team.set_up(landing=LANDING)
     lead = team.lead()

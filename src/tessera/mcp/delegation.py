@@ -6,7 +6,6 @@ import hashlib
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -18,11 +17,11 @@ from tessera.core.system.user_name import user_name
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import acceptance, calls, chains, stored
-from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.library.briefing.untrusted import attributed
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.library.user_tasks.rounds import output_of
+from tessera.library.user_tasks.sent_rounds import chain_of
 from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Tell
 
 if TYPE_CHECKING:
@@ -141,15 +140,6 @@ class Delegation:
             progress.waits_for = "its agent" if last.state == "leased" else "a free agent"
         if not self.is_running:
             progress.user_action = f"{_NO_SWARM} {progress.user_action}".strip()
-
-
-def chain_of(store: Tessera, task_id: str) -> chains.Chain[TaskView]:
-    """Follow a task to its newest round. Raise `NotFound` if it cannot be read."""
-    records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(output_of, store))
-    chain = chains.follow(records, task_id)
-    if chain is None:
-        raise NotFound("this swarm has no task with this id, or retention has removed it")
-    return chain
 
 
 def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:

@@ -15,7 +15,7 @@ from tessera.core.states import ENDED_STATES
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.models import SentTask
+    from tessera.models import SentTask, TaskView
 
 
 @click.command()
@@ -38,7 +38,7 @@ def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> 
     from tessera.cli.tasks.results import result_of_task
 
     tasks = list(_ended(store, sender and waiting_hints.agents_of(store).listed.resolve(sender)))
-    results = (result for task in tasks for result in result_of_task(store, store.task(task.task_id)))
+    results = (result for task in tasks for result in result_of_task(store, _newest(store, task)))
     with byte_streams.opened(byte_streams.STANDARD) as file:
         result_formats.WRITERS["json" if as_json else "text"](results, codecs.getwriter("utf-8")(file))
         file.flush()
@@ -53,13 +53,23 @@ def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> 
 
 
 def _ended(store: Tessera, sender: str | None) -> Iterator[SentTask]:
+    from tessera.library.user_tasks.sent_rounds import started_as_now
+
     after = None
     while True:
         page = store.sent_tasks(sender, PAGE_MAX, after)
-        yield from (task for task in page.tasks if task.state in ENDED_STATES)
+        yield from (task for task in started_as_now(store, page.tasks) if task.state in ENDED_STATES)
         after = page.next
         if after is None:
             return
+
+
+def _newest(store: Tessera, task: SentTask) -> TaskView:
+    """Return the task that has the outcome. For a started agent's change, that is its last landing."""
+    from tessera.features.user_tasks.names import TEAM_QUEUES
+    from tessera.library.user_tasks.sent_rounds import chain_of
+
+    return chain_of(store, task.task_id).last if task.queue in TEAM_QUEUES else store.task(task.task_id)
 
 
 def _mark_read(store: Tessera, tasks: list[SentTask]) -> None:

@@ -18,11 +18,11 @@ from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.features.user_tasks.stored import Landed
 from tessera.library.briefing.untrusted import quote
+from tessera.library.user_tasks.sent_rounds import chain_of, reason_of, state_of
 from tessera.library.user_tasks.usage import used_by
-from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user, chain_of
+from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
 from tessera.models import SentTask, TaskView
 from tessera.team.delegation import change_reports
-from tessera.team.delegation.rounds import reason_of, state_of
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.started.records import relay

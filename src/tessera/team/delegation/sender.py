@@ -15,13 +15,13 @@ from tessera.features.queue.state import removed_tasks
 from tessera.library.briefing.untrusted import attributed, quote_note
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
+from tessera.library.user_tasks.sent_rounds import chain_of, state_of
 from tessera.mcp import delegation
 from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
 from tessera.team.delegation import attention, follow_ups, new_tasks, started_tasks
 from tessera.team.delegation.reporter import Held, Reporter
 from tessera.team.delegation.reports import Reports
-from tessera.team.delegation.rounds import state_of
 from tessera.team.delegation.sent_list import SentList
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Tell
@@ -221,7 +221,7 @@ class Sender:
         return task
 
     def _has_ended(self, task: TaskView) -> bool:
-        return state_of(delegation.chain_of(self._session.store(), task.task_id)) in ENDED_STATES
+        return state_of(chain_of(self._session.store(), task.task_id)) in ENDED_STATES
 
 
 def _require_lead(held: Held) -> None:

@@ -13,8 +13,8 @@ import msgspec
 
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.task_addresses import ORIGIN, origin_of
+from tessera.library.user_tasks.sent_rounds import Rounds
 from tessera.models import SentTask
-from tessera.team.delegation.rounds import Rounds
 from tessera.team.leases import lease_tokens
 from tessera.team.sessions.joined_session import JoinedSession
 

@@ -16,9 +16,8 @@ from tessera.features.user_tasks.calls import CALL, Call, Change, call_in
 from tessera.features.user_tasks.names import TEAM_QUEUE, TEAM_QUEUES
 from tessera.library import Tessera
 from tessera.library.briefing.untrusted import quote
-from tessera.mcp.delegation import chain_of
+from tessera.library.user_tasks.sent_rounds import chain_of, state_of
 from tessera.models import SentTask, TaskView
-from tessera.team.delegation.rounds import state_of
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.delegation_tools import Delegate
 

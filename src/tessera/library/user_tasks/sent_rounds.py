@@ -7,19 +7,22 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
-from typing import Final
+from functools import cache, partial
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import RECIPIENT, recipient_of
-from tessera.features.user_tasks.chains import Chain, Status
-from tessera.features.user_tasks.names import with_landings
-from tessera.library import Tessera
-from tessera.mcp.delegation import chain_of
-from tessera.models import SentTask, TaskView
+from tessera.features.user_tasks.chains import Chain, Status, follow
+from tessera.features.user_tasks.names import TEAM_QUEUE, with_landings
+from tessera.features.user_tasks.related_tasks import Lookups
+from tessera.library.user_tasks.rounds import output_of
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.models import SentTask, TaskView
 
 _ENDINGS: Final = {
     Status.LANDED: "done",
@@ -82,6 +85,22 @@ class Rounds:
             question=asked[0].question if asked else None,
             reason=reason_of(chain),
         )
+
+
+def chain_of(store: Tessera, task_id: str) -> Chain[TaskView]:
+    """Follow a task to its newest round. Raise `NotFound` if it cannot be read."""
+    records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(output_of, store))
+    chain = follow(records, task_id)
+    if chain is None:
+        raise NotFound("this swarm has no task with this id, or retention has removed it")
+    return chain
+
+
+def started_as_now(store: Tessera, tasks: list[SentTask]) -> list[SentTask]:
+    """Return sent tasks, of which those of started agents have the state of their work as a whole."""
+    started = [task for task in tasks if task.queue == TEAM_QUEUE]
+    current = {task.task_id: task for task in Rounds(lambda: store).follow(started)}
+    return [current.get(task.task_id, task) for task in tasks]
 
 
 def state_of(chain: Chain[TaskView]) -> str:
