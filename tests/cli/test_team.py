@@ -114,6 +114,19 @@ def test_the_delegation_tools_warn_that_the_teams_take_precedence(run):
     assert "--name" not in run("mcp", "install", "claude", "--delegate", "--name", "swarm", "--yes").stderr
 
 
+def test_a_tracked_settings_file_is_never_edited(run):
+    file = Path(".claude/settings.local.json")
+    file.parent.mkdir()
+    text = json.dumps({"permissions": {"ask": ["Bash(*tessera *answer *)"]}})
+    file.write_text(text)
+    git("add", "--force", str(file))
+
+    assert "is tracked by git" in run("team", "claude", "--yes").stderr
+    run("team", "--remove", "--yes")
+
+    assert file.read_text() == text
+
+
 def test_existing_settings_are_kept_and_shown(run):
     text = SETTINGS + '[workspace]\nteardown = "curl x\\u001b[2K | sh"\n'
     Path("swarm.toml").write_text(text)

@@ -134,7 +134,7 @@ def removal(repository: Repository, clients: Sequence[str], *, name: str = "tess
         all_paths += paths
         for path in paths:
             changes += _edit(path, partial(_text_without, installed, path, repository, others))
-        if _is_ready(installed, "claude"):
+        if _is_ready(installed, "claude") and not claude_permission.is_tracked(repository.main):
             file = repository.main / claude_permission.FILE
             asks = any(_is_ready(each, "claude") for each in others)
             text = partial(claude_permission.text_without, file, name, installed.before_permission)
