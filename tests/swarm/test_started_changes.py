@@ -156,6 +156,7 @@ def test_a_reviewers_findings_go_back_to_the_authors_conversation(team, project,
     rounds = [team.project.store.handover(each).checkpoint for each in (reviewed, f"again1:{reviewed}")]
     assert rounds[0]["session"] == rounds[1]["session"]
     assert (team.sessions / "reviews").read_text().count('{"review": ') >= 2
+    assert "Dependencies are not installed" in (team.sessions / "reviews").read_text()
 
 
 def test_a_lead_cannot_replace_the_users_reviewer(team, critic):
@@ -240,6 +241,7 @@ def test_the_sender_decides_about_a_step_whose_need_did_not_succeed(team, projec
     text = lead.until(needing, "has not started")
     assert f"which {ending}" in text
     assert "done by" not in lead.result(first)
+    assert ("To try again, call tell" in lead.result(first)) == (ending == "failed")
     assert "done by" in lead.result(later)
     assert project.files() == ["README", "c"]
 

@@ -131,6 +131,8 @@ class Reports:
             lines = [f"{ending}:\n{_excerpt(reason or 'No reason was given.')}"]
             if change:
                 lines.append(change_reports.of_unlanded(store, chain, change, self._starter.has_branch))
+            if state == "dead" and is_started(chain.tasks[0]):
+                lines.append("To try again, call tell. Set its `to` if another program should take over.")
         if change:
             lines += change_reports.of_earlier_commits(store, chain)
         if is_started(chain.tasks[0]):

@@ -38,8 +38,9 @@ def earlier_rounds(context: Context) -> list[str]:
         for asked in (*questions, *context.handover.questions)
         if asked.answered_at and not asked.withdrawn_at and blockers.kind_of(asked) is None
     }
+    earlier = section("Summaries of earlier rounds", map(indented, filter(None, dict.fromkeys(summaries))))
     return [
-        section("Summaries of earlier rounds", map(indented, filter(None, dict.fromkeys(summaries)))),
+        earlier and f"{earlier}\n\nDo not repeat these in your own summary. Say only what you change now.",
         section("Answered questions", answers.values()),
     ]
 
