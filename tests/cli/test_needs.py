@@ -8,7 +8,7 @@ WORK = ("work", "q", "--once", "--poll", "0.01", "--")
 def test_a_step_runs_only_after_a_successful_retry(cli, store, enqueue) -> None:
     store.define_queue("q", max_attempts=1)
     first = enqueue(title="Implement B")
-    step = enqueue(labels={needs.LABEL: "1"}, depends_on=[first])
+    step = enqueue(labels=needs.mark(1), depends_on=[first])
     cli(*WORK, "false")
     cli(*WORK, "cat")
     assert store.task(step).wait_reason == "input"

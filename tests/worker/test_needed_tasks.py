@@ -12,7 +12,7 @@ from tessera.worker import Worker
 from tessera.worker.needed_tasks import POSTPONE_SECONDS_MAX
 from tessera.worker.worker import survive_pauses
 
-MARK = {needs.LABEL: "1"}
+MARK = needs.mark(1)
 LANDED = {"landed": "beef", "into": "main", "branch": "b"}
 REFUSED = {"landed": None, "branch": "b", "why": "The check fails."}
 
@@ -172,3 +172,16 @@ def test_a_child_with_the_mark_is_not_held(store) -> None:
 
 def test_the_mark_is_not_displayed() -> None:
     assert task_addresses.shown_labels({"a": "b", **MARK}) == {"a": "b"}
+
+
+@pytest.mark.parametrize("value", ["2", "gpu"])
+def test_a_users_label_with_the_same_key_is_no_mark(store, value) -> None:
+    """Version 0.7 reserves no such key."""
+    labels = {needs.LABEL: value}
+    parent = store.enqueue(queue="q", kind="first", brief={}, labels=labels)
+    lease = store.claim("q", "w")
+    store.split(parent, lease.fencing_token, [{"kind": "child", "brief": {}}])
+    store.enqueue(queue="q", kind="step", brief={}, labels=labels)
+
+    assert attempt(store).word == "done"
+    assert store.task(store.task(parent).children[0]).labels == labels

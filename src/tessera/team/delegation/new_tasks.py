@@ -86,7 +86,7 @@ def needs_mark(store: Tessera, needed: list[str]) -> dict[str, str]:
             "needs: a task does not exist, or retention has removed it",
             next="Use ids that delegate returned.",
         ) from None
-    return {needs.LABEL: str(len(current))}
+    return needs.mark(len(current))
 
 
 def require_room(store: Tessera, origin: str, *, is_task: bool) -> None:
