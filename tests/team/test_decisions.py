@@ -69,6 +69,22 @@ def test_status_tells_the_sender_to_relay_a_decision(store, machine):
     assert "call answer" not in status
 
 
+@pytest.mark.parametrize("tool", ["answer", "resume"])
+def test_a_sender_starts_its_step_that_a_swarm_holds_after_a_failure(store, machine, tool):
+    """Version 0.7 allows this, and its swarms' questions name no answerer."""
+    lead = machine.start(ignores)
+    lead.call("delegate", text="Report what went wrong.")
+    question_id = park(store, "dependency", {"task": "t"})
+    assert f"question_id {question_id}" in lead.call("status")
+
+    if tool == "answer":
+        lead.call("answer", question_id=question_id, answer="run")
+    else:
+        lead.call("resume", task_id=store.question(question_id).task_id, input="run")
+
+    assert store.question(question_id).answer == "run"
+
+
 @pytest.mark.parametrize("queue", ["agent-limits", "q.landing", "q.forge"])
 def test_the_swarms_own_tasks_are_out_of_reach(store, machine, queue):
     store.define_queue("q.landing")

@@ -40,8 +40,11 @@ RESERVED_FIELDS: Final = {
 }
 
 
-def is_for_person(purpose: str, subject: Subject) -> bool:
-    """Return True if a question asks for a person's decision, which an agent may only relay."""
+def is_for_person(purpose: str, subject: Subject, *, is_delegated: bool = False) -> bool:
+    """Return True if a question asks for a person's decision, which an agent may only relay.
+
+    Set `is_delegated` if the task that asks has a sender.
+    """
     if purpose == "dependency":
-        return not FOR_SENDER.items() <= subject.items()
+        return not (is_delegated or FOR_SENDER.items() <= subject.items())
     return purpose != "general" or subject == FOR_PERSON

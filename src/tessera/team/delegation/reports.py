@@ -105,7 +105,7 @@ class Reports:
         question = _excerpt(task.question or "", QUESTION_CHARS_MAX)
         if asked.purpose == "problem":
             return f"is blocked. Tell the user:\n{question}"
-        if not is_for_person(asked.purpose, asked.subject):
+        if not is_for_person(asked.purpose, asked.subject, is_delegated=asked.task_id == task.task_id):
             if asked.purpose == "dependency":
                 advice = _DECIDE.format(question_id=question_id, repair=_REPAIR if is_started(task) else "")
                 return f"has not started:\n{question}\n{advice}"

@@ -14,6 +14,7 @@ from typing import Any
 from tessera.core.errors import Forbidden, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.purposes import is_for_person
+from tessera.core.task_addresses import sender_of
 from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUE, helper_queues, with_landings
 from tessera.library import Tessera
 from tessera.mcp.tool_catalog import Tool, internal
@@ -30,7 +31,8 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
         return await _resume(agent, session, tool, arguments)
     if tool.row.name == "answer":
         asked = await agent.execute(internal("question"), {"question_id": arguments["question_id"]})
-        if is_for_person(asked.purpose, asked.subject):
+        is_delegated = asked.purpose == "dependency" and await _has_sender(agent, asked.task_id)
+        if is_for_person(asked.purpose, asked.subject, is_delegated=is_delegated):
             raise Forbidden(
                 "only a person may answer this question",
                 next=f"Show it to the user, then call answer with only question_id {asked.question_id}, "
@@ -45,6 +47,11 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
                 next="Do not retry. If one of them waits for the user, ask them to run: tessera answer",
             )
     return await agent.execute(tool, arguments)
+
+
+async def _has_sender(agent: AgentSession, task_id: str) -> bool:
+    task = await agent.execute(internal("task"), {"task_id": task_id})
+    return bool(sender_of(task.labels))
 
 
 def _swarm_queues(store: Tessera) -> list[str]:
