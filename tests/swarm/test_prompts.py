@@ -24,7 +24,7 @@ def test_later_rounds_get_earlier_answers_and_summaries(project: Project, swarm:
         project.commit("port", other)
         swarm.land()
     swarm.work()
-    for text in ("Which port?", "Use 8080.", "Summary 0.", "Summary 1.", "Say only what you change now."):
+    for text in ("Which port?", "Use 8080.", "Summary 0.", "Summary 1.", "say only what you change now"):
         assert swarm.prompts("a")[3].count(text) == 1
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from tessera.features.user_tasks.names import TEAM_LANDINGS
 from tests.support.waiting import until
+from tests.swarm.agent_dialogue import prompts
 from tests.swarm.started_team import SCRIPTED
 
 pytestmark = pytest.mark.costly
@@ -159,6 +160,17 @@ def test_a_reviewers_findings_go_back_to_the_authors_conversation(team, project,
     assert "Dependencies are not installed" in (team.sessions / "reviews").read_text()
 
 
+def test_after_a_repair_the_reviewer_gets_the_summary_of_the_whole_change(team, critic):
+    team.set_up(SCRIPTED, critic, landing=LANDING)
+    lead = team.lead()
+    steps = ["write a a", "break broken", "report done Adds a.", "fix report done Repaired."]
+
+    lead.result(lead.change(*steps, to="scripted", review="critic"))
+
+    summaries = re.findall(r"author's summary\s+```(.*?)```", (team.sessions / "reviews").read_text(), re.S)
+    assert ["Adds a." in each for each in summaries] == [True, True]
+
+
 def test_a_lead_cannot_replace_the_users_reviewer(team, critic):
     team.set_up(landing=LANDING, review={"command": critic["command"]})
     lead = team.lead()
@@ -285,6 +297,7 @@ def test_a_message_after_the_landing_gives_a_further_commit_from_the_same_conver
     assert "Large." not in text
     assert len(set(log.read_text().splitlines())) == 1
     assert "Make it smaller" in (team.sessions / "reviews").read_text()
+    assert "such as `Subject: " in "".join(prompts(project, f"again1:{task_id}"))
 
 
 @pytest.mark.parametrize("tool", ["tell", "cancel"])

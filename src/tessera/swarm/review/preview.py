@@ -25,13 +25,14 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.review import history
-from tessera.swarm.runners.committing.commit_message import summary_of
+from tessera.swarm.runners.committing.commit_message import body_of, summary_of
 from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import Workspaces
 
 SUMMARY_BYTES_MAX: Final = 2_000
 AUTHORS_CHARS_MAX: Final = 3_000
 INCLUDES_MAX: Final = 10
+_REPAIRS: Final = (Cause.MERGE_QUEUE, Cause.CONFLICT)
 
 
 @dataclass(frozen=True)
@@ -84,6 +85,8 @@ def merged(
         if trial and not trial.only_adds:  # additions are run later, for a whole batch
             trial.run()
         summary = summary_of(str(candidate.output.get("answer") or ""))
+        if candidate.causes and candidate.causes[-1] in _REPAIRS:  # the answer describes only the repair
+            summary = body_of(work.message) or summary
         if tests := verdicts.read(candidate.context).behavior:
             summary = f"Behavior change, found by the gates: the old code fails {tests}.\n\n{summary}"
         review = Review(

@@ -48,6 +48,11 @@ def with_subject(message: str, subject: str) -> str:
     return without_ci_markers(subject) + "\n" + message.partition("\n")[2]
 
 
+def body_of(message: str) -> str:
+    """Return a commit message without its subject and trailers."""
+    return _TRAILER_BLOCK.sub("", message.rstrip()).partition("\n")[2].strip()
+
+
 def without_ci_markers(text: str) -> str:
     """Reword the markers with which a commit message switches CI off: "[skip ci]" becomes "(skip ci)"."""
     return _CI_MARKER.sub(lambda marker: f"({marker[0].strip('[]*:')})", text)

@@ -40,7 +40,7 @@ def earlier_rounds(context: Context) -> list[str]:
     }
     earlier = section("Summaries of earlier rounds", map(indented, filter(None, dict.fromkeys(summaries))))
     return [
-        earlier and f"{earlier}\n\nDo not repeat these in your own summary. Say only what you change now.",
+        earlier and f"{earlier}\n\nThese are kept, so your own summary should say only what you change now.",
         section("Answered questions", answers.values()),
     ]
 

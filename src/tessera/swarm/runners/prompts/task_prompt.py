@@ -80,7 +80,9 @@ or with one that starts with `NEED INPUT:` or `FAILED:`."""
 _REPORT_AGAIN: Final = """\
 Report the outcome as before. Your summary follows the earlier ones in the commit message, so say what the
 code now does differently, and correct what is no longer true. Do not mention reviews or merge conflicts."""
-_REPORT_FURTHER: Final = "Report the outcome as before. Your summary becomes the message of a new commit."
+_REPORT_FURTHER: Final = """\
+Report the outcome as before. Your summary becomes the message of a new commit, so begin it with a short line
+such as `Subject: Handle empty input`."""
 _KEPT: Final = "Your worktree has the earlier work on this task, and what has landed since."
 _RESTARTED: Final = """\
 Your worktree starts from the current target branch. Earlier work on this task may be in it, or may have been
