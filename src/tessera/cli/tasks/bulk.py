@@ -102,6 +102,8 @@ def requeue_many(
       tessera retry --error timeout --dry-run
       tessera tasks requeue --state cancelled
     """
+    from tessera.library.user_tasks.steering import return_to_leads
+
     copy = copy or from_step is not None
     if copy or message is not None:
         task_ids = selection.pop("task_ids")
@@ -146,6 +148,7 @@ def requeue_many(
                 del result.passed_over[task_id]
             result = _apply("retry", requeue, list(parts.values()), result)
         result.passed_over.update(replaced)
+        return_to_leads(store, {*result.requeued.values()})
         if result.requeued and store.questions(open=True, limit=1).questions:
             from tessera.swarm.dependencies import blocked
 

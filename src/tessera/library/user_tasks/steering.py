@@ -5,13 +5,18 @@ A message is a note of the kind `message`. An agent's tools cannot set a note's 
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
+from itertools import product
 from typing import TYPE_CHECKING
 
-from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
-from tessera.core.limits import NOTE_BYTES_MAX
+from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, ScopeDenied, TesseraError
+from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
+from tessera.core.operations.paging import all_pages
+from tessera.core.task_addresses import sender_of
 from tessera.core.text import text_sizes
-from tessera.features.user_tasks.names import Cause
+from tessera.features.user_tasks.calls import call_in
+from tessera.features.user_tasks.names import TEAM_QUEUES, Cause
 from tessera.library.user_tasks.rounds import UNFINISHED, Round
 
 if TYPE_CHECKING:
@@ -60,7 +65,31 @@ def delivery(current: Round) -> str:
 def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
     """Give an ended or taken-over task back to an agent with a comment. Return the id of the new task."""
     current = Round.newest(store, task_id)
-    comment = checked(comment)
+    new_id = _redo(store, task_id, current, checked(comment), name)
+    if current.last.state not in UNFINISHED:
+        _return_to_lead(Round.newest(store, new_id))
+    return new_id
+
+
+def return_to_leads(store: Tessera, retries: Collection[str]) -> None:
+    """Let leads wait again for their tasks whose later rounds or landings are among `retries`."""
+    for queue, state in product(TEAM_QUEUES if retries else (), UNFINISHED):
+        with suppress(TesseraError):  # the retry itself has succeeded
+            for page in all_pages(store.find_tasks, limit=PAGE_MAX, queue=queue, state=state):
+                for task in (each for each in page.tasks if each.task_id in retries):
+                    _return_to_lead(Round.newest(store, task.task_id))
+
+
+def _return_to_lead(current: Round) -> None:
+    """Put a lead's task back on its list. The store does so only for a retry of the first round."""
+    for task in (current.task, *reversed(current.earlier)):
+        if (sender := sender_of(task.labels)) and call_in(task.brief).has_lead:
+            with suppress(Forbidden, ScopeDenied):
+                current.store.mark_sent_tasks(sender, [task.task_id], unread=True)
+            return
+
+
+def _redo(store: Tessera, task_id: str, current: Round, comment: str, name: str) -> str:
     if current.task.state == "done" or current.is_taken_over:
         why = f"{name} asks you to redo this task:\n\n{comment}"
         return current.start_next(Cause.REDO, why, current.unlanded_work()).task.task_id
