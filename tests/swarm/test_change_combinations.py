@@ -1,5 +1,9 @@
 """A lead's changes with the user's commands, other settings and stores, and a repository in trouble."""
 
+import re
+from contextlib import suppress
+
+import psutil
 import pytest
 
 from tessera.features.user_tasks.names import TEAM_LANDINGS
@@ -13,13 +17,59 @@ ASKS_USER = "waits for the user's answer"
 BLOCKED = "is blocked. Tell the user"
 
 
+def leave(team, lead):
+    """End a lead and its supervisor, which saves the wait until that is idle."""
+    lead.kill()
+    with suppress(psutil.NoSuchProcess):
+        if supervisor := team.supervisor():
+            supervisor.terminate()
+    until(lambda: not team.processes())
+
+
 def slow_check(team):
     """Return settings whose check of a file `a` runs until the file `go` exists."""
     return {**LANDING, "check": f"while test -e a -a ! -e {team.sessions}/go; do sleep 0.1; done"}
 
 
+def approve(project, lead, task_id):
+    commit = re.search(r", commit (\w+)\)", lead.until(task_id, ASKS_USER))[1]
+    project.run("answer", task_id, "approve", "--commit", commit)
+
+
 def wait_for_a_repair(project):
     until(lambda: project.store.find_tasks(queue=TEAM_LANDINGS, state="done").tasks)
+
+
+@pytest.mark.parametrize("command", slow_after(1, ["cancel", "tasks cancel"]))
+def test_cancel_starts_the_next_step_after_the_lead_has_exited(team, project, command):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    first = lead.change("write a a", ask_user=True)
+    lead.change("write b b", after=[first])
+    lead.until(first, ASKS_USER)
+    leave(team, lead)
+
+    project.run(*command.split(), first)
+
+    until(lambda: project.files() == ["README", "b"])
+
+
+def test_a_rejected_change_is_redone_after_the_lead_has_exited(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    task_id = lead.change("write a a", ask_user=True)
+    lead.until(task_id, ASKS_USER)
+    project.run("answer", task_id, "reject")
+    branch = re.search(r"It is on the branch (\S+):", lead.result(task_id))[1]
+    assert (project.files(), project.files(branch)) == (["README"], ["README", "a"])
+    leave(team, lead)
+
+    project.run("redo", task_id, "> write b b")
+
+    until(lambda: project.store.questions(open=True).questions)
+    lead = team.lead()
+    approve(project, lead, task_id)
+    assert 'Changed files (2): ["a","b"]' in lead.result(task_id)
 
 
 @pytest.mark.parametrize("case", slow_after(2, ["landing", "landing -m", "repair", "agent -m"]))

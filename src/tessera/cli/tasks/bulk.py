@@ -197,6 +197,7 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
     canceller = Canceller(store, DEFAULT_REASON if reason is None else reason)
     continued = {} if selection["task_ids"] or selection["state"] else canceller.continued_tasks()
     _change(store, emit, "cancel", canceller.cancel_many, UNFINISHED, continued=continued, **selection)
+    started_agents.resume(store)
     if canceller.may_land:  # for a task that has ended, scripts rely on exit code 0
         raise click.exceptions.Exit(1)
 

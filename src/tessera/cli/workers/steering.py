@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from tessera.cli.common import options
+from tessera.cli.common import options, started_agents
 from tessera.core.errors import Forbidden
 from tessera.core.system.user_name import user_name
 from tessera.library.user_tasks import steering
@@ -47,6 +47,7 @@ def redo(store: Tessera, task_id: str, comment: str) -> None:
     """
     new_id = steering.redo(store, task_id, comment, person())
     click.echo(f"Queued again as {new_id}. If no agents are running: tessera up")
+    started_agents.resume(store)
 
 
 @click.command("take-over")
