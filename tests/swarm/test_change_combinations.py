@@ -93,3 +93,17 @@ def test_the_lead_waits_again_for_a_change_that_the_user_retries(team, project, 
     assert "| First |" in lead.call("status", wait_seconds=0)
     assert "done by" in lead.result(later)
     assert project.files() == ["README", "a", "b"]
+
+
+def test_a_repair_that_waits_for_the_user_does_not_hold_up_other_changes(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    first = lead.change("write shared a", "fix write shared a+b", ask_user=True)
+    lead.until(first, ASKS_USER)
+    project.commit("shared", "b")
+    approve(project, lead, first)
+    wait_for_a_repair(project)
+    lead.until(first, ASKS_USER)
+
+    assert "done by" in lead.result(lead.change("write shared c"))
+    assert (project.path / "shared").read_text() == "c\n"

@@ -23,6 +23,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
+from tessera.features.user_tasks.calls import call_in
 from tessera.library import Tessera
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.schedule import Place, ahead_of
@@ -113,7 +114,8 @@ class Repairs:
             if last.state in ("ready", "leased", "waiting"):
                 purposes = {each.purpose for each in store.questions(last.task_id, open=True).questions}
                 if purposes or last.state == "waiting":
-                    return purposes == {"review"}
+                    # A lead's user may be away, and has not asked to see the other changes.
+                    return purposes == {"review"} and not call_in(chain.tasks[-1].brief).change
                 return bool(
                     self._has_agents or is_recent or chain.landing or store.backlog(last.queue).leased
                 )
