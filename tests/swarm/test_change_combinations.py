@@ -9,12 +9,25 @@ import pytest
 from tessera.features.user_tasks.names import TEAM_LANDINGS
 from tests.support.long_runs import slow_after
 from tests.support.waiting import until
+from tests.swarm.project import Project
+from tests.swarm.started_team import Team
 
 pytestmark = pytest.mark.costly
 
 LANDING = {"check": "test ! -e broken", "strategy": "squash", "gates": True}
 ASKS_USER = "waits for the user's answer"
 BLOCKED = "is blocked. Tell the user"
+
+
+@pytest.fixture
+def neighbour(team, project, tmp_path):
+    """A team in another repository, with the same store. Leads take turns: they get the same name."""
+    other = Project(tmp_path / "other")
+    other.store.close()
+    other.env["TESSERA_STORE"] = project.env["TESSERA_STORE"]
+    with Team(other) as neighbour:
+        neighbour.set_up(landing=LANDING)
+        yield neighbour
 
 
 def leave(team, lead):
@@ -107,3 +120,15 @@ def test_a_repair_that_waits_for_the_user_does_not_hold_up_other_changes(team, p
 
     assert "done by" in lead.result(lead.change("write shared c"))
     assert (project.path / "shared").read_text() == "c\n"
+
+
+def test_a_slow_check_in_one_repository_does_not_hold_up_another(team, neighbour):
+    team.set_up(landing=slow_check(team))
+    lead = team.lead()
+    lead.until(lead.change("write a a"), "running while")
+    lead.kill()
+
+    neighbour.lead().change("write b b")
+
+    until(lambda: neighbour.project.files() == ["README", "b"])
+    assert team.project.files() == ["README"]

@@ -15,6 +15,7 @@ from typing import Final
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.core.task_addresses import recipient_of
 from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm.blockers import BACKOFF_SECONDS_MAX
@@ -68,6 +69,7 @@ class Turns:
     def other_lander(self) -> bool:
         """Return True if another worker holds an unexpired lease on a merge task."""
         now_us = self._runtime.now_us()
+        addresses = self._spec.addresses
         with suppress(
             Forbidden, ScopeDenied
         ):  # then only the atomic update of the target keeps landers apart
@@ -75,6 +77,7 @@ class Turns:
                 task.worker != self._spec.name and task.expires_at and instant_us(task.expires_at) > now_us
                 for queue in self._queues
                 for task in self._store.find_tasks(queue=queue, state="leased", limit=PAGE_MAX).tasks
+                if not addresses or recipient_of(task.labels) in addresses  # not another repository's
             )
         return False
 
