@@ -1,5 +1,6 @@
 """A lead's changes with the user's commands, other settings and stores, and a repository in trouble."""
 
+import json
 import re
 from contextlib import suppress
 
@@ -132,3 +133,22 @@ def test_a_slow_check_in_one_repository_does_not_hold_up_another(team, neighbour
 
     until(lambda: neighbour.project.files() == ["README", "b"])
     assert team.project.files() == ["README"]
+
+
+def test_an_agent_hears_only_of_the_changes_for_its_own_branch(team, project, neighbour):
+    lead = neighbour.lead()
+    lead.change("await never", title="In another repository")
+    lead.kill()
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    project.git("switch", "--quiet", "-c", "feature")
+    lead.change("write a a", title="On another branch", ask_user=True)
+    until(lambda: project.store.questions(open=True).questions)
+    project.git("switch", "--quiet", "main")
+    lead.change("await never", title="On the same branch")
+
+    task_id = lead.change("write b b", "prompt")
+
+    until(lambda: project.outputs(task_id))
+    prompt = json.dumps(project.outputs(task_id))
+    assert set(re.findall(r"[IO]n (?:another|the same) \w+(?= \()", prompt)) == {"On the same branch"}

@@ -6,7 +6,10 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.task_addresses import team_of
 from tessera.core.text.safe_text import shortened
+from tessera.features.user_tasks.calls import call_in
+from tessera.library.user_tasks.rounds import Round
 from tessera.mcp.answer_authors import described
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks
@@ -59,7 +62,16 @@ def other_tasks(context: Context) -> str:
             items += [
                 f"{shortened(task.title.removeprefix(tasks.TITLE_PREFIX), TITLE_CHARS)} ({label})"
                 for task in context.store.overview(name, state, limit=TASKS_PER_STATE_MAX).tasks
-                if tasks.original_id(task.task_id) != own
+                if tasks.original_id(task.task_id) != own and _shares_target(context, task.task_id)
             ]
     # In some agent programs, `@` attaches a file.
     return section("Other tasks, which are not yours to do", dict.fromkeys(items)).replace("@", "")
+
+
+def _shares_target(context: Context, task_id: str) -> bool:
+    """Return False if a task's work cannot land beside a lead's change. Repositories share those queues."""
+    change = call_in(context.lease.brief).change
+    if change is None:
+        return True
+    other = call_in(Round.newest(context.store, task_id).task.brief).change
+    return bool(other and (other.target, team_of(other.lander)) == (change.target, team_of(change.lander)))
