@@ -152,3 +152,17 @@ def test_an_agent_hears_only_of_the_changes_for_its_own_branch(team, project, ne
     until(lambda: project.outputs(task_id))
     prompt = json.dumps(project.outputs(task_id))
     assert set(re.findall(r"[IO]n (?:another|the same) \w+(?= \()", prompt)) == {"On the same branch"}
+
+
+@pytest.mark.parametrize("strategy", slow_after(1, ["squash", "merge", "rebase"]))
+def test_the_lead_is_told_the_files_that_the_landing_has_changed(team, project, strategy):
+    team.set_up(landing={**LANDING, "strategy": strategy})
+    lead = team.lead()
+    first_commit = ("write a a", "write same x", "sh git add . && git commit -qm One")
+    task_id = lead.change(*first_commit, f"sh touch {team.sessions}/started", "await go", "write b b")
+    until((team.sessions / "started").exists)
+    project.commit("same", "x")
+    (team.sessions / "go").touch()
+
+    assert 'Changed files (2): ["a","b"]' in lead.result(task_id)
+    assert project.files() == ["README", "a", "b", "same"]

@@ -142,6 +142,8 @@ class Advance(Struct, frozen=True, omit_defaults=True):
     tip: str  # the batch's last commit
     check: str | None = None  # the command that has passed on `tip`
     only_ticks: bool = False
+    file_count: int | None = None  # between `base` and `commit`; only for a lead's change
+    files: tuple[str, ...] = ()  # the first of them
 
 
 class Checkpoint(Struct, frozen=True):

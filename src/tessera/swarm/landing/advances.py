@@ -6,6 +6,7 @@ saved record supplies both facts.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
@@ -15,10 +16,21 @@ import msgspec
 from tessera.core.errors import StaleLease
 from tessera.features.queue.finishing import target_moves
 from tessera.features.user_tasks.stored import Advance as Advance
+from tessera.swarm.git.command import Git
 from tessera.swarm.lifecycle import checkpoint
 from tessera.worker import Context
 
+FILES_BYTES_MAX: Final = 2_000  # as JSON, so that they fit into the checkpoint beside a review
 _KEY: Final = "advance"
+
+
+def with_files(git: Git, advance: Advance) -> Advance:
+    """Add the files that a merge changes. They differ from the agent's if the target has changed them too."""
+    names = git.changed_files(advance.base, advance.commit)
+    files = [os.fsencode(name).decode(errors="replace") for name in names]
+    while len(msgspec.json.encode(files)) > FILES_BYTES_MAX:
+        files = files[: len(files) * 3 // 4]
+    return msgspec.structs.replace(advance, file_count=len(names), files=tuple(files))
 
 
 def save(context: Context, advance: Advance) -> None:

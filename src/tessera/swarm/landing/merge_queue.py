@@ -17,6 +17,7 @@ from typing import Final
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
+from tessera.features.user_tasks.calls import call_in
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
@@ -355,7 +356,10 @@ class MergeQueue:
         check = self._repository.landing.check if batch.has_passed else None
         for candidate, commit in batch.tips.items():
             only_ticks = candidate in self._unticked
-            advances.save(candidate.context, advances.Advance(base, commit, batch.tip, check, only_ticks))
+            advance = advances.Advance(base, commit, batch.tip, check, only_ticks)
+            if call_in(candidate.task.brief).change:
+                advance = advances.with_files(self._repository.clone.git, advance)
+            advances.save(candidate.context, advance)
             base = commit
         if lost := [each for each in group if not advances.announce_move(each.context, batch.tips[each])]:
             advances.retract_moves(each.context for each in group)

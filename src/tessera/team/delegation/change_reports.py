@@ -42,10 +42,13 @@ def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed) -> Iterat
     output = output_of(store, chain.tasks[-1].task_id)
     files = output.get("files", [])
     count = output.get("file_count", len(files))
-    yield f"It has landed in {landed.into} as commit {landed.landed[:COMMIT_CHARS_SHOWN]}."
-    yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}"
     encoded = msgspec.json.encode(store.handover(chain.last.task_id).checkpoint)
     saved = lenient.decode(encoded, Checkpoint) or Checkpoint()
+    if saved.advance and saved.advance.commit == landed.landed and saved.advance.file_count is not None:
+        files = saved.advance.files
+        count = saved.advance.file_count
+    yield f"It has landed in {landed.into} as commit {landed.landed[:COMMIT_CHARS_SHOWN]}."
+    yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}"
     check = saved.advance and saved.advance.check
     yield f"It passed the check `{check}`." if check else "It is unchecked: Tessera ran no tests on it."
     review = saved.review
