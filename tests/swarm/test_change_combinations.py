@@ -3,6 +3,7 @@
 import json
 import re
 from contextlib import suppress
+from pathlib import Path
 
 import psutil
 import pytest
@@ -166,3 +167,145 @@ def test_the_lead_is_told_the_files_that_the_landing_has_changed(team, project, 
 
     assert 'Changed files (2): ["a","b"]' in lead.result(task_id)
     assert project.files() == ["README", "a", "b", "same"]
+
+
+@pytest.mark.slow
+def test_a_failed_landing_continues_after_retry_or_tell(team, project):
+    team.set_up(landing={**LANDING, "check": f"test -e {team.sessions}/go || kill -9 $$"})
+    lead = team.lead()
+    first = lead.change("await start", "write a a")
+    second = lead.change("await start", "write b b")
+    until(project.worktrees)
+    project.store.define_queue(TEAM_LANDINGS, max_attempts=1)
+    (team.sessions / "start").touch()
+    assert all("It is on the branch" in lead.result(each) for each in (first, second))
+    (team.sessions / "go").touch()
+
+    project.run("retry", first)
+    lead.call("tell", task_id=second, text="write c c")
+
+    assert all("done by" in lead.result(each) for each in (first, second))
+    assert project.files() == ["README", "a", "b", "c"]
+
+
+@pytest.mark.slow
+def test_a_change_waits_until_another_has_fixed_the_branch(team, project):
+    project.commit("broken", "x")
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    task_id = lead.change("write a a")
+    assert "fails on main, even without this branch" in lead.until(task_id, BLOCKED)
+
+    lead.change("sh rm broken")
+
+    assert "done by" in lead.result(task_id)
+    assert project.files() == ["README", "a"]
+
+
+@pytest.mark.slow
+def test_a_change_waits_while_its_branch_has_another_name(team, project):
+    project.git("switch", "--quiet", "-c", "feature")
+    team.set_up(landing=slow_check(team))
+    lead = team.lead()
+    task_id = lead.change("write a a")
+    lead.until(task_id, "running while")
+
+    project.git("branch", "-m", "renamed")
+    (team.sessions / "go").touch()
+
+    assert "feature no longer exists" in lead.until(task_id, BLOCKED)
+    assert project.files("renamed") == ["README"]
+    project.git("branch", "-m", "feature")
+    assert "landed in feature" in lead.result(task_id)
+
+
+@pytest.mark.slow
+def test_a_change_waits_for_the_users_rebase(team, project, tmp_path):
+    linked = tmp_path / "linked"
+    project.git("worktree", "add", "--quiet", "-b", "linked", str(linked))
+    team.set_up(landing=LANDING)
+    lead = team.lead(linked)
+    task_id = lead.change("await go", "write a a")
+
+    project.git("-C", str(linked), "-c", "sequence.editor=echo break >", "rebase", "-i", "HEAD")
+    (team.sessions / "go").touch()
+
+    assert "a rebase or bisect of linked is in progress" in lead.until(task_id, BLOCKED)
+    project.git("-C", str(linked), "rebase", "--continue")
+    assert "landed in linked" in lead.result(task_id)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["down", "up --drain"])
+def test_a_chain_keeps_its_branch_if_a_command_interrupts_its_landing(team, project, command):
+    project.git("switch", "--quiet", "-c", "feature")
+    team.set_up(landing=slow_check(team))
+    lead = team.lead()
+    task_id = lead.change("write a a")
+    later = lead.change("sh cp a b", needs=[task_id])
+    lead.until(task_id, "running while")
+    project.git("switch", "--quiet", "main")
+
+    if command == "down":
+        project.run("down")
+        lead.until(task_id, "has stopped the agents")
+        (team.sessions / "go").touch()
+        project.run("team", "claude", "--yes")
+    else:
+        with project.start(*command.split()) as up:
+            until(lambda: project.store.task(f"land:{task_id}").attempts > 1)
+            (team.sessions / "go").touch()
+            output = up.communicate()
+        assert (up.returncode, project.files("feature")) == (0, ["README", "a", "b"]), output
+
+    assert "landed in feature" in lead.result(later)
+    assert (project.files("main"), project.files("feature")) == (["README"], ["README", "a", "b"])
+
+
+@pytest.mark.slow
+def test_retention_spares_what_unfinished_changes_need(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    first = lead.change("write a a")
+    lead.result(first)
+    lead.call("tell", task_id=first, text="await go\nwrite b b")
+    second = lead.change("sh cp b c", needs=[first], ask_user=True)
+    project.store.set_retention("tasks", "*", 0)
+    project.store.remove_expired()
+    (team.sessions / "go").touch()
+    lead.until(second, ASKS_USER)
+    assert project.store.remove_expired()
+
+    lead.call("tell", task_id=second, text="write d d")
+    approve(project, lead, second)
+
+    assert "done by" in lead.result(second)
+    assert project.files() == ["README", "a", "b", "c", "d"]
+
+
+@pytest.mark.slow
+@pytest.mark.external
+def test_a_change_is_repaired_in_the_sandbox(team, project):
+    sandbox = {"read": [str(Path(__file__).parent)], "write": [str(team.sessions)]}
+    team.set_up(landing=LANDING, sandbox={**sandbox, "env": ["SCRIPTED_SESSIONS"]})
+    lead = team.lead()
+
+    text = lead.result(lead.change("write a a", "break broken", f"sh touch {project.path}/b || true"))
+
+    assert 'Changed files (1): ["a"]' in text
+    assert not (project.path / "b").exists()
+
+
+@pytest.mark.slow
+def test_changes_are_repaired_steered_and_approved_on_postgres(team, project, dsn):
+    project.env["TESSERA_STORE"] = dsn
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    first = lead.change("write a a", "break broken")
+    second = lead.change("sh cp a b", needs=[first], ask_user=True)
+    lead.until(second, ASKS_USER)
+
+    lead.call("tell", task_id=second, text="write c c")
+    approve(project, lead, second)
+
+    assert 'Changed files (2): ["b","c"]' in lead.result(second)
