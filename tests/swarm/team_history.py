@@ -7,6 +7,7 @@ import signal
 import time
 from collections import defaultdict
 from contextlib import suppress
+from typing import ClassVar
 
 import psutil
 
@@ -36,20 +37,66 @@ _WEIGHTS = {
 }
 
 
-class History:
-    """One history. The agents and the user's commands write to one log, which therefore has their order."""
+class Actions:
+    """Random actions on a team. Agents and the user's commands write to one log, which has their order."""
 
-    def __init__(self, team, rng, day_usd):
+    weights: ClassVar[dict[str, int]]  # by the name of an action's method
+    victims: ClassVar[tuple[str, ...]]  # how the commands end that are killed, besides the supervisor
+
+    def __init__(self, team, rng):
         self.team = team
         self.project = team.project
         self.rng = rng
         self.log = team.sessions / "history"
+        self._up = None
+
+    def step(self):
+        """Perform a random action, and check the invariants that hold at every moment."""
+        (action,) = self.rng.choices(list(self.weights), list(self.weights.values()))
+        self._note("action", action)
+        getattr(self, action)()
+        time.sleep(self.rng.uniform(0, 1))  # the random moment is the test's input
+        self.check()
+
+    def kill(self):
+        groups = [self._supervisors(), *map(self._running, self.victims)]
+        if groups := [group for group in groups if group]:
+            victim = self.rng.choice(self.rng.choice(groups))
+            with suppress(psutil.Error):
+                self._note("kill", *victim.cmdline()[-2:])
+                victim.kill()
+            if self._up and victim.pid == self._up.pid:
+                self._up.wait()
+
+    def _supervisors(self):
+        return list(filter(None, [self.team.supervisor()])) + self._running("on_demand.main")
+
+    def _running(self, text):
+        found = {}
+        for process in self.team.processes():
+            with suppress(psutil.Error):
+                if text in " ".join(process.cmdline()[-2:]) and "-c" not in process.cmdline():
+                    found[process] = process.parent()
+        return [process for process, parent in found.items() if parent not in found]  # not those that fork
+
+    def _note(self, *words):
+        with self.log.open("a") as log:
+            log.write(" ".join(map(str, words)) + "\n")
+
+
+class History(Actions):
+    """One history of read-only tasks."""
+
+    weights = _WEIGHTS
+    victims = ("worker_process work", "scripted_agent.py")
+
+    def __init__(self, team, rng, day_usd):
+        super().__init__(team, rng)
         self.promised = defaultdict(list)  # for each task, the version of the files that each round is about
         self.received = defaultdict(list)  # for each task, the endings that leads were shown
         self._version = 0
         self._commands = 0
         self._count_max = 0
-        self._up = None
         self._is_down = False
         self._script = team.sessions / "agent"
         self._script.write_text(f'echo "start $1 $TESSERA_TASK_ID" >> {self.log}\nexec {AGENT}\n')
@@ -61,14 +108,6 @@ class History:
         self._files = users_files(self.project.path)
         self.edit_files()
         self.leads = [team.lead(), team.lead()]
-
-    def step(self):
-        """Perform a random action, and check the invariants that hold at every moment."""
-        (action,) = self.rng.choices(list(_WEIGHTS), list(_WEIGHTS.values()))
-        self._note("action", action)
-        getattr(self, action)()
-        time.sleep(self.rng.uniform(0, 1))  # the random moment is the test's input
-        self.check()
 
     def check(self):
         assert users_files(self.project.path) == self._files
@@ -145,27 +184,6 @@ class History:
         self.leads[index] = self.team.lead()
         self._call(self.leads[index], "status", wait_seconds=0)
 
-    def kill(self):
-        groups = [self._supervisors(), *map(self._running, ("worker_process work", "scripted_agent.py"))]
-        if groups := [group for group in groups if group]:
-            victim = self.rng.choice(self.rng.choice(groups))
-            with suppress(psutil.Error):
-                self._note("kill", *victim.cmdline()[-2:])
-                victim.kill()
-            if self._up and victim.pid == self._up.pid:
-                self._up.wait()
-
-    def _supervisors(self):
-        return list(filter(None, [self.team.supervisor()])) + self._running("on_demand.main")
-
-    def _running(self, text):
-        found = {}
-        for process in self.team.processes():
-            with suppress(psutil.Error):
-                if text in " ".join(process.cmdline()[-2:]) and "-c" not in process.cmdline():
-                    found[process] = process.parent()
-        return [process for process, parent in found.items() if parent not in found]  # not those that fork
-
     # The user
 
     def edit_files(self):
@@ -235,10 +253,6 @@ class History:
         if self._files:
             self._files[name] = new.read_bytes()
         new.replace(self.project.path / name)
-
-    def _note(self, *words):
-        with self.log.open("a") as log:
-            log.write(" ".join(map(str, words)) + "\n")
 
 
 def _parent(process):

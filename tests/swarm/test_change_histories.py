@@ -1,0 +1,30 @@
+"""Random histories of changes, with kills and a busy user. `make soak-teams` runs more seeds."""
+
+import random
+
+import pytest
+
+from tests.support.long_runs import LONG
+from tests.support.waiting import until
+from tests.swarm.change_history import ChangeHistory
+
+STEPS = 30
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("seed", range(12) if LONG else [10])
+def test_only_checked_changes_land_and_the_leads_are_told_the_truth(team, project, seed):
+    history = ChangeHistory(team, random.Random(seed), strategy="merge" if seed % 3 == 0 else "squash")
+    try:
+        for _ in range(STEPS):
+            history.step()
+        history.settle()
+        project.run("down")
+        history.verify()
+    finally:
+        print(history.log.read_text())  # noqa: T201 - shown if the test fails
+    for lead in history.leads:
+        lead.kill()
+    until(lambda: not team.processes())
+
+    assert project.worktrees() == []
