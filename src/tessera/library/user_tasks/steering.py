@@ -73,8 +73,11 @@ def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
 
 def return_to_leads(store: Tessera, retries: Collection[str]) -> None:
     """Let leads wait again for their tasks whose later rounds or landings are among `retries`."""
-    for queue, state in product(TEAM_QUEUES if retries else (), UNFINISHED):
-        with suppress(TesseraError):  # the retry itself has succeeded
+    if not retries:
+        return
+    with suppress(TesseraError):  # the retry itself has succeeded
+        queues = [each.name for each in store.queues() if each.name in TEAM_QUEUES]
+        for queue, state in product(queues, UNFINISHED):
             for page in all_pages(store.find_tasks, limit=PAGE_MAX, queue=queue, state=state):
                 for task in (each for each in page.tasks if each.task_id in retries):
                     _return_to_lead(Round.newest(store, task.task_id))
