@@ -29,6 +29,8 @@ SOURCE_EXCEPTIONS = {
     "swarm/runners/prompts/lessons.py": {"documents"},
     "swarm/runners/agent_tools/tools_scope.py": {"documents", "reflex"},
     "service/http/builtin_routes.py": {"guide", "openapi"},
+    # Patterns for permission rules, which are not hints.
+    "cli/mcp/user_commands.py": {"accept", "resume", "review"},
     # The next step after a low-level command.
     "cli/lite/views.py": {"submit"},
     "cli/tasks/commands.py": {"cancel"},
