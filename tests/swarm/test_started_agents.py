@@ -211,7 +211,7 @@ def test_a_spent_budget_is_reported_with_its_question(team, project):
     task_id = lead.start("say Three.")
 
     text = lead.until(task_id, "more than 0.40 USD")
-    question_id = re.search(r"tessera answer (\w+)", text)[1]
+    question_id = re.search(r"only question_id (\w+)", text)[1]
     assert "only a person" in lead.error("answer", question_id=question_id, answer="allow")
     assert project.store.task(task_id).attempts == 0
 
