@@ -147,7 +147,7 @@ class History(Actions):
 
     def tell(self):
         task_id, response = self._about_a_task("tell", text="Look again.")
-        if "Its agent continues" in response:
+        if "The conversation continues" in response:
             self.promised[task_id].append(self._version)
 
     def cancel(self):

@@ -13,7 +13,7 @@ STEPS = 20
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("seed", range(20) if LONG else [1])
+@pytest.mark.parametrize("seed", range(20) if LONG else [2])
 def test_no_result_is_lost_and_only_what_the_user_allowed_runs(team, project, seed):
     history = History(team, random.Random(seed), day_usd=AMPLE_USD if seed % 3 == 0 else 0.6)
     try:
