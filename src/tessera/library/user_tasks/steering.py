@@ -66,8 +66,9 @@ def redo(store: Tessera, task_id: str, comment: str, name: str) -> str:
     """Give an ended or taken-over task back to an agent with a comment. Return the id of the new task."""
     current = Round.newest(store, task_id)
     new_id = _redo(store, task_id, current, checked(comment), name)
-    if current.last.state not in UNFINISHED:
-        _return_to_lead(Round.newest(store, new_id))
+    if current.last.state not in UNFINISHED and current.task.queue in TEAM_QUEUES:
+        with suppress(TesseraError):  # the task is already queued
+            _return_to_lead(Round.newest(store, new_id))
     return new_id
 
 
