@@ -1,12 +1,16 @@
 """A simulated machine with joined agents, and scripts for their turns."""
 
+import re
 from contextlib import closing
 
 import pytest
 
+from tessera.library import attention
+from tessera.library.agent_reasons import AgentReasons
+from tessera.team import known_agents
 from tessera.team.leases import heartbeats
 from tessera.team.sessions import joining
-from tests.support.simulation.joined import Machine
+from tests.support.simulation.joined import STORE, Machine
 
 HOUR = 3_600
 
@@ -61,3 +65,26 @@ def holder(cluster, machine, turn=ignores, **options):
     enqueue(cluster.store)
     agent.lease = agent.claim()
     return agent
+
+
+def delegate(agent, text="Check tax.py", **arguments):
+    return re.search(r"elegated as (\S+)\.", agent.call("delegate", text=text, **arguments))[1]
+
+
+def reads(agent, prompt):
+    agent.reports.append(agent.call("status"))
+
+
+def needs_attention(machine):
+    """Return what the user's `status` lists under "Needs attention"."""
+    store = machine.cluster.store
+    report = attention.read(
+        store,
+        AgentReasons(known_agents.read(machine.presence, STORE, lambda: store)),
+        store.health(),
+        [queue.name for queue in store.queues() if queue.paused],
+        questions=store.questions(open=True).questions,
+        failures=[],
+        workers=store.workers_page(),
+    )
+    return "\n".join(f"{each.summary} | {each.command}" for each in report.problems)

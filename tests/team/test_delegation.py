@@ -5,19 +5,23 @@ import re
 import pytest
 
 from tessera.team.delegation import new_tasks, reporter
-from tests.team.joined_agents import HOUR, coarse, enqueue, holder, ignores, machine, outcome, store, works  # noqa: F401
+from tests.team.joined_agents import (  # noqa: F401
+    HOUR,
+    coarse,
+    delegate,
+    enqueue,
+    holder,
+    ignores,
+    machine,
+    outcome,
+    reads,
+    store,
+    works,
+)
 
 # ruff: noqa: F811
 
 pytestmark = pytest.mark.costly
-
-
-def delegate(agent, text="Check tax.py", **arguments):
-    return re.search(r"elegated as (\S+)\.", agent.call("delegate", text=text, **arguments))[1]
-
-
-def reads(agent, prompt):
-    agent.reports.append(agent.call("status"))
 
 
 def finishes(agent, prompt):
@@ -158,7 +162,8 @@ def test_the_sender_is_told_if_the_recipient_has_died_but_not_if_it_is_busy(coar
         codex.kill()
     cluster.sleep(HOUR)
 
-    assert ["no codex agent is running" in report for report in lead.reports] == [True] * dies
+    expected = ["That agent has exited", "no codex agent is running"] if dies else []
+    assert all(text in report for text, report in zip(expected, lead.reports, strict=True))
 
 
 def test_status_explains_returned_tasks_and_dead_workers(cluster, machine):

@@ -85,13 +85,14 @@ class SentWakes:
     """The wakes with one correlation id.
 
     Attributes:
+        rule: Gives new wakes their text.
         latest: Each endpoint's last wake.
         open: The wakes that were open when they were last read.
     """
 
     def __init__(self, client: Client, rule: Rule, correlation_id: str) -> None:
         self._client = client
-        self._rule = rule
+        self.rule = rule
         self._id = correlation_id
         self.latest: dict[str, Wake] = {}
         self.open: list[Wake] = []
@@ -129,9 +130,9 @@ class SentWakes:
                 "send",
                 idempotency_key=f"{self._id}:after:{newest}",
                 correlation_id=self._id,
-                target_repo=self._rule.wake,
+                target_repo=self.rule.wake,
                 endpoint_id=endpoint_id,
-                body=self._rule.render(READY, reason.task.queue, reason.task.task_id, self._last_seq + 1),
+                body=self.rule.render(READY, reason.task.queue, reason.task.task_id, self._last_seq + 1),
                 metadata=msgspec.to_builtins(reason),
                 **SENDER,
             )

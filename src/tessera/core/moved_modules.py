@@ -22,7 +22,7 @@ _MOVES: Final = (
     ("", ".swarm", "demo plans"),
     (".bridge", ".team", "mailbox"),
     (".bridge", ".team.sessions", "conversation joined_session joining names"),
-    (".cli.mcp", ".team", "conversations launch"),
+    (".cli.mcp", ".team", "conversations launch set_up_record"),
     (".core", ".core.credentials", "key_files redaction secret_variables"),
     (".core", ".core.documents", "agent_files csv_rows decoding_errors exact_json json_documents"),
     (".core", ".core.documents", "json_editing lenient model_documents plain_json toml_documents"),

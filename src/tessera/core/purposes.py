@@ -21,7 +21,7 @@ Purpose = Literal[
     "problem",  # kind; seconds, if an agent is idle
     "pull_request",  # an agent cannot make it ready to merge
     "review",  # tasks (separated by spaces), commit, diff
-    "session",  # a live agent waits for a person
+    "session",  # a live agent waits for a person; `INTERRUPTED_AT`
     "take_over",  # a person works on the task's branch
 ]
 Subject = dict[str, str]
@@ -30,6 +30,8 @@ NoteKind = Literal["general", "message", "revocation", "issue_closed", "issue_re
 FOR_PERSON: Final[Subject] = {"answerer": "person"}
 # Part of the subject of a `dependency` question that the agent which has delegated the task may answer.
 FOR_SENDER: Final[Subject] = {"answerer": "sender"}
+# The subject of a `session` question that holds back its task: when the user interrupted it, in microseconds.
+INTERRUPTED_AT: Final = "interrupted_at"
 
 # The request fields that give a question, answer or note a meaning, by operation. Agents cannot set them.
 RESERVED_FIELDS: Final = {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -32,6 +33,10 @@ class AgentReasons:
         if agent.problem is None:
             return None
         return Reason(f"{agent.name} {self.listed.remark(agent)}", needs_user=agent.takes_tasks)
+
+    def set_up_problems(self) -> Iterator[Reason]:
+        """Yield what keeps agents from joining. Only their own machine knows that."""
+        return iter(())
 
     def why_waiting(self, queue: str, *, has_workers: bool = False) -> Reason | None:
         """Return why a claimable task would wait, or None if an agent will be woken or none is expected.

@@ -9,7 +9,7 @@ import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final
 
 from msgspec import Struct, structs
@@ -17,7 +17,7 @@ from msgspec import Struct, structs
 from tessera import models
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound, TesseraError
-from tessera.core.limits import SECOND_US
+from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.durations import format_duration
 from tessera.core.times.timestamps import instant_us, moment, rfc3339
@@ -119,9 +119,10 @@ def read(
         *(advice("unread", each.summary, each.command, count=len(each.tasks)) for each in team.unread),
         *islice(_agents(agents, reasons), limit),
         *map(_stuck, team.stuck[:limit]),
+        *islice(_set_up(agents, reasons) if team.stuck else (), limit),
         *islice(_stalled(queues, reasons, now_us), limit),
         *islice(_unresponsive(workers, agents), limit),
-        *_paused(store, queues, paused),
+        *_paused(store, queues, paused, {queue for each in agents.listed.known for queue in each.queues}),
         *(_doubt(group, doubts.more) for group in doubts.groups[:limit]),
     ]
     return Report(problems, doubts, team)
@@ -158,16 +159,35 @@ def answer_command(question: models.Question) -> str:
     return f"tessera answer {question.question_id} {answer}{remark}"
 
 
+def timed_pauses(store: Tessera, queue: str, resources: int = 1) -> list[models.InUse]:
+    """Return the pauses of a whole queue, of its kinds, and of the first of its resources."""
+    try:
+        return [each for each in store.limits(queue, limit=resources).used if each.paused_until]
+    except TesseraError:  # a workspace's queue and an older service have no limits
+        return []
+
+
 def timed_pause(store: Tessera, queue: str) -> str | None:
     """Describe the pause that `tessera limits pause` has put on a whole queue, or return None."""
-    try:
-        used = store.limits(queue, limit=1).used
-    except TesseraError:  # a workspace's queue and an older service have no limits
-        return None
-    for each in used:
-        if each.paused_until and not (each.kind or each.resource):
-            return f"queue {queue} is paused until {moment(each.paused_until)}"
-    return None
+    whole = (each for each in timed_pauses(store, queue) if not (each.kind or each.resource))
+    return next((pause_finding(queue, each).summary for each in whole), None)
+
+
+def paused_queue(queue: str) -> Finding:
+    """Describe a queue that is paused until it is resumed."""
+    return Finding("paused", f"queue {queue} is paused", f"tessera queues resume {queue}", queue)
+
+
+def pause_finding(queue: str, pause: models.InUse) -> Finding:
+    """Describe a pause, with the command that ends it."""
+    part = ["kind", pause.kind] if pause.kind else ["resource", pause.resource] if pause.resource else []
+    text = f"queue {queue} is paused until {moment(pause.paused_until or '')}"
+    command = f"tessera limits pause {queue} 0"
+    if part:
+        return Finding(
+            "paused", f"{text}, for the {' '.join(part)}", f"{command} --{shlex.join(part)}", queue
+        )
+    return Finding("paused", text, command, queue)
 
 
 def _expiring_keys(store: Tessera) -> Iterator[Finding]:
@@ -270,6 +290,13 @@ def _agents(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Itera
             yield advice("stalled", reason.text, reason.command, queue=queue, subject=queue)
 
 
+def _set_up(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Iterator[Finding]:
+    """Yield what keeps agents from joining, unless it is already the reason why a queue waits."""
+    known = {reason.command for reason in reasons.values() if reason}
+    problems = (each for each in agents.set_up_problems() if each.command not in known)
+    return (advice("agent", each.text, each.command) for each in problems)
+
+
 def _stuck(waiting: team_report.Waiting) -> Finding:
     command = f"tessera tasks list --state queued --label {shlex.quote(waiting.label)}"
     return advice("stalled", waiting.summary, command, queue=waiting.queue, count=waiting.tasks)
@@ -289,9 +316,16 @@ def _stalled(
 
 
 def _unresponsive(workers: models.Workers, agents: AgentReasons) -> Iterator[Finding]:
-    """Yield the workers that have shown no sign of life since a lease expired. `count` counts such leases."""
+    """Yield the agents that have exited with a task, and the workers that are silent since a lease expired.
+
+    `count` counts those leases.
+    """
     alive = (workers.alive or {}) | {agent.name: True for agent in agents.listed.running}
     for each in workers.workers:
+        if each.tasks and agents.listed.has_exited(each.worker):
+            title = short(each.tasks[0].title or each.tasks[0].kind)
+            text = f'{each.worker} has exited with "{title}", which is retried unless you resume that agent'
+            yield advice("agent", text, "")
         if each.lapsed_at and not (each.tasks or each.has_recovered or alive.get(each.worker)):
             yield Finding(
                 "worker",
@@ -306,12 +340,12 @@ def _unresponsive(workers: models.Workers, agents: AgentReasons) -> Iterator[Fin
 
 
 def _paused(
-    store: Tessera, queues: Mapping[str, models.QueueHealth], paused: Collection[str]
+    store: Tessera, queues: Mapping[str, models.QueueHealth], paused: Collection[str], joined: set[str]
 ) -> Iterator[Finding]:
-    """Yield the paused queues, and those that are idle because of `tessera limits pause`."""
-    for name in sorted(paused):
-        yield Finding("paused", f"queue {name} is paused", f"tessera queues resume {name}", name)
-    idle = (name for name, queue in queues.items() if queue.ready and not queue.leased)
-    for name in islice(idle, TIMED_PAUSES_MAX):
-        if pause := timed_pause(store, name):
-            yield Finding("paused", pause, f"tessera limits pause {name} 0", name)
+    """Yield the paused queues, those that a timed pause keeps idle, and every pause in the `joined` ones."""
+    yield from map(paused_queue, sorted(paused))
+    idle = (name for name, queue in queues.items() if queue.ready and not queue.leased and name not in joined)
+    for name in islice(chain(sorted(joined & queues.keys()), idle), TIMED_PAUSES_MAX):
+        pauses = timed_pauses(store, name, PAGE_MAX if name in joined else 1)
+        shown = (each for each in pauses if name in joined or not (each.kind or each.resource))
+        yield from (pause_finding(name, each) for each in shown)

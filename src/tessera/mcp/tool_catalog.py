@@ -55,6 +55,7 @@ class Tool(Declaration, frozen=True, kw_only=True):
     row: Row
     hidden: frozenset[str] = frozenset()  # request fields that the tool does not offer
     fill_in: Callable[[dict[str, Any]], dict[str, Any]] = dict  # turns the model's arguments into a request's
+    is_internal: bool = False  # Tessera itself calls it, and may set the reserved fields
 
     def ask(self, arguments: dict[str, Any]) -> tuple[Model, bytes]:
         """Complete and validate arguments, and return the request and its JSON encoding.
@@ -63,7 +64,8 @@ class Tool(Declaration, frozen=True, kw_only=True):
         never includes their values.
         """
         arguments = self.fill_in(arguments)
-        if newer := self.hidden.union(RESERVED_FIELDS.get(self.row.name, ())) & arguments.keys():
+        reserved = () if self.is_internal else RESERVED_FIELDS.get(self.row.name, ())
+        if newer := self.hidden.union(reserved) & arguments.keys():
             raise InvalidRequest(f"Unknown field '{min(newer)}'")
         document = request_json(self.row.name, old_markers.declared(self.row.name, arguments))
         for name in waitable.FIELDS:  # checked first, because the operation's own limit is higher
@@ -126,7 +128,15 @@ def catalog(wide: bool) -> dict[str, Tool]:
 def internal(operation: str) -> Tool:
     """Return an unlisted tool, with which the server runs an operation on the agent's behalf."""
     row = SURFACE[operation]
-    return Tool(row=row, name=operation, description="", request=row.request, function=_run, takes={})
+    return Tool(
+        row=row,
+        name=operation,
+        description="",
+        request=row.request,
+        function=_run,
+        takes={},
+        is_internal=True,
+    )
 
 
 def tool_of(row: Row, *, short: bool = False) -> Tool:

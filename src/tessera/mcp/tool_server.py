@@ -32,11 +32,12 @@ def form(*, wide: bool, short: bool, joined: bool = False) -> Form:
     return "all" if wide else "core"
 
 
-def server(form: Form, *, held: bool = False) -> Server:
+def server(form: Form, *, held: bool = False, is_team: bool = False) -> Server:
     """Return the MCP server for a tool set.
 
     Set `held` if a worker has already claimed the task on the agent's behalf. The server then hides tools
-    such as `claim` and `submit`.
+    such as `claim` and `submit`. Without `is_team`, it hides `next_task`, for which the client would have to
+    ask its user if they have allowed the tools one by one.
     """
     is_short = form.startswith("short")
     instructions = tool_texts.SHORT_INSTRUCTIONS if is_short else tool_texts.INSTRUCTIONS
@@ -44,7 +45,7 @@ def server(form: Form, *, held: bool = False) -> Server:
         instructions = tool_texts.JOINED_INSTRUCTIONS
     if held:
         instructions = tool_texts.HELD_INSTRUCTIONS
-    return Server("tessera", "Tessera", instructions, lambda: _listed(form, held))
+    return Server("tessera", "Tessera", instructions, lambda: _listed(form, held, is_team))
 
 
 async def call(
@@ -82,8 +83,12 @@ def list_file(form: Form) -> Path:
 
 
 @cache
-def _listed(form: Form, held: bool) -> Raw:
+def _listed(form: Form, held: bool, is_team: bool) -> Raw:
     listed = list_file(form).read_bytes()
+    if form.startswith("joined") and not is_team:
+        listed = msgspec.json.encode(
+            [each for each in msgspec.json.decode(listed) if each["name"] != tool_texts.NEXT_TASK]
+        )
     if held:
         listed = msgspec.json.encode(held_tools.offered(msgspec.json.decode(listed)))
     return Raw(listed.replace(b"\n", b""))  # a stdio message must be a single line

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from msgspec.structs import replace
+
 from tessera.bridge.ready_work import ReadyWork
 from tessera.bridge.recipients import Endpoint
 from tessera.bridge.rules import queue_rule
@@ -15,9 +17,14 @@ from tessera.features.triage import agent_list
 from tessera.library import Tessera
 from tessera.team.leases.declines import NOTE_PREFIX
 from tessera.team.sessions.conversation import Host
-from tessera.wake.reporting.presence import Member
+from tessera.team.task_choice import TASKS_CONSIDERED_MAX, Situation, TaskChoice
+from tessera.wake.reporting.presence import Member, Problem
 
 JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit
+_TEAM_TEXT: Final = (
+    "The Tessera queue {queue} has work for you, such as task {task_id}. Call the tool next_task, and do "
+    "what it says. If you lack that tool, claim and submit tasks until none is ready."
+)
 
 
 def addresses(member: Member) -> list[str]:
@@ -31,9 +38,10 @@ def lacks_addresses(error: InvalidRequest) -> bool:
 
 
 class _SessionWork(ReadyWork):
-    """The tasks of one queue that the session `own` can claim."""
+    """The tasks of one queue that a session can claim."""
 
-    own: Member
+    situation: Situation
+    choice: TaskChoice
 
     def step_for(self, agent: str, present: Mapping[str, str], *, is_idle: bool) -> None:
         """Do as `step` does, but only for the endpoint `agent`. The others have their own bridges.
@@ -42,7 +50,9 @@ class _SessionWork(ReadyWork):
         """
         has_open_wake = any(wake.endpoint_id == agent for wake in self._wakes.open)
         if not (is_idle or has_open_wake):
+            self.choice.problem = None
             return
+        self._wakes.rule = replace(self._rule, text=_TEAM_TEXT) if self.situation.is_team else self._rule
         self._find_tasks(len(present))
         if not (self._tasks or has_open_wake):
             return
@@ -59,8 +69,13 @@ class _SessionWork(ReadyWork):
             self._wakes.read()
 
     def _claimable(self, limit: int) -> list[ClaimableTask]:
+        considered = max(limit, TASKS_CONSIDERED_MAX) if self.situation.is_selective else limit
+        return self.choice.among(self._own_claimable(considered), self.situation)[:limit]
+
+    def _own_claimable(self, limit: int) -> list[ClaimableTask]:
+        own = addresses(self.situation.own)
         try:
-            return self._store.claimable(self._rule.queue, limit=limit, addresses=addresses(self.own))
+            return self._store.claimable(self._rule.queue, limit=limit, addresses=own)
         except InvalidRequest as error:
             if not lacks_addresses(error):
                 raise
@@ -70,7 +85,7 @@ class _SessionWork(ReadyWork):
         """Let others go before the agents that have returned a task, whichever of them was woken for it."""
         decliners = self._decliners(task)
         last = self._wakes.latest.get(agent)
-        if self.own.name in decliners:
+        if self.situation.own.name in decliners:
             has_waited = not 0 <= self._now_ms() - self._tasks[task] < RESPONSE_MS
             return has_waited and super()._may_wake(agent, task)
         if decliners and last and last.undone([task]) and last.reason.task != task:
@@ -88,23 +103,35 @@ class _SessionWork(ReadyWork):
 class TaskWakes:
     """One session's bridge for each of its queues. `source` identifies the store, for example by its URL."""
 
-    def __init__(self, host: Host, store: Callable[[], Tessera], source: str) -> None:
+    def __init__(
+        self,
+        host: Host,
+        store: Callable[[], Tessera],
+        source: str,
+        agents: Callable[[], agent_list.AgentList],
+    ) -> None:
         self._host = host
+        self._agents = agents
         self._store = store
         self._source = source
         self._work: dict[str, _SessionWork] = {}
 
-    def step(self, own: Member, endpoint: Endpoint, *, is_free: bool) -> None:
+    def step(self, situation: Situation, endpoint: Endpoint, *, is_free: bool) -> None:
         """Wake the session if it is free, and no other agent has been woken for a claimable task."""
         endpoint_id = endpoint["endpoint_id"]
-        members = self._host.presence.running(Member, self._host.store_id)
+        own = situation.own
+        members = situation.members
         for queue in own.queues:
             present = {
                 each.endpoint_id: each.name for each in members if each.endpoint_id and queue in each.queues
             }
             work = self._ready_work(queue, endpoint["repos"][0])
-            work.own = own
+            work.situation = situation
             work.step_for(endpoint_id, present | {endpoint_id: own.name}, is_idle=is_free)
+
+    def obstacle(self) -> Problem | None:
+        """Return why the session was not woken for a claimable task, if the user should know."""
+        return next(filter(None, (work.choice.problem for work in self._work.values())), None)
 
     def troubles(self, endpoint_id: str) -> list[str]:
         """Describe how the session has failed to act on its wakes."""
@@ -115,4 +142,5 @@ class TaskWakes:
             rule = queue_rule(queue, repo)
             host = self._host
             self._work[queue] = _SessionWork(self._store(), self._source, host.wakes, rule, host.runtime)
+            self._work[queue].choice = TaskChoice(self._store(), self._agents, host.runtime)
         return self._work[queue]

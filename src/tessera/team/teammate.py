@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from itertools import filterfalse
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,7 +20,9 @@ from tessera.mcp.protocol import Caller, Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.mcp.tool_server import Form
+from tessera.mcp.tool_texts import NEXT_TASK
 from tessera.team import notices
+from tessera.team.claims.neighbours import Neighbours
 from tessera.team.claims.store_tools import StoreTools
 from tessera.team.delegation.reporter import Held
 from tessera.team.delegation.sender import Sender
@@ -32,6 +35,7 @@ from tessera.team.notices import BETWEEN_TURNS, IN_TURN, Announcer, Notice
 from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools import decisions, delegation_tools, identity, tool_sets, user_answers
+from tessera.team.tools.next_task import NextTask, NextTasks
 
 log = get_logger("tessera.mcp")
 NEWS_SECONDS_MAX: Final = 3  # for which a tool's result may wait for the store's news
@@ -52,7 +56,9 @@ class Teammate:
         self._form = form
         named = partial(identity.execute, execute, session)
         self._agent = AgentSession(named, session, LeaseTokens(directory), runtime, form)
-        self._store_tools = StoreTools(form, partial(decisions.execute, self._agent, session), session.store)
+        self._store_tools = StoreTools(form, partial(decisions.execute, self._agent, session), session)
+        self._next_tasks = NextTasks(session, self._agent, self._store_tools.call, runtime)
+        self._neighbours = Neighbours(session)
         self._leases = OwnLeases(self._agent, session, LeaseRecords(directory), runtime.new_id("server"))
         self._sender = Sender(session, directory, runtime)
         self._sending = asyncio.Lock()
@@ -65,16 +71,22 @@ class Teammate:
     async def call(self, name: str, arguments: dict[str, Any], caller: Caller = _PLAIN_CALLER) -> Result:
         """Call a tool, and add any news to its result."""
         await asyncio.to_thread(self._session.note_call, name)
+        self._next_tasks.refusals.clear()
         result = await self._call(name, arguments, caller)
         if result.is_error or result.forms:
             return result
         with suppress(TesseraError, TimeoutError):  # the agent must get its result
             async with asyncio.timeout(NEWS_SECONDS_MAX):
                 await self._follow_leases()
-        if name == "claim" and all(map(self._announcer.has_prompted, self._leases.lost.values())):
+        if name in ("claim", NEXT_TASK) and all(
+            map(self._announcer.has_prompted, self._leases.lost.values())
+        ):
             self._leases.lost.clear()  # the agent has moved on, and could take it for news of its next task
-        texts = [*self._remarks, *(each.text for each in await self._notices(without=name))]
+        warnings = await asyncio.to_thread(self._neighbours.notices)
+        news = [*await self._notices(without=name), *filterfalse(self._announcer.has_prompted, warnings)]
+        texts = [*self._remarks, *(each.text for each in news)]
         if notices.reaches_model(name, result):
+            self._neighbours.note_read(warnings)
             self._remarks.clear()
             self._leases.lost.clear()
         return notices.attach(name, result, texts)
@@ -84,6 +96,7 @@ class Teammate:
         for loop in self._loops:
             loop.cancel()
         await asyncio.gather(*self._loops, return_exceptions=True)
+        await self._next_tasks.close()
         await self._agent.close()
 
     async def _call(self, name: str, arguments: dict[str, Any], caller: Caller) -> Result:
@@ -96,6 +109,8 @@ class Teammate:
             return await self._store_tools.call(name, arguments)
         try:
             request = decode(strict_json(arguments), tool.request)
+            if isinstance(request, NextTask):
+                return await self._next_tasks.call(request)
             if isinstance(request, delegation_tools.Request):
                 return Result(await self._send(tool, request))
             return await asyncio.to_thread(tool.function, session, request)
@@ -104,17 +119,23 @@ class Teammate:
 
     async def _send(self, tool: Declaration, request: delegation_tools.Request) -> str:
         await self._follow_leases()
-        if isinstance(request, delegation_tools.Delegate) and self._leases.lost:
-            _, loss = self._leases.lost.popitem()
-            raise InvalidState(
-                f"nothing was delegated. {loss.text}", next="Call again if this is for other work."
-            )
+        if isinstance(request, delegation_tools.Delegate):
+            await self._prepare_delegation()
         if isinstance(request, delegation_tools.Status) and request.seconds:
             await self._poll()
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._until_needed(), request.seconds)
         async with self._sending:
             return await asyncio.to_thread(self._sender.run, tool, request, self._held())
+
+    async def _prepare_delegation(self) -> None:
+        if self._leases.lost:
+            _, loss = self._leases.lost.popitem()
+            raise InvalidState(
+                f"nothing was delegated. {loss.text}", next="Call again if this is for other work."
+            )
+        for kept in list(self._agent.leases.values()):
+            await kept.interruptions.end(kept.conversation)
 
     async def _until_needed(self) -> None:
         while self._sender.waiters(self._held()) and not await self._notices():
@@ -140,6 +161,7 @@ class Teammate:
         waiters = self._sender.waiters(self._held())
         for task_id, kept in self._agent.leases.items():
             kept.has_delegated = task_id in waiters
+        await asyncio.to_thread(self._session.note_work, holds_task=bool(self._held()), leads=None in waiters)
 
     async def _take_over(self, kept: Heartbeats) -> None:
         task_id = kept.held.lease.task_id
@@ -149,8 +171,16 @@ class Teammate:
             self._known.add(kept)
 
     async def _announce(self) -> None:
-        current = await self._notices() if self._session.is_present else []
+        current = []
+        if self._session.is_present and not await self._is_stopped():
+            warnings = await asyncio.to_thread(self._neighbours.notices)
+            current = [*await self._notices(), *self._next_tasks.refusals, *warnings]
         await asyncio.to_thread(self._announcer.announce, current)
+
+    async def _is_stopped(self) -> bool:
+        """Return True if the user has interrupted a task, which any prompt could make the agent continue."""
+        leases = list(self._agent.leases.values())
+        return any([await kept.interruptions.observe(kept.conversation) for kept in leases])
 
     async def _notices(self, *, without: str = "") -> list[Notice]:
         """Return the agent's news, except what the result of the tool `without` already says."""

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from tessera.core import errors, needs
+from tessera.core import errors, needs, text_tasks
 from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents.model_documents import encode_with_models
@@ -104,7 +104,7 @@ class Attempt:
         try:
             if seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
                 self._lose()  # the claim's response was read too late
-            if held.lease.labels and checks_needs and needs.count(held.lease.labels):
+            if held.lease.labels and checks_needs and _may_be_held_back(held.lease):
                 await self._check_needs()
             if held.lease.children and children.may_lack_outputs(held.lease) and not self._ended.done():
                 await self._load_child_outputs()
@@ -441,6 +441,11 @@ class Attempt:
     ) -> Report:
         seconds = (self._runtime.elapsed_us() - self._start_us) / SECOND_US
         return Report(self.held.lease, word, seconds, why, receipt, result_lost, output)
+
+
+def _may_be_held_back(lease: Lease) -> bool:
+    """Return True if a task needs others, or is in words and may have been interrupted in a terminal."""
+    return bool(needs.count(lease.labels)) or (lease.attempts > 1 and text_tasks.is_text(lease.labels))
 
 
 def _describe(release: Release) -> str:

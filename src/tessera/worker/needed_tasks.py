@@ -1,4 +1,4 @@
-"""Decide whether a claimed step may start, if it has the mark of `tessera.core.needs`.
+"""Decide whether a claimed task may start, if it was interrupted or has the mark of `tessera.core.needs`.
 
 A lease's dependencies can be out of date: a retry does not relink a step that is already queued, and work
 that a swarm has done may still have to land.
@@ -11,8 +11,8 @@ from typing import Final
 import msgspec
 
 from tessera.core import needs
-from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, Unavailable
-from tessera.core.purposes import FOR_SENDER
+from tessera.core.errors import Forbidden, NotFound, RateLimited, ScopeDenied, Unavailable
+from tessera.core.purposes import FOR_SENDER, INTERRUPTED_AT
 from tessera.features.queue.models import Lease, Outcome, Result, TaskView
 from tessera.features.user_tasks.chains import Chain, Status, follow
 from tessera.features.user_tasks.names import derived_id
@@ -27,7 +27,9 @@ _CHOICE: Final = f'Answer "{needs.RUN}" to start this step anyway, or cancel it.
 
 def check(store: Tessera, lease: Lease) -> list[Outcome] | Park | Release:
     """Return the current results of a step's dependencies if it may start, or else how to hold it back."""
-    if lease.parent_id is not None:  # version 0.7 passes the mark on to children
+    if lease.attempts > 1 and (hold := _interruption(store, lease)):
+        return hold
+    if lease.parent_id is not None or not needs.count(lease.labels):  # version 0.7 marks children too
         return lease.dependencies
     seconds = min(POSTPONE_SECONDS << (lease.attempts - 1), POSTPONE_SECONDS_MAX)
     postponed = Release(seconds, reason="it needs a task that has not finished")
@@ -58,6 +60,20 @@ def unless_held(store: Tessera, lease: Lease) -> Lease | None:
         case results:
             return msgspec.structs.replace(lease, dependencies=results)
     return None
+
+
+def _interruption(store: Tessera, lease: Lease) -> Park | Release | None:
+    """Return how to hold back a task if the user has interrupted its agent, and has not decided since."""
+    try:
+        handover = lease.handover or store.handover(lease.task_id)
+    except (Forbidden, NotFound, ScopeDenied):  # the API key may claim the task, but not read it
+        return None
+    except (Unavailable, RateLimited):
+        return Release(POSTPONE_SECONDS, reason="its questions could not be read")
+    asked = [each for each in handover.questions if INTERRUPTED_AT in each.subject]
+    if not asked or asked[-1].answered_at:
+        return None
+    return Park(asked[-1].question, None, {}, "session", asked[-1].subject)
 
 
 def _current(store: Tessera, given: Outcome) -> Outcome | Park | None:

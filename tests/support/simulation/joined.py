@@ -25,6 +25,7 @@ from tessera.team.tools import tool_sets
 from tessera.wake.reporting.presence import Member, Presence, Process, Route, RunningBridge
 from tessera.wake.sessions.session import Session
 from tests.support.simulation.loops import ScheduledLoop
+from tests.support.simulation.transcripts import TRANSCRIPTS, ClaudeTranscript
 from tests.support.simulation.wakes import Agent, WakeHost
 
 STORE = "store"
@@ -39,6 +40,7 @@ class Machine(WakeHost):
         self.running = set()  # process ids
         self.presence = Presence(directory / "state", lambda process: process.pid in self.running)
         self.mail = Mail(directory / "mail", runtime=cluster.runtime)
+        self.transcripts = {}  # by conversation
         self._pids, self._slept_us = count(1), 0
         elapsed_us = cluster.runtime.elapsed_us
         self.runtime = replace(cluster.runtime, elapsed_us=lambda: elapsed_us() - self._slept_us)
@@ -96,10 +98,18 @@ class Machine(WakeHost):
 
 
 class Program(Agent, own_agent.Agent):
-    """An agent program and its MCP server. Without `joins`, it has the tools of a plain `mcp install`."""
+    """An agent program and its MCP server. Without `joins`, it has the tools of a plain `mcp install`.
 
-    def __init__(self, machine, turn, *, joins=True, program="agent", resumes=None, tools="joined"):
-        super().__init__(machine, lambda _: turn(self, self.prompts[-1]), is_native=True)
+    A turn that returns text has that as its final message. Other endings are written to `transcript`.
+    """
+
+    records_messages = True
+
+    def __init__(
+        self, machine, turn, *, joins=True, program="agent", resumes=None, tools="joined", directory="/api"
+    ):
+        super().__init__(machine, lambda _: self._take(turn, self.prompts[-1]), is_native=True)
+        self._directory = str(directory)
         self._machine, self._joins = machine, joins
         self._process = self._server = machine.new_process()
         self._tools = tools
@@ -112,15 +122,32 @@ class Program(Agent, own_agent.Agent):
         """Start a new conversation, or resume an earlier one."""
         self._conversation = conversation or self._machine.runtime.new_id("c")
         self.name = f"{self.program} {self._conversation}"
+        machine = self._machine
+        path = machine.directory / "projects" / "api" / f"{self._conversation}.jsonl"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        transcript = TRANSCRIPTS.get(self.program, ClaudeTranscript)(path, machine.runtime)
+        self.transcript = machine.transcripts.setdefault(self._conversation, transcript)
+
+    def press_escape(self):
+        self.transcript.interrupt()
+        self.status = "idle"
+
+    def chat(self, answer="Lunch is at noon."):
+        """Have the user talk about something else."""
+        self._take(lambda *_: answer, "When is lunch?")
+
+    def _take(self, turn, prompt):
+        self.transcript.prompt(prompt)
+        if isinstance(message := turn(self, prompt), str):
+            self.transcript.finish(message)
 
     def start_server(self):
         machine = self._machine
         host = Host(self, self._server, STORE, machine, machine.presence, machine.runtime)
         self.holder = Conversation(host, "")
         if self._joins:
-            team = Team(
-                ["q"], STORE, lambda _: self.node.store, machine.mail, f"pc.api-{self.program}-", "/api", int
-            )
+            stem = f"pc.api-{self.program}-"
+            team = Team(["q"], STORE, lambda _: self.node.store, machine.mail, stem, self._directory, int)
             joining = Joining(host, team)
             self.holder = joining.session("")
             self.node.spawn(joining.run)
@@ -153,13 +180,17 @@ class Program(Agent, own_agent.Agent):
         return await super().write(delivery, gate)
 
     def sessions(self):
-        return {"": Session(self.program, self._conversation, self._process.pid, "", "/api", "/unused")}
+        home = str(self._machine.directory)
+        return {"": Session(self.program, self._conversation, self._process.pid, "", "/api", home)}
 
     def conversation(self, thread):
         return self._conversation
 
     def activity(self, conversation):
         return "ended" if conversation != self._conversation and self.status == "idle" else self.status
+
+    def last_turn(self, conversation):
+        return self._machine.transcripts[conversation].turns.last()
 
     def _serve(self):
         with closing(ScheduledLoop(self.node.scheduler)) as loop:

@@ -1,4 +1,4 @@
-"""Joined agents work for a week, with long tasks, delegation, declines, usage limits and reboots."""
+"""Joined agents work for a week, with delegation, declines, interruptions, dialogs, limits and reboots."""
 
 import re
 from collections import Counter
@@ -13,6 +13,7 @@ from tessera.team.task_wakes import JOINED_WAKES_MAX
 from tests.support import long_runs
 from tests.support.simulation.cluster import simulated
 from tests.support.simulation.joined import Machine
+from tests.team.joined_agents import needs_attention
 
 MINUTE = 60
 HOUR = 3_600
@@ -30,7 +31,10 @@ BEHAVIOURS = (
     "cleared",
     "delegates",
     "dies",
+    "interrupted",
+    "dialog",
 )
+STALL_SECONDS = 3 * MINUTE  # until the user sees a stall, with the slow polling of this test
 
 
 @long_runs.cases("seed", *range(20))
@@ -65,6 +69,10 @@ class Week:
         self._parts = {}  # task id: the ids of the tasks that were delegated for it
         self._heard = set()  # the delegated tasks whose result a sender has read
         self._dying = []
+        self._interrupted = set()  # the tasks on which the user has yet to decide
+        self._stalls = {}  # what `status` must show: since when
+        self._shown = set()
+        self._holds_wake = False
         self._store.define_queue("q", max_crashes=CRASHES_MAX)  # the default hard cap needs more renewals
 
     def play(self):
@@ -72,6 +80,7 @@ class Week:
         for day in range(7):
             if day < 5:
                 self._lead(day)
+                self._holds_wake = True
                 for kind in self._random.sample(BEHAVIOURS, len(BEHAVIOURS)):
                     self._store.enqueue(queue="q", kind=kind, brief={})
                     self._pass(DAY_HOURS * HOUR / len(BEHAVIOURS))
@@ -80,12 +89,14 @@ class Week:
             else:
                 self._pass(DAY_HOURS * HOUR)
             self._idle_since.clear()
+            self._stalls.clear()
             self._machine.suspend((24 - DAY_HOURS) * HOUR)
             if day % 2:
                 self._reboot()
 
     def check_outcome(self):
         assert self._cluster.now > 7 * 24 * HOUR - HOUR
+        assert len({re.sub(r"pc\S+", "", text) for text in self._shown}) == 4, self._shown
         tasks = self._store.tasks(limit=200).tasks
         self._check_delegated([task for task in tasks if sender_of(task.labels)])
         assert sum(task.kind in BEHAVIOURS for task in tasks) == 5 * len(BEHAVIOURS)
@@ -140,15 +151,36 @@ class Week:
                     self._idle_since[task_id] = self._cluster.now + MINUTE  # it was woken for another task
                 else:
                     assert self._cluster.now - since < IDLE_SECONDS_MAX, f"{task_id} stays with an idle agent"
+            self._check_stalls()
             if self._random.random() < 0.02:
                 for question in self._store.questions(open=True).questions:
-                    if question.kind == "asks":
+                    if question.kind in ("asks", "interrupted"):
                         self._store.answer(question.question_id, "Yes.")
+                        self._interrupted.discard(question.task_id)
+                        self._stalls.pop(f"{question.asked_by} was interrupted", None)
+
+    def _check_stalls(self):
+        for text, since in list(self._stalls.items()):
+            if self._cluster.now - since >= STALL_SECONDS:
+                assert text in needs_attention(self._machine)
+                self._shown.add(text)
+                del self._stalls[text]
+
+    def _stall(self, agent, reason):
+        self._stalls[f"{agent.holder.name} {reason}"] = self._cluster.now
+
+    def _wait_for_user(self, agent, reason):
+        agent.status = "blocked"
+        self._stall(agent, reason)
+        for _ in range(10):
+            self._cluster.sleep(MINUTE)
+        agent.status = "busy"
 
     def _reboot(self):
         for agent in self._agents:
             agent.kill()
         self._working.clear()
+        self._stalls.clear()
         self._idle_since.clear()
         self._cluster.sleep(self._random.choice([30, 10 * MINUTE]))
         self._dying.clear()
@@ -160,7 +192,14 @@ class Week:
 
     def _turn(self, agent, prompt):
         if self._cluster.now < self._limited_until[agent]:
+            agent.transcript.limit(round(self._limited_until[agent] - self._cluster.now))
             return
+        if self._holds_wake and agent.program == "claude":
+            self._holds_wake = False
+            agent.transcript.hold_wake()
+            self._wait_for_user(agent, "holds each wake for your approval")
+            agent.transcript.prompt(prompt)
+        assert not any(task_id in prompt for task_id in self._interrupted if "has work" not in prompt)
         if "you delegated" in prompt:
             self._collect(agent)
         if held := re.match(r"You still hold the Tessera task (\S+) \(fencing_token (\d+)", prompt):
@@ -180,6 +219,7 @@ class Week:
         """Act on a task. Return False if that ends the agent's turn."""
         task_id = lease["task_id"]
         assert task_id not in self._working, f"{task_id} was taken from a working agent"
+        assert task_id not in self._interrupted, f"{task_id} runs again unasked"
         self._idle_since.pop(task_id, None)
         task = self._store.task(task_id)
         kind = task.kind
@@ -199,8 +239,21 @@ class Week:
             self._asked[task_id] = lease
             agent.call("ask", **lease, question="May I?")
             return False
+        if kind == "interrupted":
+            self._cluster.sleep(1)
+            self._asked[task_id] = lease
+            self._interrupted.add(task_id)
+            agent.transcript.interrupt()
+            self._stall(agent, "was interrupted")
+            return False
+        if kind == "dialog":
+            self._wait_for_user(agent, "is waiting for your answer to a dialog")
+            self._finish(agent, lease, MINUTE)
+            return True
         if kind == "limit":
             self._limited_until[agent] = self._cluster.now + HOUR
+            agent.transcript.limit(HOUR)
+            self._stall(agent, "has reached its usage limit")
         if kind == "cleared":
             agent.clear()
         self._idle_since[task_id] = self._cluster.now

@@ -9,24 +9,15 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from msgspec import Struct
-
 from tessera.agent_programs.record import table
 from tessera.cli.mcp.user_commands import PATTERNS
 from tessera.core.documents.agent_files import json_object, text_of, with_json
 from tessera.core.errors import InvalidRequest
+from tessera.team.set_up_record import Before
 
 FILE: Final = Path(".claude/settings.local.json")
 # These apply even in the default mode, where a model approves commands, and when permissions are bypassed.
 ASK_RULES: Final = tuple(f"Bash({pattern})" for pattern in PATTERNS)
-
-
-class Before(Struct, frozen=True):
-    """What the settings had before the rule was added, and must still have after it is removed."""
-
-    has_permissions: bool
-    has_allow: bool
-    blank_text: str | None  # of a file without settings
 
 
 def is_tracked(checkout: Path) -> bool:

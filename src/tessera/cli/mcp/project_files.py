@@ -6,7 +6,6 @@ only a file in the checkout, so each worktree needs a copy, which is excluded fr
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -15,12 +14,11 @@ from typing import Final
 from tessera.agent_programs.record import table
 from tessera.cli.mcp import claude_permission, config_files
 from tessera.cli.mcp.config_files import Entry
-from tessera.cli.mcp.set_up_record import Installed
 from tessera.core.documents.agent_files import text_of
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
+from tessera.team.set_up_record import CHECKOUT_FILES, Installed, checkouts
 
-CHECKOUT_FILES: Final = {"codex": Path(".codex/config.toml"), "opencode": Path(".opencode/opencode.json")}
 EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": claude_permission.FILE}
 
 
@@ -29,15 +27,6 @@ def files(client: str, repository: Repository, environ: Mapping[str, str]) -> li
     if client == "claude":
         return [Path(environ.get("CLAUDE_CONFIG_DIR") or Path.home(), ".claude.json")]
     return [checkout / CHECKOUT_FILES[client] for checkout in checkouts(repository)]
-
-
-def checkouts(repository: Repository) -> list[Path]:
-    """Return the repository's main working tree and its linked worktrees."""
-    found = [repository.main, repository.root]
-    for link in sorted((repository.state.parent / "worktrees").glob("*/gitdir")):
-        with suppress(OSError):
-            found.append((link.parent / os.fsdecode(link.read_bytes()).rstrip("\n")).resolve().parent)
-    return [each for each in dict.fromkeys(found) if (each / ".git").exists()]
 
 
 def text_with(client: str, path: Path, repository: Repository, name: str, entry: Entry | None) -> str:

@@ -9,12 +9,13 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.common.agent_files import confirm
-from tessera.cli.mcp import set_up_plans, set_up_record
+from tessera.cli.mcp import set_up_plans
 from tessera.cli.mcp.config_files import start_command
 from tessera.cli.mcp.set_up_plans import Plan
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.core.locations.repository_store import Repository
+from tessera.team import set_up_record
 
 _NEXT: Final = """\
 This repository is set up. Start or restart an agent in it, and add a task from another terminal:

@@ -15,9 +15,8 @@ import click
 from msgspec.structs import replace
 
 from tessera.cli.common import options
-from tessera.cli.mcp import claude_permission, config_files, project_files, set_up_record, user_commands
+from tessera.cli.mcp import claude_permission, config_files, project_files, user_commands
 from tessera.cli.mcp.config_files import Entry
-from tessera.cli.mcp.set_up_record import Installed, SetUp
 from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import LEASE_SECONDS_MAX
@@ -25,6 +24,8 @@ from tessera.core.locations import repository_store
 from tessera.core.locations.repository_store import Repository
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.models import decode
+from tessera.team import set_up_record
+from tessera.team.set_up_record import Installed, SetUp
 from tessera.wake.gita import gita_entries, gita_registry
 
 CRASHES_MAX: Final = 5  # with this setting, a sleeping laptop or a reboot costs a task no attempt
@@ -92,7 +93,7 @@ def installation(
             entry = config_files.ready_entry(client, entry, wide=wide)
         for path in paths:
             changes += _edit(path, partial(_text_with, installed, path, repository, entry))
-        own_file = None if settings else project_files.CHECKOUT_FILES.get(client)
+        own_file = None if settings else set_up_record.CHECKOUT_FILES.get(client)
         if client == "claude" and installed.allows_tools:
             own_file = claude_permission.FILE
             file = repository.main / own_file
@@ -155,7 +156,7 @@ def removal(repository: Repository, clients: Sequence[str], *, name: str = "tess
 def _with_excluded_files(servers: list[Installed]) -> set[str]:
     """Return the clients for which the set-up may have added a file to the checkout."""
     return {
-        each.client for each in servers if each.allows_tools or each.client in project_files.CHECKOUT_FILES
+        each.client for each in servers if each.allows_tools or each.client in set_up_record.CHECKOUT_FILES
     }
 
 

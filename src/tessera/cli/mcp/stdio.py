@@ -11,12 +11,14 @@ import logging
 import os
 import sys
 from functools import cache, partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Raw
 
 import tessera
 from tessera.core.errors import TesseraError
+from tessera.core.locations import repository_store
 from tessera.core.locations.store_urls import is_service
 from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
@@ -75,7 +77,7 @@ async def _serve(launch: Launch, held: bool) -> None:
         await conversations().keep_joined()
 
     joining = None
-    server = tool_server.server(launch.form, held=held)
+    server = tool_server.server(launch.form, held=held, is_team=bool(launch.queues) and _is_team())
     lacks_key = is_service(launch.url) and not (launch.key or os.environ.get("TESSERA_KEY"))
     if (lacks_key or launch.queues) and is_agents_process():
         # A swarm's agent inherited the user's entry. These tools would only be mistaken for its task's.
@@ -92,6 +94,11 @@ async def _serve(launch: Launch, held: bool) -> None:
             await conversations().close()
         for store in stores.values():
             await store.close()
+
+
+def _is_team() -> bool:
+    repository = repository_store.repository_of(Path.cwd())
+    return repository is not None and (repository.state / repository_store.TEAM_CONSENT).exists()
 
 
 class _Service:

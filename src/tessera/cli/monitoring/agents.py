@@ -9,13 +9,13 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tessera.cli.mcp import config_files, project_files, set_up_record
-from tessera.cli.mcp.set_up_record import Installed
+from tessera.cli.mcp import config_files, project_files
 from tessera.core.errors import TesseraError
 from tessera.core.locations import repository_store
 from tessera.core.runtime import real_runtime
 from tessera.library.agent_reasons import AgentReasons, Reason
-from tessera.team import known_agents
+from tessera.team import known_agents, set_up_record
+from tessera.team.set_up_record import Installed
 from tessera.wake.gita.gita_registry import user_registry
 from tessera.wake.paths import state_directory
 from tessera.wake.reporting.presence import Member, Presence, RunningBridge, store_id
@@ -58,7 +58,7 @@ class Agents(AgentReasons):
                 continue
             for file in project_files.files(installed.client, self._repository, os.environ):
                 if not project_files.has_server(installed.client, file, self._repository, installed.name):
-                    yield Reason(f"{file} does not set up {installed.client}", _install_command(installed))
+                    yield Reason(f"{file} does not set up {installed.client}", installed.command)
 
     @property
     def is_set_up(self) -> bool:
@@ -96,9 +96,3 @@ class Agents(AgentReasons):
                     text = f"no bridge is running, so nothing wakes {client} for it"
                     return Reason(text, f"tessera wake bridge --queue {queue}", is_certain=False)
         return None
-
-
-def _install_command(installed: Installed) -> str:
-    name = [] if installed.name == "tessera" else ["--name", installed.name]
-    queues = [word for queue in installed.queues for word in ("--queue", queue)]
-    return " ".join(["tessera mcp install", installed.client, *name, *queues])

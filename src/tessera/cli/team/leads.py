@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from tessera.agent_programs import TESTED
-from tessera.cli.mcp import project_files, set_up_plans, set_up_record
+from tessera.cli.mcp import project_files, set_up_plans
 from tessera.cli.mcp.set_up_plans import Plan
-from tessera.cli.mcp.set_up_record import Installed
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
+from tessera.team import set_up_record
+from tessera.team.set_up_record import Installed
 
 SERVER: Final = "tessera"
 QUEUE: Final = "jobs"  # for the tasks of agents that are already running

@@ -16,6 +16,7 @@ from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 
 STATE: Final = "tessera"  # Tessera's directory inside a git directory
 SET_UP: Final = "agents.json"  # in that directory; what `tessera mcp install --queue` has set up
+TEAM_CONSENT: Final = "team-consent.json"  # in that directory; what `tessera team` has allowed
 _RECORD: Final = "store"  # in that directory; one line with a URL or a path
 _GIT: Final = ".git"  # at the start of a recorded path, stands for the git directory wherever that is
 

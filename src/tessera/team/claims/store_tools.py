@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from typing import Any, Final
 
 import msgspec
 from msgspec import Raw
 from msgspec.structs import replace
 
-from tessera.library import Tessera
 from tessera.mcp.protocol import Result
-from tessera.mcp.tool_catalog import Execute, Tool
+from tessera.mcp.tool_catalog import Execute, Tool, internal
 from tessera.mcp.tool_server import Form
 from tessera.models import Claimed, Lease
-from tessera.team import notices
+from tessera.team import checkouts, notices
 from tessera.team.claims import lookups, titles
 from tessera.team.claims.briefing import Briefing
+from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools import tool_sets
 
 RESULT_BYTES_MAX: Final = 11_400  # Codex shows 12,000, and news may follow
@@ -25,18 +24,20 @@ BRIEFING_BYTES_MAX: Final = 6_000
 
 
 class StoreTools:
-    """The tools of one conversation that run an operation. `store` opens the store with the agent's key."""
+    """The tools of one conversation that run an operation."""
 
-    def __init__(self, form: Form, execute: Execute, store: Callable[[], Tessera]) -> None:
+    def __init__(self, form: Form, execute: Execute, session: JoinedSession) -> None:
         self._form = form
         self._execute = execute
-        self._store = store
+        self._session = session
         self._to_read: dict[str, list[str]] = {}  # the briefings of lite claims, by task id
 
     async def call(self, name: str, arguments: dict[str, Any]) -> Result:
         """Call a tool."""
         if name in ("claim", "claim_next"):
             return await self._claim(name, arguments)
+        if name == "submit":
+            await self._record_checkout(arguments.get("task_id"), arguments.get("fencing_token"))
         result = await tool_sets.call(self._form, name, arguments, self._execute)
         if name != "read" or result.is_error:
             return result
@@ -60,17 +61,33 @@ class StoreTools:
             return result
         notes = await self._briefing(claims[0], msgspec.json.encode(result.structured))
         if name == "claim":
+            await self._record_checkout(claims[0].task_id, claims[0].fencing_token)
             return notices.attach(name, result, notes)
         self._to_read.pop(claims[0].task_id, None)
         return self._offer(claims[0].task_id, result, notes) if notes else result
 
     async def _briefing(self, claim: Lease | Claimed, shown: bytes) -> list[str]:
-        briefing = Briefing()
+        briefing = Briefing(self._session.checkouts)
         async with lookups.optional():
             omitted = msgspec.json.decode(shown).get("lease", {}).get("to_read", {})
             shows_notes = isinstance(claim, Lease) and "notes" not in omitted
-            await asyncio.to_thread(lambda: briefing.collect(self._store(), claim, shows_notes=shows_notes))
+            store = await asyncio.to_thread(self._session.store)
+            await asyncio.to_thread(briefing.collect, store, claim, shows_notes=shows_notes)
         return briefing.notes(min(BRIEFING_BYTES_MAX, RESULT_BYTES_MAX - len(shown)))
+
+    async def _record_checkout(self, task_id: object, token: object) -> None:
+        session = self._session
+        async with lookups.optional():
+            if own := await asyncio.to_thread(session.checkouts.own, session.name):
+                append = internal("append_transcript")
+                request = {"task_id": task_id, "fencing_token": token, "first_number": 1, "entries": []}
+                stored = await self._execute(append, request)
+                entry = {
+                    "kind": "notice",
+                    "label": checkouts.LABEL,
+                    "text": msgspec.json.encode(own).decode(),
+                }
+                await self._execute(append, request | {"first_number": stored.number + 1, "entries": [entry]})
 
     def _offer(self, task_id: str, result: Result, notes: list[str]) -> Result:
         """List the notes in `to_read`, because a lite claim has no field for them."""

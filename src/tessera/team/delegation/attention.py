@@ -28,9 +28,9 @@ def by_waiter(sent: Sequence[SentTask], held: Collection[str]) -> dict[str | Non
 def reasons(
     sent: Sequence[SentTask], held: Collection[str], stranded: Container[str], now_us: int
 ) -> dict[str, str]:
-    """Return why the sender is needed, by task or question. No agent takes the `stranded` tasks."""
+    """Return why the sender is needed, by task or question. No agent works on the `stranded` tasks."""
     groups = by_waiter(sent, held).items()
-    found = {stall_of(task.task_id): "no agent takes one" for task in sent if task.task_id in stranded}
+    found = {stall_of(task.task_id): _stall(task) for task in sent if task.task_id in stranded}
     return found | dict(
         each for waiter, group in groups for each in _reasons(group, waiter, stranded, now_us)
     )
@@ -42,13 +42,20 @@ def is_late(task: SentTask, now_us: int) -> bool:
 
 
 def stall_of(task_id: str) -> str:
-    """Return the key under which `reasons` reports that a task does not start."""
+    """Return the key under which `reasons` reports that a task makes no progress."""
     return f"stalled {task_id}"
 
 
+def _stall(task: SentTask) -> str:
+    is_held = task.state == "leased" and task.queue not in TEAM_QUEUES
+    return "an agent has stopped working on one" if is_held else "no agent takes one"
+
+
 def _is_stuck(task: SentTask, stranded: Container[str]) -> bool:
-    """Return True if a started agent waits for help, which must not hold back the others' results."""
-    return task.queue in TEAM_QUEUES and bool(task.question_id or task.task_id in stranded)
+    """Return True if a task's agent waits for help, which must not hold back the others' results."""
+    if task.queue in TEAM_QUEUES:
+        return bool(task.question_id or task.task_id in stranded)
+    return task.state != "ready" and task.task_id in stranded
 
 
 def _reasons(

@@ -66,6 +66,11 @@ class Reporter:
             self._woken |= {task.task_id: task for task in shown.tasks if task.state in ENDED_STATES}
         self._stalls.refresh(self._list.tasks.values(), self._seen, self._runtime.now_us())
 
+    def forget(self) -> None:
+        """Drop what is cached between polls, so that a tool's result is current."""
+        self._list.rounds.forget()
+        self._stalls.forget()
+
     def move_on(self) -> None:
         """Note that the agent has delegated more, so that `status` need not repeat its last wake."""
         self._woken = {}
@@ -129,11 +134,12 @@ class Reporter:
         return text if sent.state in ENDED_STATES else f"{text}\n{self.how_to_wait()}"
 
     def _describe(self, task: SentTask, first: int = 0) -> str:
+        stall = self._stalls.explain(task)
         try:
-            text = Reports(self._session).of_sent(task, first)
+            text = Reports(self._session).of_sent(task, first, is_stalled=bool(stall))
         except NotFound:
             return f"{task.task_id} | {task.title} | has been removed from the store"
-        return "\n".join(filter(None, [text, self._stalls.explain(task)]))
+        return "\n".join(filter(None, [text, stall]))
 
     def _shown(self, tasks: list[SentTask], held: Held) -> Shown:
         return Shown(tasks, self._reasons(held).keys() & {each for task in tasks for each in _subjects(task)})

@@ -44,8 +44,9 @@ class Reports:
     def __init__(self, session: JoinedSession) -> None:
         self._store = session.store()
         self._starter = session.starter
+        self._checkouts = session.checkouts
 
-    def of_sent(self, task: SentTask, first: int = 0) -> str:
+    def of_sent(self, task: SentTask, first: int = 0, *, is_stalled: bool = False) -> str:
         """Describe a task that is on its sender's list."""
         heading = f"{task.task_id} | {task.title}"
         if task.state in ENDED_STATES:
@@ -54,7 +55,7 @@ class Reports:
             return f"{heading} | {self._question(task, task.question_id, first)}"
         if task.queue.endswith(LANDING_QUEUE_SUFFIX):
             return f"{heading} | its agent has finished, but the work has not landed. {self._landing(task)}"
-        return f"{heading} | {self._progress(task)}"
+        return f"{heading} | {self._progress(task, is_stalled)}"
 
     def of_task(self, task: TaskView, first: int) -> str:
         """Describe any other task, such as one whose result has been read before."""
@@ -68,7 +69,7 @@ class Reports:
         """Return the result of a task's agent, whose work has not landed."""
         return self._result(task_id, chain_of(self._store, task_id), 0)
 
-    def _progress(self, task: SentTask) -> str:
+    def _progress(self, task: SentTask, is_stalled: bool) -> str:
         last = chain_of(self._store, task.task_id).last
         if is_started(task) and any(map(self._is_unfinished, last.depends_on)):
             return "waits for the tasks that come first"
@@ -76,7 +77,8 @@ class Reports:
         if task.state == "leased":
             progress_line = handover.progress and handover.progress.line
             line = f": {shortened(progress_line, TEXT_CHARS_MAX)}" if progress_line else ""
-            return f"{_short_name(task.worker or '', task)} is working on it{line}"
+            state = "has it" if is_stalled else "is working on it"
+            return f"{_short_name(task.worker or '', task)} {state}{line}"
         if task.wait_reason:
             return f"waits for its {task.wait_reason}"
         recipient = "its agent to start" if is_started(task) else recipient_of(task.labels)
@@ -135,7 +137,10 @@ class Reports:
                 lines.append("To try again, call tell. Set its `to` if another program should take over.")
         if change:
             lines += change_reports.of_earlier_commits(store, chain)
-        if is_started(chain.tasks[0]):
+        if not is_started(chain.tasks[0]):
+            describe = self._checkouts.of_result if state == "done" else self._checkouts.of_unfinished
+            lines += filter(None, [describe(store, chain.tasks[-1].task_id)])
+        else:
             used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
             amounts = (used.dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
             if cost := ", ".join(filter(None, amounts)):

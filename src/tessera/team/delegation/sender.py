@@ -19,11 +19,13 @@ from tessera.library.user_tasks.sent_rounds import chain_of, state_of
 from tessera.mcp import delegation
 from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
+from tessera.team.claims.neighbours import Neighbours
 from tessera.team.delegation import attention, follow_ups, new_tasks, started_tasks
 from tessera.team.delegation.reporter import Held, Reporter
 from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.sent_list import SentList
 from tessera.team.sessions.joined_session import JoinedSession
+from tessera.team.set_up_record import missing_tools
 from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Tell
 
 _UPGRADE: Final = "Do not retry. Tell the user, who may need to upgrade the Tessera service."
@@ -41,6 +43,7 @@ class Sender:
         self._runtime = runtime
         self._run_id = runtime.new_id("run")  # stands for the conversation of an unknown client
         self._list = SentList(session, directory)
+        self._neighbours = Neighbours(session)
         self.reporter = Reporter(session, self._list, runtime)
 
     def waiters(self, held: Held) -> set[str | None]:
@@ -50,7 +53,7 @@ class Sender:
 
     def run(self, tool: Declaration, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
-        self._list.rounds.forget()
+        self.reporter.forget()
         try:
             self.reporter.refresh()
         except NotFound as error:
@@ -113,6 +116,8 @@ class Sender:
             lines = [f"Already delegated as {task_id}.", *remarks]
         else:
             new_tasks.require_room(session.store(), origin, is_task=waiter is not None)
+            if not call:
+                session.checkouts.note_sender(task_id, session.name)
             session.store().enqueue(task_id=task_id, **fields)
             self.reporter.refresh()
             lines = [f"Delegated as {task_id}.", *remarks]
@@ -120,10 +125,14 @@ class Sender:
             None if request.worktree else session.roster.absence(fields["queue"], recipient, session.name)
         )
         if absence:
-            lines.append(f"{absence} Tell the user, or cancel the task.")
+            set_up = missing_tools(Path(session.member.directory), recipient)
+            lines.append(f"{absence}{set_up} Tell the user, or cancel the task.")
             self.reporter.note_stall(task_id)
         if absence and not held:
             lines.append(f"{session.starter.offer()} In that case, cancel this task.")
+        live = [task for task in self._list.tasks.values() if not started_tasks.is_started(task)]
+        if not held and sum(task.state in ("ready", "leased") for task in live) > 1:
+            lines += filter(None, [self._neighbours.advice(fields["queue"])])
         if parent and not waiter:
             lines.append(f"It may have to wait for your task {parent.task_id}, so finish that without it.")
         else:
@@ -201,7 +210,8 @@ class Sender:
         task_id = self._unfinished(request.task_id).task_id
         Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
         self._list.mark_read([task_id])
-        return _CANCELLED
+        edits = self._session.checkouts.of_unfinished(self._session.store(), task_id)
+        return "\n".join(filter(None, [_CANCELLED, edits]))
 
     def _own(self, task_id: str) -> TaskView:
         """Return a task of this sender, or raise an error that tells the agent what to do."""

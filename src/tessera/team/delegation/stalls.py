@@ -1,21 +1,33 @@
-"""Find the delegated tasks that nothing will start, and say why."""
+"""Find the delegated tasks that make no progress, and say why."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+import re
+from collections.abc import Collection
 from functools import cache
 from typing import Final
 
 from tessera.core.credentials.redaction import redact
+from tessera.core.limits import SECOND_US
+from tessera.core.purposes import INTERRUPTED_AT
+from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import barred_agent, recipient_of
-from tessera.features.triage.agent_list import AgentList
+from tessera.core.text_tasks import DEFAULT_KIND
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
+from tessera.library.attention import Finding, pause_finding, paused_queue, timed_pauses
 from tessera.models import SentTask
 from tessera.team.delegation import attention
 from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
 
+VIEW_SECONDS: Final = 3  # for which the agents and pauses are not read again
+EXITED_SECONDS: Final = 8  # in which a conversation may move to another process
+TROUBLE_SECONDS: Final = 30  # in which a user who is present answers a dialog
+_DIGITS: Final = re.compile(r"\d")
+_EXITED: Final = (
+    "That agent has exited. The task is retried when its lease expires, unless the user resumes it."
+)
 _REASSIGN: Final = (
     "If another agent can do it, cancel any tasks that run after it, then this one, and delegate them again. "
     "Otherwise tell the user."
@@ -35,46 +47,68 @@ class Stalls:
 
     def __init__(self, session: JoinedSession) -> None:
         self._session = session
-        self._causes: dict[str, str] = {}  # by task: its last obstacle, or else the queue in which it waits
+        self._causes: dict[str, str] = {}  # by task: its last obstacle, or else its queue and any trouble
+        self._since_us: dict[str, int] = {}  # by task: when its cause was first seen
         self._now_us = 0  # of the last `refresh`
+        self._view_key: object = None
+        self._is_interruption = cache(lambda asked: INTERRUPTED_AT in session.store().question(asked).subject)
+        self.forget()
         self.task_ids: set[str] = set()
+
+    def forget(self) -> None:
+        """Read the agents and the pauses again when they are next needed."""
+        self._agents = cache(self._session.roster.agents)
+        self._pause = cache(self._read_pause)
 
     def refresh(self, tasks: Collection[SentTask], seen: set[str], now_us: int) -> None:
         """Keep the supervisor running, and find the stalls. Remove those with a new cause from `seen`."""
         self._now_us = now_us
+        view_key = now_us // (VIEW_SECONDS * SECOND_US), {(task.task_id, task.worker) for task in tasks}
+        if view_key != self._view_key:
+            self.forget()
+        self._view_key = view_key
         started = [task for task in tasks if is_started(task) and task.state in ("ready", "leased")]
         self._session.starter.keep_running({recipient_of(task.labels) or "" for task in started})
         for task in tasks:
-            cause = self._obstacle(task) if is_started(task) else task.queue
-            if cause and cause != self._causes.get(task.task_id, cause):
-                seen.discard(attention.stall_of(task.task_id))
-            if cause or task.state == "leased":
-                self._causes[task.task_id] = cause
-        # A started agent's stall counts even once it is reported, so that it holds back no other result.
+            self._follow(task, seen)
+        # A stall that holds back no other result counts even once it is reported.
         relevant = [
-            each for each in tasks if is_started(each) or attention.stall_of(each.task_id) not in seen
+            each
+            for each in tasks
+            if is_started(each) or each.state != "ready" or attention.stall_of(each.task_id) not in seen
         ]
-        agents = cache(self._session.roster.agents)
-        self.task_ids = {task.task_id for task in relevant if self._is_stalled(task, agents)}
+        self.task_ids = {task.task_id for task in relevant if self._is_stalled(task)}
 
     def explain(self, task: SentTask) -> str:
         """Return why a task makes no progress and what to do, or "" if nothing is known to be wrong."""
-        roster = self._session.roster
         if is_started(task):
             obstacle = self._obstacle(task)
             what = "Its review or merge cannot" if _is_landing(task) else "No agent can"
             return obstacle and f"{what} start, so tell the user: {redact(obstacle)}"
         if _is_landing(task):
-            if not self._is_stalled(task, roster.agents):
+            if not self._is_stalled(task):
                 return ""
             return f"{_NO_LANDER} It was {Reports(self._session).unlanded_result(task.task_id)}"
-        if task.state == "ready" and (absence := roster.absence(*_route(task))):
-            return f"{absence} {_REASSIGN}"
-        if self._is_stalled(task, roster.agents):
-            return f"{_PASSED_OVER} {_REASSIGN}"
-        if task.state == "leased" and roster.agents().has_exited(task.worker):
-            return "That agent has exited. The task is retried when its lease expires."
-        return ""
+        if task.state == "leased":
+            return self._trouble(task)
+        if task.state == "ready" and (trouble := self._trouble(task)):
+            return f"The task waits, because {trouble}"
+        return f"{_PASSED_OVER} {_REASSIGN}" if task.state == "ready" and self._is_stalled(task) else ""
+
+    def _follow(self, task: SentTask, seen: set[str]) -> None:
+        """Note a task's cause. A count that rises in its text does not make it a new one."""
+        stall = attention.stall_of(task.task_id)
+        cause = (
+            self._obstacle(task) if is_started(task) else task.queue + _DIGITS.sub("", self._trouble(task))
+        )
+        if cause and cause != self._causes.get(task.task_id, cause):
+            seen.discard(stall)
+        if cause != self._causes.get(task.task_id):
+            self._since_us[task.task_id] = self._now_us
+        if cause or task.state == "leased":
+            self._causes[task.task_id] = cause
+        if task.question_id and self._is_interruption(task.question_id):  # its question reports it
+            seen.add(stall)
 
     def _obstacle(self, task: SentTask) -> str:
         starter = self._session.starter
@@ -82,17 +116,48 @@ class Stalls:
             return starter.obstacle(recipient_of(task.labels) or "")
         return starter.problem() if task.state == "leased" else ""
 
-    def _is_stalled(self, task: SentTask, agents: Callable[[], AgentList]) -> bool:
+    def _trouble(self, task: SentTask) -> str:
+        """Return what the user's `status` says about the agents of a task that is not for a started one."""
+        if task.state in ENDED_STATES or _is_landing(task):
+            return ""
+        agents = self._agents()
+        if task.state != "leased":
+            if pause := self._pause(task.queue):
+                return f"{pause.summary}. Tell the user, who can end that with: {pause.command}"
+            absence = agents.absence(*_route(task))
+            return f"{absence}. {_REASSIGN}" if absence else ""
+        if agents.has_exited(task.worker):
+            return _EXITED
+        holders = (each for each in agents.running if each.name == task.worker and each.takes_tasks)
+        stopped = next((each for each in holders if each.problem and each.state != "busy"), None)
+        return f"{stopped.name} {agents.remark(stopped)}. Tell the user." if stopped else ""
+
+    def _read_pause(self, queue: str) -> Finding | None:
+        store = self._session.store()
+        if any(each.paused for each in store.queues() if each.name == queue):
+            return paused_queue(queue)
+        pauses = timed_pauses(store, queue)
+        relevant = (each for each in pauses if not each.resource and each.kind in (None, DEFAULT_KIND))
+        return next((pause_finding(queue, each) for each in relevant), None)
+
+    def _is_stalled(self, task: SentTask) -> bool:
         if is_started(task):
             return bool(self._obstacle(task))
-        if not attention.is_late(task, self._now_us):
-            return False
+        if task.question_id and self._is_interruption(task.question_id):
+            return True
+        is_late = attention.is_late(task, self._now_us)
         if _is_landing(task):
-            return not (task.question_id or self._session.store().backlog(task.queue).leased)
-        route = _route(task)
-        if agents().has_worker(*route) and not agents().takers(*route):  # its kinds and effects are unknown
+            return is_late and not (task.question_id or self._session.store().backlog(task.queue).leased)
+        if task.state not in ("ready", "leased"):
+            return False
+        takers = self._agents().takers(*_route(task))
+        if trouble := self._trouble(task):
+            seconds = EXITED_SECONDS if trouble == _EXITED else TROUBLE_SECONDS
+            has_lasted = self._now_us - self._since_us.get(task.task_id, self._now_us) >= seconds * SECOND_US
+            return has_lasted and (task.state == "leased" or is_late or bool(takers))
+        if is_late and not takers:  # a worker runs, but its kinds and effects are unknown
             return not self._session.store().backlog(task.queue).leased
-        return bool(agents().absence(*route))
+        return False
 
 
 def _is_landing(task: SentTask) -> bool:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from tessera.core import needs
+from tessera.core import needs, text_tasks
 from tessera.core.errors import InvalidState, StaleLease, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import Empty, Lease
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
 from tessera.mcp.tool_server import Form
+from tessera.team import program_pauses
 from tessera.team.leases import declines, losses
 from tessera.team.leases.heartbeats import Heartbeats, is_passing
 from tessera.team.leases.held_lease import HeldLease
@@ -85,10 +86,12 @@ class AgentSession:
         return response
 
     async def _startable(self, response: Any, tool: Tool, arguments: dict[str, Any]) -> Any:
-        """Claim again for as long as a joined agent gets a step that must wait, so that it never sees one."""
+        """Claim again for as long as a joined agent gets a task that must wait, so that it never sees one."""
         holder = self._holder
         while (
-            isinstance(response, Lease) and needs.count(response.labels) and isinstance(holder, JoinedSession)
+            isinstance(holder, JoinedSession)
+            and isinstance(response, Lease)
+            and (response.attempts > 1 or needs.count(response.labels))
         ):
             from tessera.worker import needed_tasks  # imported lazily: it would slow the server's start
 
@@ -133,6 +136,8 @@ class AgentSession:
     async def _under_kept_lease(self, kept: Heartbeats, tool: Tool, arguments: dict[str, Any]) -> Any:
         if tool.row.name == "submit" and arguments.get("ok") is not False:
             await _require_no_news(kept)
+        if not (tool.row.reads or tool.row.name == "heartbeat") or any(map(arguments.get, _PROGRESS)):
+            await kept.interruptions.end(kept.conversation)
         if tool.row.name == "release":
             return await self._release(kept.held, tool, arguments)
         return await kept.held.run(tool, arguments)
@@ -141,6 +146,8 @@ class AgentSession:
         """Release a task. It counts as declined if the agent would be woken for it again."""
         holder = self._holder
         is_woken = holder.has_joined or await asyncio.to_thread(holder.is_woken_for, [held.lease.queue])
+        if arguments.get("pause_seconds") and isinstance(holder, JoinedSession):
+            arguments = await asyncio.to_thread(_with_own_pause, holder, held.lease, arguments)
         if not is_woken or arguments.get("pause_seconds"):
             task = await held.run(tool, arguments)
             await declines.note_release(
@@ -163,6 +170,14 @@ class AgentSession:
         await kept.run()
         if self.leases.get(kept.held.lease.task_id) is kept:
             del self.leases[kept.held.lease.task_id], self._timers[kept.held.lease.task_id]
+
+
+def _with_own_pause(session: JoinedSession, lease: Lease, arguments: dict[str, Any]) -> dict[str, Any]:
+    """Confine a pause to the agent's program. It would otherwise cover the one kind of all tasks in words."""
+    if arguments.get("resource") or not text_tasks.is_text(lease.labels):
+        return arguments
+    resource = program_pauses.resource_for(session.store(), lease.queue, session.member.program)
+    return {**arguments, "resource": resource}
 
 
 async def _require_no_news(kept: Heartbeats) -> None:

@@ -43,6 +43,12 @@ async def decline(execute: Execute, held: HeldLease, reason: str, delay_seconds:
     return task
 
 
+async def return_after_limit(execute: Execute, held: HeldLease) -> None:
+    """End the lease of an agent that has reached its usage limit. Another agent can take over immediately."""
+    await held.run(internal("release"), {})
+    await note_release(execute, held.lease.task_id, held.lease.worker, "its agent reached a usage limit.")
+
+
 async def note_release(execute: Execute, task_id: str, worker: str | None, reason: object) -> None:
     """Record the reason, if any, for a release that is not a decline, such as one after a rate limit."""
     if reason:

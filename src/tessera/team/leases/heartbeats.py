@@ -19,6 +19,7 @@ from tessera.features.queue.models import Handover, Question
 from tessera.mcp.tool_catalog import Execute, internal
 from tessera.team.leases import declines, lease_policy
 from tessera.team.leases.held_lease import HeldLease
+from tessera.team.leases.interruptions import Interruptions
 from tessera.team.leases.lease_policy import Verdict, Work
 from tessera.team.leases.news import News
 from tessera.team.notices import BETWEEN_TURNS, Announcer, Notice
@@ -47,6 +48,7 @@ class Heartbeats:
         held: The lease.
         news: Its notes and answers, or None if the agent's tools cannot show any.
         conversation: The conversation that last used the lease.
+        interruptions: Its interruptions by the user.
         announcer: Wakes the idle agent for this lease.
         has_delegated: True while the task waits for others that the agent has delegated.
     """
@@ -64,6 +66,7 @@ class Heartbeats:
         self._task_id = held.lease.task_id
         self._work = Work(self._elapsed(), self._elapsed())
         self._question: Question | None = None
+        self.interruptions = Interruptions(execute, held, holder, self.claimed_at)
         self.announcer = Announcer(holder, runtime)
         self._beat_at = self._wall()
         seconds = (instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)) / SECOND_US
@@ -112,6 +115,10 @@ class Heartbeats:
             await self._check_news(may_wake=activity != "ended")
         self._work = lease_policy.observed(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
         verdict = lease_policy.judge(self._work, activity, self._elapsed())
+        turn = await asyncio.to_thread(self._holder.last_turn, self.conversation)
+        if verdict is Verdict.REMIND and turn.resets_us > self._runtime.now_us():
+            await declines.return_after_limit(self._execute, self.held)
+            return False
         reminder = Notice(f"reminder {self._work.reminders}", self._text(_REMINDER), BETWEEN_TURNS)
         if verdict is Verdict.REMIND and await asyncio.to_thread(self.announcer.prompt, reminder):
             self._work = lease_policy.reminded(self._work, self._elapsed())
@@ -134,6 +141,12 @@ class Heartbeats:
         if self.news is None:
             return
         notice = await self.read_news(BETWEEN_TURNS)
+        if await self.interruptions.observe(self.conversation):
+            self._holder.unfinished.add(self._task_id)
+            await asyncio.to_thread(self.announcer.announce, [])
+            await self.interruptions.ask()
+            await self.read_news()
+            return
         if self._is_waiting:  # other tasks may wake it, or two agents could wait for each other
             self._holder.unfinished.discard(self._task_id)
         else:
@@ -152,6 +165,7 @@ class Heartbeats:
                 raise
             return None  # the service is too old to have notes
         self._question = self.news.open_question(handover)
+        self.interruptions.read(handover.questions)
         unseen = self.news.unseen(handover)
         return Notice(" ".join(unseen), self._text(_NEWS), prompts_when) if unseen else None
 
@@ -164,6 +178,8 @@ class Heartbeats:
             # With a schema, the store reuses the open question instead of asking it again.
             schema = json.loads(bytes(self._question.answer_schema)) or {}
             asked = {"reason": self._question.question, "input_schema": schema}
+            if self._question.purpose == "session":
+                asked |= {"purpose": "session", "subject": self._question.subject}
             await self.held.run(internal("park"), asked)
         elif activity == "ended":
             await declines.decline(self._execute, self.held, "its conversation was cleared or closed.")
@@ -191,7 +207,7 @@ class Heartbeats:
 
     @property
     def _is_waiting(self) -> bool:
-        return self._question is not None or self.has_delegated
+        return self._question is not None or self.has_delegated or self.interruptions.is_pending
 
     @property
     def _was_renewed_for_agent(self) -> bool:

@@ -43,4 +43,5 @@ class News:
         ]
 
     def _answers(self, handover: Handover) -> list[Question]:
-        return [each for each in handover.questions if (each.answered_at or "") > self.since]
+        answered = (each for each in handover.questions if (each.answered_at or "") > self.since)
+        return [each for each in answered if not each.withdrawn_at]

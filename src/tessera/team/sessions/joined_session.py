@@ -14,15 +14,20 @@ from typing import Final
 
 from tessera.bridge.recipients import Endpoint
 from tessera.core.errors import TesseraError
+from tessera.core.system import machine_id
+from tessera.core.times.timestamps import moment, rfc3339
 from tessera.library import Tessera
 from tessera.messages import Mail
+from tessera.team.checkouts import Checkouts
 from tessera.team.mailbox import Mailbox
 from tessera.team.roster import Roster
 from tessera.team.sessions import names
 from tessera.team.sessions.conversation import Conversation, Host
+from tessera.team.sessions.holder import Turn
 from tessera.team.sessions.membership import Membership
 from tessera.team.sessions.terminal import Terminal, terminal_size
 from tessera.team.started.starter import Starter
+from tessera.team.task_choice import Situation
 from tessera.team.task_wakes import TaskWakes
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
@@ -73,7 +78,11 @@ class JoinedSession(Conversation):
         self.roster = Roster(host, self.store)
         environ = partial(host.agent.terminal_environment, thread)
         self.starter = Starter(Path(team.directory), environ, host.store_id, host.runtime)
-        self._task_wakes = TaskWakes(host, self.store, team.source)
+        self._task_wakes = TaskWakes(host, self.store, team.source, self.roster.agents)
+        self._led = set[str]()  # the conversations that have delegated tasks of their own
+        state = host.presence.directory
+        machine = machine_id.of_directory(state)
+        self.checkouts = Checkouts(team.directory, machine, state / "senders" / host.store_id, self.roster)
         unnamed = Member(
             "",
             host.store_id,
@@ -112,6 +121,25 @@ class JoinedSession(Conversation):
         """True if the wake service knew the session when it was last asked."""
         return self._endpoint is not None
 
+    @property
+    def records_messages(self) -> bool:
+        """True if `last_turn` has the conversation's final messages."""
+        return self._host.agent.records_messages and self._session is not None
+
+    def last_turn(self, conversation: str) -> Turn:
+        return self._host.agent.last_turn(conversation)
+
+    def members(self) -> list[Member]:
+        """Return this machine's running sessions that have joined the store."""
+        return self._host.presence.running(Member, self._host.store_id)
+
+    def note_work(self, *, holds_task: bool, leads: bool) -> None:
+        """Report whether the agent holds a task, and whether it waits for tasks that are not part of one."""
+        if leads:
+            self._led.add(self.conversation())
+        if holds_task != self.member.holds_task:
+            self._membership.report(holds_task=holds_task)
+
     def is_still_named(self, name: str) -> bool:
         """Return True if the session has this name right now. `has_name` may be a poll behind."""
         self._membership.report()
@@ -132,7 +160,7 @@ class JoinedSession(Conversation):
         return all(map(self.member.serves, queues or self._team.queues)) or super().is_woken_for(queues)
 
     def wake(self, key: str, text: str) -> bool:
-        if not (self.is_present and self.has_name):
+        if not (self.is_present and self.has_name) or self._is_limited(self.last_turn(self.conversation())):
             return False
         # A wake that has other agents' results must not come "from operator".
         sender = {"sender_repo": "coordination-engine"} if self.starter.is_set_up else {}
@@ -187,9 +215,10 @@ class JoinedSession(Conversation):
     def _wake_and_report(self) -> None:
         activity = self.activity(self.conversation())
         shown = _SHOWN.get(activity, activity)
-        self._membership.report()
+        turn = self.last_turn(self.conversation())
+        self._membership.report(goes_last=turn.is_planning or self.conversation() in self._led)
         try:
-            problem = self._wake_problem or self._wake_if_needed(shown)
+            problem = self._wake_problem or self._wake_if_needed(shown, turn)
         except WakeError as error:
             self._endpoint = None
             problem = _cannot_be_woken(error.detail)
@@ -277,13 +306,20 @@ class JoinedSession(Conversation):
             f"the wake service is an older version. Stop its process, {service['pid']}, and a new one starts"
         )
 
-    def _wake_if_needed(self, activity: str) -> Problem | None:
+    def _wake_if_needed(self, activity: str, turn: Turn) -> Problem | None:
         if self._endpoint is None or self.member.is_mail_only or not self.has_name:
             return None
-        is_free = activity in ("idle", "unknown") and not self.unfinished
-        endpoint_id = self._endpoint["endpoint_id"]
-        self._task_wakes.step(self.member, self._endpoint, is_free=is_free)
-        return self._problem(activity, endpoint_id)
+        is_free = activity in ("idle", "unknown") and not self.unfinished and not self._is_limited(turn)
+        situation = Situation(self.member, turn, self.members(), self.starter.is_set_up)
+        self._task_wakes.step(situation, self._endpoint, is_free=is_free)
+        if activity != "busy" and self._is_limited(turn):
+            return Problem(f"has reached its usage limit, until {moment(rfc3339(turn.resets_us))}")
+        if activity != "busy" and turn.stop == "limited" and not turn.resets_us:
+            return Problem("has reached a usage limit or a rate limit")
+        return self._task_wakes.obstacle() or self._problem(activity, self._endpoint["endpoint_id"])
+
+    def _is_limited(self, turn: Turn) -> bool:
+        return turn.resets_us > self._host.runtime.now_us()
 
     def _problem(self, activity: str, endpoint_id: str) -> Problem | None:
         troubles = self._task_wakes.troubles(endpoint_id)

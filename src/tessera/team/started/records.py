@@ -12,7 +12,7 @@ from typing import Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Struct
 
-from tessera.core.locations.repository_store import Repository
+from tessera.core.locations.repository_store import TEAM_CONSENT, Repository
 from tessera.core.system.atomic_write import atomic_write
 from tessera.core.task_addresses import reserved_address
 from tessera.features.user_tasks.calls import Call
@@ -82,7 +82,7 @@ class Records:
         self.lock = repository.state / "team.lock"
         self.log = repository.state / "team.log"
         self.stopped = repository.state / "team.stopped"  # exists after `tessera down`
-        self._consent = repository.state / "team-consent.json"
+        self._consent = repository.state / TEAM_CONSENT
         self._supervisor = repository.state / "team-supervisor.json"
 
     def consent(self) -> Consent | None:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
+import asyncio
+from typing import Any, Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.features.queue.models import Empty
 from tessera.mcp.tool_catalog import Execute, Tool
-from tessera.team import task_wakes
+from tessera.team import program_pauses, task_wakes
 from tessera.team.sessions.joined_session import JoinedSession
+
+PAUSED_RETRY_SECONDS: Final = 60
 
 
 def with_identity(tool: str, arguments: dict[str, Any], name: str, queues: list[str]) -> dict[str, Any]:
@@ -27,9 +31,20 @@ def with_identity(tool: str, arguments: dict[str, Any], name: str, queues: list[
 async def execute(run: Execute, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
     """Run an operation with `run`, as the agent of `session`."""
     if tool.row.name == "claim":
+        queues = arguments.get("queues") or [arguments["queue"]]
+        unpaused = await asyncio.to_thread(_unpaused, session, queues)
+        if not unpaused:
+            return Empty(PAUSED_RETRY_SECONDS)
+        arguments = arguments if unpaused == queues else {**arguments, "queues": unpaused}
         try:
             return await run(tool, {**arguments, "addresses": task_wakes.addresses(session.member)})
         except InvalidRequest as error:
             if not task_wakes.lacks_addresses(error):
                 raise
     return await run(tool, arguments)
+
+
+def _unpaused(session: JoinedSession, queues: list[str]) -> list[str]:
+    return [
+        each for each in queues if not program_pauses.until(session.store(), each, session.member.program)
+    ]

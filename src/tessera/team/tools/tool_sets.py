@@ -11,7 +11,7 @@ from tessera.mcp.declarations import Declaration
 from tessera.mcp.protocol import Result
 from tessera.mcp.tool_catalog import Execute, Tool
 from tessera.mcp.tool_server import Form
-from tessera.team.tools import delegation_tools, peer_tools, search_tool
+from tessera.team.tools import delegation_tools, next_task, peer_tools, search_tool
 from tessera.team.tools.joined_tools import joined_catalog
 
 
@@ -32,9 +32,8 @@ def tool_list(form: Form) -> str:
 
 def own_tools(form: Form) -> dict[str, Declaration]:
     """Return the tools that the MCP server itself carries out. The wide set keeps the store's `cancel`."""
-    tools = (
-        (*peer_tools.TOOLS, *delegation_tools.TOOLS, search_tool.TOOL) if form.startswith("joined") else ()
-    )
+    joined = (*peer_tools.TOOLS, *delegation_tools.TOOLS, search_tool.TOOL, next_task.TOOL)
+    tools = joined if form.startswith("joined") else ()
     return {tool.name: tool for tool in tools if tool.name not in _store_tools(form)}
 
 

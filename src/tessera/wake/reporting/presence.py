@@ -79,6 +79,8 @@ class Member(Struct, frozen=True):
     stake: Stake = Stake.SENDER  # version 0.6 cannot change its name
     is_wakeable: bool = True
     is_mail_only: bool = False
+    goes_last: bool = False  # it leads or plans, so other agents are woken first
+    holds_task: bool = False
 
     @property
     def processes(self) -> list[Process]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -31,10 +31,15 @@ def claude_is_planning(home: Path, session_id: str, sleep: Callable[[float], Non
     for path in claude.transcripts_of(home, session_id):
         _wait_for_call(path, sleep)
         for entry in _entries(path, _CLAUDE_MODE):
-            if entry.get("type") == "user" and "permissionMode" in entry:
-                is_planning = entry["permissionMode"] == "plan"
-            is_planning = _CLAUDE_NOTICES.get(str(table(entry, "attachment").get("type")), is_planning)
+            is_planning = claude_plans_after(entry, is_planning)
     return is_planning
+
+
+def claude_plans_after(entry: Mapping[str, Any], was_planning: bool) -> bool:
+    """Return True if Claude Code is in plan mode after an entry of its transcript."""
+    if entry.get("type") == "user" and "permissionMode" in entry:
+        return bool(entry["permissionMode"] == "plan")
+    return _CLAUDE_NOTICES.get(str(table(entry, "attachment").get("type")), was_planning)
 
 
 def _wait_for_call(path: Path, sleep: Callable[[float], None]) -> None:

@@ -8,7 +8,7 @@ from typing import Final
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.runtime import Runtime
-from tessera.team.sessions.holder import Activity
+from tessera.team.sessions.holder import Activity, Turn
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions.session import Session
 
@@ -24,11 +24,13 @@ class Agent:
         environ: The environment of the program, which may pass on only a part of it.
         form_lines_max: The most lines of a form's message that the program shows in a terminal. It is 0
             unless tests have shown that only the user can fill in a form there.
+        records_messages: True if `last_turn` has the final message.
     """
 
     program = "agent"
     environ: Mapping[str, str] = os.environ
     form_lines_max = 0
+    records_messages = False
 
     def sessions(self) -> dict[str, Session]:
         """Return the interactive sessions that use this MCP server, by thread."""
@@ -60,6 +62,10 @@ class Agent:
     def activity(self, conversation: str) -> Activity:
         """Return what the agent is doing in a conversation."""
         return "unknown"
+
+    def last_turn(self, conversation: str) -> Turn:
+        """Return how a conversation's last turn ended. It is polled, so it must be cheap."""
+        return Turn()
 
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
         """Return True if the program records a plan or read-only mode for a thread that is calling a tool."""

@@ -8,8 +8,9 @@ from typing import Final
 import psutil
 
 from tessera.core.runtime import Runtime
-from tessera.team.sessions.holder import Activity
+from tessera.team.sessions.holder import Activity, Turn
 from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent, unrecognized
+from tessera.team.sessions.programs.turns import ClaudeTurns
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions import claude, recorded_modes, running_programs
 from tessera.wake.sessions.session import Session
@@ -28,11 +29,13 @@ class Claude(Agent):
 
     program = claude.PROGRAM
     form_lines_max = 4
+    records_messages = True
 
     def __init__(self, process: psutil.Process) -> None:
         self._home = claude.home_of(os.environ)
         self._process = process
         self._last: dict[str, object] = {}
+        self._turns: dict[str, ClaudeTurns] = {}  # by conversation
 
     def sessions(self) -> dict[str, Session]:
         found = claude.in_process(self._home, self._process.pid)
@@ -67,6 +70,10 @@ class Claude(Agent):
         # Accepting a plan can clear the conversation in the middle of the work.
         is_cleared = record.get("sessionId", "") != conversation and activity in ("idle", "background")
         return "ended" if is_cleared else activity
+
+    def last_turn(self, conversation: str) -> Turn:
+        turns = ClaudeTurns(lambda: next(iter(claude.transcripts_of(self._home, conversation)), None))
+        return self._turns.setdefault(conversation, turns).last()
 
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
         return recorded_modes.claude_is_planning(self._home, self.conversation(thread), runtime.sleep)

@@ -12,8 +12,9 @@ import psutil
 
 from tessera.core.runtime import Runtime
 from tessera.core.system.process_errors import PROCESS_ERRORS
-from tessera.team.sessions.holder import Activity
+from tessera.team.sessions.holder import Activity, Turn
 from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent, unrecognized
+from tessera.team.sessions.programs.turns import CodexTurns
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions import codex, recorded_modes, running_programs
 from tessera.wake.sessions.codex_server import ServerError, connected
@@ -28,6 +29,7 @@ class Codex(Agent):
 
     program = codex.PROGRAM
     form_lines_max = 200  # it shows as many as fit
+    records_messages = True
 
     def __init__(self, process: psutil.Process, server: str, instance: str) -> None:
         self._inherited = running_programs.environment(process)
@@ -38,6 +40,7 @@ class Codex(Agent):
         self._is_shared = "app-server" in running_programs.words(process) and not self._serves_editor
         self._started_at = process.create_time()
         self._callers: set[str] = set()
+        self._turns: dict[str, CodexTurns] = {}  # by conversation
         self._server = server
         self._instance = instance
         self._shown: set[str] = set()  # the conversations that have had a terminal or an editor
@@ -71,6 +74,10 @@ class Codex(Agent):
     def activity(self, conversation: str) -> Activity:
         activity = self._status(conversation)
         return "ended" if activity == "idle" and conversation in self._closed else activity
+
+    def last_turn(self, conversation: str) -> Turn:
+        turns = CodexTurns(lambda: codex.transcript(self._home, conversation))
+        return self._turns.setdefault(conversation, turns).last()
 
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
         threads = {thread, self._root(thread)}  # a subagent is bound by its user's mode

@@ -2,15 +2,27 @@
 
 from __future__ import annotations
 
+import os
+from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 import msgspec
 from msgspec import Struct
 
-from tessera.cli.mcp.claude_permission import Before
 from tessera.core.errors import InvalidRequest
-from tessera.core.locations.repository_store import SET_UP, Repository
+from tessera.core.locations.repository_store import SET_UP, Repository, repository_of
 from tessera.core.system.atomic_write import atomic_write
+
+CHECKOUT_FILES: Final = {"codex": Path(".codex/config.toml"), "opencode": Path(".opencode/opencode.json")}
+
+
+class Before(Struct, frozen=True):
+    """What Claude Code's settings had before a rule was added, and must still have after it is removed."""
+
+    has_permissions: bool
+    has_allow: bool
+    blank_text: str | None  # of a file without settings
 
 
 class Installed(Struct, frozen=True):
@@ -23,6 +35,13 @@ class Installed(Struct, frozen=True):
     settings: bool = False  # the user has chosen the file
     allows_tools: bool = False  # the client needs no permission and no look-up for the tools
     before_permission: Before | None = None  # set if the set-up has added a rule to Claude Code's settings
+
+    @property
+    def command(self) -> str:
+        """The command that writes the entry again, in every checkout."""
+        name = [] if self.name == "tessera" else ["--name", self.name]
+        queues = [word for queue in self.queues for word in ("--queue", queue)]
+        return " ".join(["tessera mcp install", self.client, *name, *queues])
 
 
 class SetUp(Struct, frozen=True):
@@ -56,6 +75,29 @@ def write(repository: Repository, set_up: SetUp) -> None:
     repository.state.mkdir(exist_ok=True)
     with atomic_write(_path(repository)) as file:
         file.write(msgspec.json.encode(set_up))
+
+
+def checkouts(repository: Repository) -> list[Path]:
+    """Return the repository's main working tree and its linked worktrees."""
+    found = [repository.main, repository.root]
+    for link in sorted((repository.state.parent / "worktrees").glob("*/gitdir")):
+        with suppress(OSError):
+            found.append((link.parent / os.fsdecode(link.read_bytes()).rstrip("\n")).resolve().parent)
+    return [each for each in dict.fromkeys(found) if (each / ".git").exists()]
+
+
+def missing_tools(directory: Path, recipient: str | None) -> str:
+    """Return a sentence about a checkout in which a recipient cannot join, such as a new worktree, or ""."""
+    repository = repository_of(directory)
+    if repository is None:
+        return ""
+    with suppress(InvalidRequest):  # `status` reports a damaged record
+        for each in read(repository).servers:
+            file = None if each.settings else CHECKOUT_FILES.get(each.client)
+            lacking = [path for path in checkouts(repository) if file and not (path / file).exists()]
+            if lacking and each.client in (recipient or each.client):
+                return f" In {lacking[0]}, {each.client} can join only after the user runs `{each.command}`."
+    return ""
 
 
 def _path(repository: Repository) -> Path:

@@ -1,0 +1,149 @@
+"""Record in which checkout each agent works on a task, and describe it to those who work elsewhere.
+
+A worker's checkout is an entry in the task's transcript. A sender holds no lease with which it could write
+one, so its directory is in a file on its own machine. Other machines get it from the list of agents.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from tessera.core.locations.repository_store import repository_of
+from tessera.core.task_addresses import origin_of, sender_of
+from tessera.library import Tessera
+from tessera.library.briefing import untrusted
+from tessera.library.briefing.failures import UNREADABLE
+from tessera.models import TaskView
+from tessera.team.leases import lease_tokens
+from tessera.team.roster import Roster
+
+LABEL: Final = "checkout"
+FILES_MAX: Final = 10
+GIT_SECONDS_MAX: Final = 3
+_INTRODUCTION: Final = "These agents worked in another checkout, whose files and commits yours may lack."
+# It must not write the user's index, or run a program that a nested repository's settings name.
+_STATUS: Final = (
+    *("git", "--no-optional-locks", "-c", "core.fsmonitor=false", "status"),
+    *("--porcelain=v2", "--branch", "--no-renames", "--ignore-submodules=all", "-z"),
+)
+_FIELDS_BEFORE_PATH: Final = {"1": 8, "u": 10, "?": 1}
+
+
+class Checkout(Struct, frozen=True, omit_defaults=True):
+    """An agent's working tree at one moment. `uncommitted` is the start of a list of files."""
+
+    agent: str
+    machine: str
+    directory: str
+    branch: str = ""
+    commit: str = ""
+    uncommitted: list[str] = []
+
+
+class Checkouts:
+    """The checkouts as an agent in `directory` sees them. `files` is for records. The methods block."""
+
+    def __init__(self, directory: str, machine: str, files: Path, roster: Roster) -> None:
+        self._repository = repository_of(Path(directory))
+        self._root = str(self._repository.root) if self._repository else directory
+        self._machine = machine
+        self._files = files
+        self._roster = roster
+
+    def own(self, name: str) -> Checkout | None:
+        """Describe the agent's own checkout, or return None if it works outside a repository."""
+        return self._repository and self._current(Checkout(name, self._machine, self._root))
+
+    def note_sender(self, task_id: str, name: str) -> None:
+        """Record that the agent has delegated a task."""
+        with suppress(OSError):
+            lease_tokens.write(self._file(task_id), Checkout(name, self._machine, self._root))
+
+    def for_claim(self, store: Tessera, task: TaskView, earlier: list[str]) -> str:
+        """Describe where a task's sender, its earlier attempts and the `earlier` tasks were, if elsewhere."""
+        found = [("sent this task", each) for each in self._of_sender(task)]
+        for task_id in filter(None, [task.requeued_from, task.task_id if task.attempts > 1 else None]):
+            found += [("tried this task", self._current(each)) for each in self._of_workers(store, task_id)]
+        for task_id in earlier:
+            found += [(f"did {task_id}", each) for each in self._of_workers(store, task_id)[-1:]]
+        return self._described(found)
+
+    def of_result(self, store: Tessera, task_id: str) -> str:
+        """Describe where a finished task's author was when it submitted, if elsewhere."""
+        return self._described([("did this task", each) for each in self._of_workers(store, task_id)[-1:]])
+
+    def of_unfinished(self, store: Tessera, task_id: str) -> str:
+        """Describe where a task's attempts may have left edits, if elsewhere."""
+        workers = self._of_workers(store, task_id)
+        return self._described([("tried this task", self._current(each)) for each in workers])
+
+    def _described(self, found: list[tuple[str, Checkout]]) -> str:
+        own = self._machine, self._root
+        entries = [self._entry(what, each) for what, each in found if (each.machine, each.directory) != own]
+        return untrusted.block("checkouts", _INTRODUCTION, entries)
+
+    def _entry(self, what: str, checkout: Checkout) -> untrusted.Entry:
+        fields = msgspec.to_builtins(checkout) | {"machine": "another", "what": what}
+        if checkout.machine == self._machine:
+            del fields["machine"]
+        return {name: untrusted.excerpt(value) for name, value in fields.items()}
+
+    def _of_sender(self, task: TaskView) -> list[Checkout]:
+        sender = sender_of(task.labels)
+        if sender is None:
+            return []
+        for task_id in filter(None, [task.task_id, task.requeued_from]):
+            with suppress(OSError, msgspec.MsgspecError):
+                return [self._current(msgspec.json.decode(self._file(task_id).read_bytes(), type=Checkout))]
+        remote = (each for each in self._roster.agents().known if each.machine != self._machine)
+        return [Checkout(sender, each.machine, each.directory) for each in remote if each.name == sender]
+
+    def _of_workers(self, store: Tessera, task_id: str) -> list[Checkout]:
+        """Return the last record of each checkout in which a task has run, oldest first."""
+        found: dict[tuple[str, str], Checkout] = {}
+        with suppress(*UNREADABLE, msgspec.MsgspecError):
+            for entry in store.transcript(task_id).entries:
+                if (entry.kind, entry.label) == ("notice", LABEL):
+                    checkout = msgspec.json.decode(entry.text, type=Checkout)
+                    found.pop((checkout.machine, checkout.directory), None)
+                    found[checkout.machine, checkout.directory] = checkout
+        return list(found.values())
+
+    def _current(self, checkout: Checkout) -> Checkout:
+        """Update a record, if it names a checkout of the agent's own repository."""
+        other = repository_of(Path(checkout.directory)) if checkout.machine == self._machine else None
+        if other and self._repository and other.state == self._repository.state:
+            with suppress(OSError, subprocess.SubprocessError):
+                return _with_status(checkout)
+        return checkout
+
+    def _file(self, task_id: str) -> Path:
+        return self._files / f"{origin_of(task_id)}.sender"
+
+
+def _with_status(checkout: Checkout) -> Checkout:
+    output = subprocess.run(  # noqa: S603 - a fixed command
+        _STATUS,
+        cwd=checkout.directory,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        timeout=GIT_SECONDS_MAX,
+        check=True,
+    ).stdout
+    lines = output.decode(errors="replace").split("\0")
+    headers = dict(line.split(" ", 2)[1:] for line in lines if line.startswith("# "))
+    counts = ((line, _FIELDS_BEFORE_PATH.get(line[:1])) for line in lines)
+    files = [line.split(" ", count)[-1] for line, count in counts if count]
+    more = [f"and {len(files) - FILES_MAX:,} more"] if len(files) > FILES_MAX else []
+    return msgspec.structs.replace(
+        checkout,
+        branch=headers["branch.head"],
+        commit=headers["branch.oid"][:12],
+        uncommitted=files[:FILES_MAX] + more,
+    )

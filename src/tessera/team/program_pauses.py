@@ -1,0 +1,34 @@
+"""Pause one agent program in a queue, because the others have accounts of their own.
+
+The pause is that of a resource which no task uses. The store keeps and lists it, and joined agents obey it.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from tessera.core.errors import TesseraError
+from tessera.library import Tessera
+from tessera.models import InUse
+
+_PREFIX: Final = "program:"
+_PROGRAMS_MAX: Final = 20
+
+
+def resource_for(store: Tessera, queue: str, program: str) -> str | None:
+    """Return the resource to pause for a task in words, or None if the task may have resources of its own."""
+    has_resources = any(each.resource and each.leased for each in _used(store, queue, limit=1_000))
+    return None if has_resources else _PREFIX + program
+
+
+def until(store: Tessera, queue: str, program: str) -> str | None:
+    """Return when a program's pause ends, or None if it is not paused."""
+    used = _used(store, queue, after=_PREFIX, limit=_PROGRAMS_MAX)
+    return next((each.paused_until for each in used if each.resource == _PREFIX + program), None)
+
+
+def _used(store: Tessera, queue: str, *, after: str | None = None, limit: int) -> list[InUse]:
+    with suppress(TesseraError):  # the claim or release that follows reports it
+        return store.limits(queue, after=after, limit=limit).used
+    return []

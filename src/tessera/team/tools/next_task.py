@@ -1,0 +1,140 @@
+"""The tool with which a task costs its work and one request: it submits a result, and claims the next task.
+
+The last task's result can be the agent's final message, if that has a mark with the task's id.
+
+Why: docs/decisions/clients-and-workers.md#a-task-costs-its-work-and-one-request
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import msgspec
+from msgspec import UNSET, UnsetType, structs
+
+from tessera.core import text_tasks
+from tessera.core.errors import TesseraError
+from tessera.core.models import KnownId, Model, Token
+from tessera.core.runtime import Runtime
+from tessera.mcp.protocol import Result
+from tessera.mcp.short_tools import own_tool
+from tessera.mcp.tool_texts import NEXT_TASK
+from tessera.team import task_wakes
+from tessera.team.leases.agent_session import AgentSession
+from tessera.team.leases.heartbeats import Heartbeats
+from tessera.team.notices import BETWEEN_TURNS, Notice
+from tessera.team.sessions.joined_session import JoinedSession
+
+WATCH_SECONDS: Final = 0.1  # between two looks at the transcript's size
+StoreCall = Callable[[str, dict[str, Any]], Awaitable[Result]]  # calls a tool such as `claim`
+_CALL: Final = "Do this task, then call next_task with its task_id, fencing_token and output."
+_WRITE: Final = (
+    'Do this task. No other is waiting, so submit it by ending your turn with "RESULT {task_id}:" at the '
+    "start of a line, followed by the whole result. Call submit only to report a failure."
+)
+_REFUSED: Final = "Your message was not submitted as the result of the Tessera task {task_id}: {error}"
+
+
+class NextTask(Model, frozen=True):
+    """A request for a task, with the result of the previous one if there was one."""
+
+    task_id: KnownId | UnsetType = UNSET
+    fencing_token: Token | UnsetType = UNSET
+    output: Any = UNSET
+
+
+TOOL: Final = structs.replace(
+    own_tool(
+        NEXT_TASK,
+        NextTask,
+        lambda tasks, request: tasks.call(request),
+        "Get a Tessera task to work on. With arguments, first submit your current task's result.",
+    ),
+    is_always_loaded=True,
+)
+
+
+class NextTasks:
+    """One conversation's use of the tool.
+
+    Attributes:
+        refusals: Why final messages were not submitted. Clear it once the agent calls a tool.
+    """
+
+    def __init__(
+        self, session: JoinedSession, agent: AgentSession, call: StoreCall, runtime: Runtime
+    ) -> None:
+        self._session = session
+        self._agent = agent
+        self._call = call
+        self._runtime = runtime
+        self._watches: set[asyncio.Task[None]] = set()
+        self.refusals: list[Notice] = []
+
+    async def call(self, request: NextTask) -> Result:
+        """Submit the request's result, if it has one, and claim a task."""
+        lines = []
+        if arguments := msgspec.to_builtins(request):
+            receipt = await self._call("submit", arguments)
+            if receipt.is_error:
+                return receipt
+            lines.append(f"Submitted: {_text(receipt)}")
+        session = self._session
+        claimed = await self._call("claim", {"worker": session.name, "queues": session.member.queues})
+        lines.append(_text(claimed))
+        if claimed.is_error:
+            return Result("\n".join(lines), is_error=not arguments)
+        lease = msgspec.json.decode(bytes(claimed.structured))["lease"]
+        if kept := lease and self._agent.leases.get(lease["task_id"]):
+            lines.append(await self._how_to_submit(kept))
+        return Result("\n".join(lines))
+
+    async def close(self) -> None:
+        """Stop waiting for final messages."""
+        for watch in self._watches:
+            watch.cancel()
+        await asyncio.gather(*self._watches, return_exceptions=True)
+
+    async def _how_to_submit(self, kept: Heartbeats) -> str:
+        lease = kept.held.lease
+        may_write = self._session.records_messages and text_tasks.is_text(lease.labels)
+        if not may_write or await asyncio.to_thread(self._has_more):
+            return _CALL
+        watch = asyncio.create_task(self._submit_messages(kept))
+        self._watches = {each for each in self._watches if not each.done()} | {watch}
+        return _WRITE.format(task_id=lease.task_id)
+
+    def _has_more(self) -> bool:
+        member = self._session.member
+        addresses = task_wakes.addresses(member)
+        try:
+            return any(self._session.store().claimable(each, addresses=addresses) for each in member.queues)
+        except TesseraError:  # the task is leased, so the agent must get it
+            return True
+
+    async def _submit_messages(self, kept: Heartbeats) -> None:
+        task_id = kept.held.lease.task_id
+        mark = re.compile(rf"^[#*` ]*RESULT {re.escape(task_id)}[*`]*:(?:\*\*|`(?=\s))?", re.MULTILINE)
+        read_us = self._runtime.now_us()
+        while self._agent.leases.get(task_id) is kept:
+            turn = await asyncio.to_thread(self._session.last_turn, kept.conversation)
+            found = mark.search(turn.message) if turn.finished_us > read_us else None
+            read_us = max(read_us, turn.finished_us)
+            if found and (output := turn.message[found.end() :].strip()):
+                await self._submit(kept, output)
+            await asyncio.sleep(WATCH_SECONDS)
+
+    async def _submit(self, kept: Heartbeats, output: str) -> None:
+        task_id = kept.held.lease.task_id
+        request = {"task_id": task_id, "fencing_token": kept.held.chain.first, "output": output}
+        receipt = await self._call("submit", request)
+        if receipt.is_error:
+            text = _REFUSED.format(task_id=task_id, error=receipt.text)
+            self.refusals = [Notice(f"refused {self._runtime.now_us()}", text, BETWEEN_TURNS)]
+
+
+def _text(result: Result) -> str:
+    return bytes(result.structured).decode() if result.text is None else result.text
