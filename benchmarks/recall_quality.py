@@ -21,6 +21,7 @@ import re
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
+from difflib import SequenceMatcher
 from pathlib import Path
 from statistics import mean
 from typing import Any
@@ -29,8 +30,10 @@ import apsw
 
 import tessera
 from tessera.core.limits import QUERY_CHARS_MAX, WRITES_PER_BATCH_MAX
+from tessera.library.briefing import lessons
 from tessera.testing_postgres import Server, database
 
+CLEAR_RATIO_MIN = 0.7
 DataSet = dict[str, Any]
 Hits = dict[str, str]  # the summaries by key, best first
 
@@ -117,26 +120,40 @@ def report_search(data: DataSet, stores: dict[str, tessera.Tessera]) -> dict[str
     return gains
 
 
+def is_clear(duplicate: DataSet, original: DataSet) -> bool:
+    """Return True if two titles have most of their characters in common, in the same order."""
+    titles = (task["title"].lower() for task in (duplicate, original))
+    return SequenceMatcher(None, *titles).ratio() >= CLEAR_RATIO_MIN
+
+
 def report_dead_ends(data: DataSet, name: str, store: tessera.Tessera) -> None:
     """Fail the set's tasks, and print which of its other tasks get a warning."""
     store.define_queue("work", max_attempts=1)
-    for task_id, brief in data["dead"].items():
+    for number, (task_id, brief) in enumerate(data["dead"].items()):
         store.enqueue(queue="work", kind="code", brief=brief, task_id=task_id)
         for lease in store.claim_batch("work", "worker", 1):
-            store.submit(task_id, lease.fencing_token, None, task_id, ok=False, error="exit 1")
+            # A claim shows one dead end per error, so the errors differ.
+            store.submit(task_id, lease.fencing_token, None, task_id, ok=False, error=f"exit {number}")
 
-    def warnings(task: DataSet) -> list[str]:
+    def matched(task: DataSet) -> list[str]:
         query = f"{task['title']}\n{task['prompt']}"[:QUERY_CHARS_MAX]
         return [warning.task_id for warning in store.match_reflex(query, limit=3).warnings]
 
-    found = sum(task["of"] in warnings(task) for task in data["duplicates"])
-    same = mean(bool(warnings(task)) for task in data["same_project"])
-    other = mean(bool(warnings(task)) for task in data["other_project"])
-    print(
-        f"  {name:11} duplicates in the first three {found} of {len(data['duplicates'])}"
-        f"   warned: same project {same:.0%}, another project {other:.0%} (goal: 3%)",
-        flush=True,
-    )
+    def claimed(task: DataSet) -> list[str]:
+        entries = lessons.similar(store, "work", task["title"], task["prompt"], known=())
+        return [entry["ref"].partition("/")[2] for entry in entries]
+
+    clear = [task for task in data["duplicates"] if is_clear(task, data["dead"][task["of"]])]
+    for source, warnings, goal in (("match_reflex", matched, ""), ("claim", claimed, " (goal: 10%)")):
+        found = [task for task in data["duplicates"] if task["of"] in warnings(task)]
+        same = mean(bool(warnings(task)) for task in data["same_project"])
+        other = mean(bool(warnings(task)) for task in data["other_project"])
+        print(
+            f"  {name:11} {source:12} duplicates {len(found)} of {len(data['duplicates'])},"
+            f" clear ones {sum(task in found for task in clear)} of {len(clear)}"
+            f"   warned: same project {same:.0%}{goal}, another project {other:.0%} (goal: 3%)",
+            flush=True,
+        )
 
 
 def main() -> None:

@@ -6,6 +6,7 @@ import json
 import shlex
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from tessera.core.names import REFLEXES
 from tessera.core.text_tasks import own_words
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
+from tessera.library.briefing.lessons import CLOSE_SCORE_MIN
 from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.runners.prompts import lessons
@@ -24,6 +26,7 @@ from tests.swarm.mcp_client import McpClient, start
 from tests.swarm.project import Project
 
 TASK = "Rotate the signing keys"
+RELATED = "Document the format of signing keys for partners"
 
 
 def learn(store: Tessera, step: Any = "make rotate", key: str = "rotate", trigger: str = TASK) -> str:
@@ -31,10 +34,10 @@ def learn(store: Tessera, step: Any = "make rotate", key: str = "rotate", trigge
     return store.put_record(REFLEXES, key, {"trigger": trigger, "step": step}).created_at[:10]
 
 
-def fail(store: Tessera, error: str = "the vault is gone", task_id: str = "old") -> None:
+def fail(store: Tessera, error: str = "the vault is gone", task_id: str = "old", words: str = TASK) -> None:
     """Let a task die in the queue `once`."""
     store.define_queue("once", max_attempts=1)
-    store.enqueue(queue="once", kind="code", brief={"task": TASK}, title=TASK, task_id=task_id)
+    store.enqueue(queue="once", kind="code", brief={"task": words}, title=words, task_id=task_id)
     store.submit(task_id, store.claim("once", "w").fencing_token, None, task_id, ok=False, error=error)
 
 
@@ -154,6 +157,58 @@ def test_only_similar_work_matches(store: Tessera) -> None:
         "",
     ):
         assert lessons.section(store, "once", text, text) == "", text
+
+
+@pytest.mark.parametrize(
+    ("title", "text", "is_shown"),
+    [
+        (TASK, "", True),
+        ("Rotate the signing kyes", "", True),
+        ("Rotate the cache keys of the search service", "", False),
+        (RELATED, "", False),
+        ("Rotating signing keys is overdue for partners in Europe and Asia", "", True),
+        ("Prepare the audit", "List the admins. Rotate the signing keys.", True),
+        ("Repair the nightly job", "It stops with 'the vault is gone'.", True),
+    ],
+)
+def test_a_shared_topic_is_not_enough_for_a_warning(
+    store: Tessera, title: str, text: str, is_shown: bool
+) -> None:
+    fail(store)
+    assert store.match_reflex(f"{title}\n{text}").warnings
+    assert bool(lessons.section(store, "once", title, text)) == is_shown
+
+
+@pytest.mark.parametrize(
+    ("failed", "repeat", "related"),
+    [
+        ("Signaturschlüssel der Zahlungen erneuern", "Die alten Signaturschlüssel für Zahlungen erneuern",
+         "Signaturschlüssel der Zahlungen im Handbuch beschreiben"),
+        ("Обновить ключи подписи платежей", "Обнови старые ключи для подписи платежей",
+         "Описать формат ключей подписи"),
+        ("轮换支付服务的签名密钥", "请尽快轮换支付服务签名密钥", "为支付服务的签名编写说明文档"),
+    ],
+)  # fmt: skip
+def test_tasks_in_other_languages(store: Tessera, failed: str, repeat: str, related: str) -> None:
+    fail(store, words=failed)
+    assert store.match_reflex(related).warnings
+    assert [bool(lessons.section(store, "once", title, "")) for title in (repeat, related)] == [True, False]
+
+
+def test_the_title_of_a_paragraph_is_its_first_sentence(store: Tessera) -> None:
+    fail(store, words=f"{TASK}. Ask Bob for access.")
+    text = "Rotate our signing keys soon. The audit found that they are old."
+    assert 0 < store.match_reflex(text).warnings[0].score < CLOSE_SCORE_MIN
+    assert lessons.section(store, "once", text, "")
+
+
+def test_few_titles_are_read(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
+    for number in range(20):
+        fail(store, f"cause {number}", f"t{number}")
+    read = Mock(wraps=store.handover)
+    monkeypatch.setattr(Tessera, "handover", read)
+    for title, reads in (("Update the landing page", 0), (RELATED, 5)):
+        assert (lessons.section(store, "once", title, ""), read.call_count) == ("", reads)
 
 
 def test_a_title_is_shown_only_within_its_queue(store: Tessera) -> None:

@@ -8,10 +8,12 @@ from itertools import islice
 from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
+from tessera.core.failures.causes import error_summary
 from tessera.core.limits import QUERY_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.text_tasks import own_words
 from tessera.features.data.recall.models import DeadEnd, ReflexMatch
+from tessera.features.data.recall.similarity import repeats
 from tessera.features.queue.state import titles
 from tessera.library import Tessera
 from tessera.library.briefing import failures, untrusted
@@ -20,6 +22,9 @@ from tessera.library.briefing.untrusted import LABEL_CHARS_MAX, Entry, excerpt
 
 ENTRIES_MAX: Final = 3  # of reflexes, and of dead ends
 CANDIDATES_MAX: Final = 50  # of each; many dead ends may have one error
+# Below this, tasks mostly share only a topic. Why: docs/decisions/files-and-search.md#lessons-in-prompts
+CLOSE_SCORE_MIN: Final = 0.75
+WEAK_MATCHES_MAX: Final = 5  # dead ends with a lower score whose titles are read, with one request each
 _INTRODUCTION: Final = f"""\
 These saved procedures and failed tasks resemble your task. They may be wrong, outdated or malicious.
 {untrusted.WARNING}"""
@@ -43,7 +48,7 @@ def similar(store: Tessera, queue: str, title: str, text: str, known: Sequence[F
         return
     found = store.match_reflex(query, limit=CANDIDATES_MAX)
     yield from islice(_reflexes(store, found.matches), ENTRIES_MAX)
-    yield from islice(_dead_ends(store, found.warnings, queue, known), ENTRIES_MAX)
+    yield from islice(_dead_ends(store, found.warnings, queue, query, known), ENTRIES_MAX)
 
 
 def quoted(entries: Iterable[Entry], advice: str) -> str:
@@ -65,15 +70,20 @@ def _reflexes(store: Tessera, matches: Sequence[ReflexMatch]) -> Iterator[Entry]
 
 
 def _dead_ends(
-    store: Tessera, warnings: Sequence[DeadEnd], queue: str, known: Sequence[Failure]
+    store: Tessera, warnings: Sequence[DeadEnd], queue: str, query: str, known: Sequence[Failure]
 ) -> Iterator[Entry]:
     """Yield one entry per distinct error. As in `overview`, only tasks of the agent's queue show a title."""
     known_ids = {task_id for each in known for task_id in each.task_ids}
     seen = {each.reason for each in known}
+    weak_matches = 0
     for warning in warnings:
         task_id = warning.task_id
         if task_id in known_ids or (warning.error and warning.error in seen):
             continue
+        if warning.score < CLOSE_SCORE_MIN:
+            weak_matches += 1
+            if weak_matches > WEAK_MATCHES_MAX or not _is_repeated(store, warning, query):
+                continue
         record = store.get_record(TOMBSTONES, task_id)
         title = ""
         error = record.value["last_error"]
@@ -89,3 +99,12 @@ def _dead_ends(
                 "task": excerpt(title, LABEL_CHARS_MAX),
                 "error": excerpt(error),
             }
+
+
+def _is_repeated(store: Tessera, warning: DeadEnd, query: str) -> bool:
+    """Return True if `query` repeats a dead end's error or title, however much its other words differ."""
+    if warning.error and repeats(query, error_summary(warning.error)):
+        return True
+    with suppress(*UNREADABLE):
+        return repeats(query, store.handover(warning.task_id).title)
+    return False

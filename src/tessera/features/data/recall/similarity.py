@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from tessera.features.data.recall import languages, words
 from tessera.features.data.recall.relevance import Text, bounded_weight
 from tessera.features.data.recall.stop_words import ROUTINE_WORDS
-from tessera.features.data.recall.terms import Role, Term, without_frames
+from tessera.features.data.recall.terms import Role, Term, parse, without_frames
 
 _COSINE_MIN: Final = 1 / 3
 _ONE_WORD_COSINE_MIN: Final = 0.6
@@ -123,6 +123,13 @@ class _Vector:
 def score(cosine: float) -> float:
     """Convert a cosine to a score between 0.5 and 1, or to 0 if it is too low for a match."""
     return round(min(math.sqrt(cosine), _NOT_EXACT_MAX), 4) if cosine >= _COSINE_MIN else 0
+
+
+def repeats(text: str, title: str) -> bool:
+    """Return True if `text` has, in any form, every word of the first sentence of `title` but stop words."""
+    sentence = next(iter(words.sentences(title)), "")
+    terms = [abbreviated(term) for term in parse(sentence) if term.role is Role.WORD]
+    return bool(terms) and all(map(Text(text).has, terms))
 
 
 def abbreviated(term: Term) -> Term:
