@@ -211,6 +211,13 @@ def test_few_titles_are_read(store: Tessera, monkeypatch: pytest.MonkeyPatch) ->
         assert (lessons.section(store, "once", title, ""), read.call_count) == ("", reads)
 
 
+@pytest.mark.parametrize("outage", ["API Error: 529 Overloaded", "stream disconnected before completion"])
+def test_a_provider_outage_is_not_a_lesson(store: Tessera, outage: str) -> None:
+    fail(store, outage)
+    fail(store, "curl: (7) Failed to connect to vault", "own")
+    assert [entry["ref"] for entry in recalled(store)] == ["negative.knowledge/own"]
+
+
 def test_a_title_is_shown_only_within_its_queue(store: Tessera) -> None:
     fail(store)
     assert [recalled(store, queue=queue)[0]["task"] for queue in ("once", "other")] == [TASK, ""]

@@ -113,3 +113,4 @@ def test_an_endless_outage_becomes_a_failure(
 
     assert HINT not in swarm.work(command=f"echo {OUTAGE}; exit 1") + swarm.work(command="exit 1")
     assert OUTAGE in swarm.errors("a")[0]
+    assert outages.is_outage(project.store.task("a").last_error)  # so it is not shown as a lesson

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO, cast
 
+from tessera.core.failures.provider_outages import is_outage
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.features.queue.limits.models import Budget
@@ -24,7 +25,6 @@ from tessera.swarm.runners.launching import named_programs
 from tessera.swarm.runners.launching.program_access import program_access
 from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.swarm.runners.prompts import task_prompt
-from tessera.swarm.runners.turns import outages
 from tessera.swarm.runners.turns.ending import Ending
 from tessera.swarm.runners.turns.reports import Report
 from tessera.swarm.runners.turns.usage_limits import ProgramError, quotes_limit
@@ -87,7 +87,7 @@ class ShellCommandHandler(TaskHandler):
                 answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
             except Failed as failure:
                 await asyncio.to_thread(blockers.resolve, context)
-                if quotes_limit(str(failure)) or outages.is_outage(str(failure)):
+                if quotes_limit(str(failure)) or is_outage(str(failure)):
                     raise ProgramError(str(failure)) from failure
                 self._hint_at_sandbox(str(failure))
                 raise
