@@ -62,7 +62,6 @@ class Week:
         self._agents = []
         self._working = {}  # task id: the agent that is in the middle of it
         self._idle_since = {}  # task id: when its holder stopped, with nothing to wait for
-        self._asked = {}  # task id: the lease of the agent that waits for an answer
         self._limited_until = Counter()
         self._started = set()
         self._waiting = {}  # task id: the conversation that waits for its parts, and its lease
@@ -154,7 +153,7 @@ class Week:
             self._check_stalls()
             if self._random.random() < 0.02:
                 for question in self._store.questions(open=True).questions:
-                    if question.kind in ("asks", "interrupted"):
+                    if question.kind == "asks" or question.purpose == "session":
                         self._store.answer(question.question_id, "Yes.")
                         self._interrupted.discard(question.task_id)
                         self._stalls.pop(f"{question.asked_by} was interrupted", None)
@@ -208,10 +207,11 @@ class Week:
             ):  # it was resumed
                 self._work(agent, {"task_id": held[1], "fencing_token": int(held[2])})
             return
-        if "new note or answer" in prompt:
-            lease = next(lease for task_id, lease in self._asked.items() if task_id in prompt)
+        if news := re.search(r"new note or answer.* task_id (\S+) and fencing_token (\d+)", prompt):
+            lease = {"task_id": news[1], "fencing_token": int(news[2])}
             agent.call("heartbeat", **lease)
-            self._finish(agent, lease, MINUTE)
+            if not self._work(agent, lease):
+                return
         while (lease := agent.claim()) and self._work(agent, lease):
             pass
 
@@ -236,12 +236,10 @@ class Week:
             return True
         self._started.add(task_id)
         if kind == "asks":
-            self._asked[task_id] = lease
             agent.call("ask", **lease, question="May I?")
             return False
         if kind == "interrupted":
             self._cluster.sleep(1)
-            self._asked[task_id] = lease
             self._interrupted.add(task_id)
             agent.transcript.interrupt()
             self._stall(agent, "was interrupted")
