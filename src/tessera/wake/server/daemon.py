@@ -103,7 +103,7 @@ class Daemon:
         self._was_used = False
         self._subscribers: set[asyncio.Event] = set()
         # The store calls this from its own thread.
-        service.store.after_commit = partial(loop.call_soon_threadsafe, self._wake_subscribers)
+        service.store.after_commit = partial(loop.call_soon_threadsafe, self._note_events)
 
     def stop(self, code: int) -> None:
         """Begin shutting down. New requests are rejected, and those in progress may finish."""
@@ -117,13 +117,14 @@ class Daemon:
         await asyncio.gather(*self._connections, return_exceptions=True)
 
     async def deliver(self) -> None:
-        """Deliver wake-up prompts as they become due, until cancelled."""
+        """Deliver wake-up prompts as they become due and collect acknowledgement files, until cancelled."""
         dispatcher = self._service.dispatcher
         work_pending = self._service.work_pending
         while True:
             work_pending.clear()
             try:
                 await dispatcher.step()
+                await self._service.collect_ack_files()
                 wait = await dispatcher.soon()
             except WakeError as error:
                 log.warning("deliveries are paused: %s", error.detail)
@@ -136,21 +137,15 @@ class Daemon:
                     await work_pending.wait()
 
     async def watch(self) -> None:
-        """Periodically collect the files that agents write to acknowledge wake-up prompts.
-
-        Also stop this daemon if its Unix socket file has been removed or replaced.
-        """
+        """Follow jumps of the clock, and stop this daemon if its socket file is removed or replaced."""
         while True:
             await asyncio.sleep(WATCH_SECONDS)
             if self._listener.replaced():
                 log.error("%s was removed or replaced: stopping", self._listener.path)
                 self.stop(REPLACED_EXIT)
-            try:
-                await self._service.collect_ack_files()
-            except WakeError as error:
-                log.warning("cannot collect acknowledgement files: %s", error.detail)
-            except Exception:
-                log.exception("unexpected error while collecting acknowledgement files; continuing")
+            # An idle delivery loop would notice a jump late, and also shift the wakes that were sent since.
+            with contextlib.suppress(WakeError):
+                await self._service.dispatcher.watch_clock()
 
     async def stop_when_unused(self) -> None:
         """Stop after a whole period of `UNUSED_SECONDS` without a client."""
@@ -288,7 +283,8 @@ class Daemon:
         finally:
             self._subscribers.discard(new_events)
 
-    def _wake_subscribers(self) -> None:
+    def _note_events(self) -> None:
+        self._service.work_pending.set()  # A scan may have moved a wake to a live session.
         for new_events in self._subscribers:
             new_events.set()
 

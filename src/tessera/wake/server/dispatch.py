@@ -31,6 +31,7 @@ from tessera.wake.limits import (
     CHECK_US,
     DELIVERIES_MAX,
     FRESH_US,
+    IDLE_SECONDS,
     JUMP_US,
     PUT_BACK_US,
     RECHECK_US,
@@ -104,18 +105,17 @@ class Dispatcher:
 
     async def step(self) -> None:
         """Expire overdue deliveries, recheck the agent sessions, and start the deliveries that are due."""
-        await self._watch_clock()
+        await self.watch_clock()
         now = self._runtime.elapsed_us()
         if self._swept_at is None or now - self._swept_at >= SWEEP_US:
             self._swept_at = now
             await self._acknowledge_taken()
             await self._run(deliveries.sweep)
             await self.refresh(age_us=CHECK_US)
+        self._not_before = {endpoint_id: at for endpoint_id, at in self._not_before.items() if at > now}
         for due in await self._run(lambda tx: tx.all("due_endpoints", now=tx.now)):
-            if due.endpoint_id in self._writers or len(self._writers) >= DELIVERIES_MAX:
-                continue
-            if now >= self._not_before.get(due.endpoint_id, 0):
-                self._not_before.pop(due.endpoint_id, None)
+            is_free = due.endpoint_id not in self._writers and due.endpoint_id not in self._not_before
+            if is_free and len(self._writers) < DELIVERIES_MAX:
                 self._writers[due.endpoint_id] = asyncio.create_task(self._write_all(due.endpoint_id))
 
     async def idle(self) -> None:
@@ -127,7 +127,7 @@ class Dispatcher:
         """Return how many seconds the delivery loop should sleep before its next pass.
 
         The sleep ends when the next prompt or retry is due, and is capped so that timeouts are noticed
-        promptly.
+        promptly. It is longer while no prompt is open.
         """
         now = self._runtime.elapsed_us()
         next_at = min(self._not_before.values(), default=now + SWEEP_US)
@@ -136,7 +136,7 @@ class Dispatcher:
             ahead = next_due * 1_000 - self._runtime.now_us()
             if ahead > 0:
                 next_at = min(next_at, now + ahead)
-        return max(0.001, min(SWEEP_US, next_at - now) / 1e6)
+        return IDLE_SECONDS if next_due is None else max(0.001, min(SWEEP_US, next_at - now) / 1e6)
 
     def forget(self, endpoint_id: str) -> None:
         """Clear the cached status and backoff of an endpoint (agent session), so the next poll checks it."""
@@ -296,7 +296,7 @@ class Dispatcher:
         await self._run(deliveries.report, head.message_id, delivery.lease_id, result.outcome, result.reason)
         return True
 
-    async def _watch_clock(self) -> None:
+    async def watch_clock(self) -> None:
         """Adjust pending deadlines if the wall clock has jumped relative to the monotonic clock.
 
         Otherwise a clock change or system sleep could make a deadline expire early and use up a delivery

@@ -157,6 +157,7 @@ class LiveSessions:
         ]
 
     def _find(self) -> list[tuple[Session, tuple[int, ...]]]:
+        running_programs.shared_listing.set(running_programs.listing())  # `to_thread` copies the context
         sessions: dict[str, Session] = {}
         for name, program in self.programs.items():
             try:

@@ -8,6 +8,7 @@ import re
 import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
+from contextvars import ContextVar
 
 import psutil
 
@@ -17,11 +18,23 @@ from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.sessions import confinement
 from tessera.wake.system.program_names import program_name
 
+# Set it to a `listing`, so that the calls of `processes` in the current context do not each make their own.
+shared_listing: ContextVar[list[tuple[psutil.Process, set[str]]]] = ContextVar("shared_listing")
+
 
 def processes(program: str) -> list[psutil.Process]:
     """Return the current user's processes that run `program`, except those in a sandbox."""
     confinement.remember_ancestors()
-    return [process for process in psutil.process_iter() if _is_eligible(process, program)]
+    return [
+        process
+        for process, names in shared_listing.get(None) or listing()
+        if program in names and _is_eligible(process, program)
+    ]
+
+
+def listing() -> list[tuple[psutil.Process, set[str]]]:
+    """Return every process, with the programs that it may stand for. This is costly."""
+    return [(process, _names(process)) for process in psutil.process_iter()]
 
 
 def with_pid(program: str, pid: int) -> psutil.Process | None:
@@ -45,7 +58,11 @@ def runs(process: psutil.Process, program: str) -> bool:
     macOS names a process after the file behind a link, which may be just a version number. The first argument
     still has the link's name.
     """
-    return program in map(program_name, [name_of(process), *words(process)[:1]])
+    return program in _names(process)
+
+
+def _names(process: psutil.Process) -> set[str]:
+    return set(map(program_name, [name_of(process), *words(process)[:1]]))
 
 
 def listener(port: int, among: Iterable[psutil.Process]) -> psutil.Process | None:
