@@ -9,6 +9,7 @@ from typing import Final
 from tessera.core.errors import InvalidState, NotFound
 from tessera.mcp.protocol import Result
 from tessera.messages import Mail, naming
+from tessera.messages.address_book import INBOX, RESOURCES
 from tessera.messages.json_rows import MessageRow
 from tessera.team import mail_recipients, user_address
 from tessera.team.roster import Roster
@@ -27,6 +28,8 @@ class Mailbox:
         self.address = address
         with suppress(InvalidState):  # an earlier session had the address
             mail.add_agent(address)
+        own = (each for each in mail.catalog.book().subjects if each.agent.bus_address == address)
+        self.inbox = next((f"{mail.catalog.path}/{each.place}/{RESOURCES}/{INBOX}" for each in own), "")
 
     def unread(self) -> list[str]:
         """Return the filenames in the inbox, oldest first."""

@@ -49,6 +49,7 @@ class Team:
         open_store: Returns the store for a thread, with the key of its terminal.
         stem: The start of the sessions' names.
         start_wakes: Starts the wake service.
+        store_log: The write-ahead log of a SQLite store, which every commit changes.
     """
 
     queues: list[str]
@@ -58,6 +59,7 @@ class Team:
     stem: str
     directory: str
     start_wakes: Callable[[], None]
+    store_log: str = ""
 
 
 class JoinedSession(Conversation):
@@ -74,6 +76,8 @@ class JoinedSession(Conversation):
         self._wake_problem = host.agent.problem(thread) if session is None else None
         self._is_unregistered = False  # a client of the wake service has detached its endpoint
         self._names_elsewhere: set[str] | None = None
+        self.on_change: Callable[[], object] = lambda: None  # called when a watched file has changed
+        self.has_business: Callable[[], bool] = lambda: False  # it holds tasks, or waits for delegated ones
         self.store = cache(partial(team.open_store, thread))
         self.roster = Roster(host, self.store)
         environ = partial(host.agent.terminal_environment, thread)
@@ -139,6 +143,25 @@ class JoinedSession(Conversation):
             self._led.add(self.conversation())
         if holds_task != self.member.holds_task:
             self._membership.report(holds_task=holds_task)
+
+    @property
+    def is_quiet(self) -> bool:
+        """True if the session is idle, waits for nothing, and has files that show when that changes."""
+        return (
+            self.member.activity in ("idle", "detached")
+            and self.member.problem is None
+            and all(self.watched_files())
+            and not self.has_business()
+        )
+
+    def watched_files(self) -> list[str]:
+        """Return the paths that change with the store, the program, the entry and the mail; "" if unknown."""
+        return [
+            self._team.store_log,
+            self._host.agent.state_file,
+            str(self._host.presence.path_of(self.member)),
+            self.mailbox.inbox,
+        ]
 
     def is_still_named(self, name: str) -> bool:
         """Return True if the session has this name right now. `has_name` may be a poll behind."""

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera import app
+from tessera.core.locations.store_paths import is_file, path_of
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
 from tessera.core.system.host_name import host_name
@@ -103,6 +104,7 @@ class OwnSessions:
             stem=names.stem(host_name(agent.environ), registry.name_of(here) or here.name, agent.program),
             directory=str(here),
             start_wakes=ServiceStarter(agent.environ, self._runtime),
+            store_log=f"{path_of(url)}-wal" if is_file(url) else "",
         )
 
     def _key(self, agent: Agent, thread: str) -> str | None:

@@ -160,20 +160,21 @@ class Presence:
         """Write an entry, replacing the one with its name."""
         make_private(self.directory)
         self._directory_of(type(entry)).mkdir(exist_ok=True)
-        with atomic_write(self._path(entry), sync=False) as file:
+        with atomic_write(self.path_of(entry), sync=False) as file:
             file.write(msgspec.json.encode(entry))
 
     def remove(self, entry: Member | RunningBridge) -> None:
         """Delete an entry."""
-        self._path(entry).unlink(missing_ok=True)
+        self.path_of(entry).unlink(missing_ok=True)
 
     def lock(self) -> AbstractContextManager[int]:
         """Keep other processes from choosing or changing a member's name."""
         make_private(self.directory)
         return locked(self.directory / "members.lock", mode=0o600)
 
+    def path_of(self, entry: Member | RunningBridge) -> Path:
+        """Return an entry's file."""
+        return self._directory_of(type(entry)) / f"{entry.name}.json"
+
     def _directory_of(self, kind: type[Member | RunningBridge]) -> Path:
         return self.directory / ("members" if kind is Member else "bridges")
-
-    def _path(self, entry: Member | RunningBridge) -> Path:
-        return self._directory_of(type(entry)) / f"{entry.name}.json"

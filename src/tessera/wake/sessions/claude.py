@@ -53,14 +53,19 @@ def find(homes: Iterable[Path]) -> list[Session]:
 
 def in_process(home: Path, pid: int) -> list[Session]:
     """Return the session of a Claude Code process, in a terminal or in the background."""
-    session = _session(home, home / "sessions" / f"{pid}.json")
+    session = _session(home, record_path(home, pid))
     return [] if session is None else [session]
 
 
 def record(home: Path, pid: int) -> dict[str, Any] | None:
     """Return what a Claude Code process, even a non-interactive one, reports about itself, or None."""
-    info = _read(home / "sessions" / f"{pid}.json")
+    info = _read(record_path(home, pid))
     return info if info and _is_current(info, started(pid)) else None
+
+
+def record_path(home: Path, pid: int) -> Path:
+    """Return the file in which a Claude Code process reports about itself."""
+    return home / "sessions" / f"{pid}.json"
 
 
 def _read(path: Path) -> dict[str, Any]:

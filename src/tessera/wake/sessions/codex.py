@@ -36,7 +36,7 @@ from tessera.wake.system.processes import started
 PROGRAM: Final = CODEX.name
 home_of: Final = CODEX.config_directory
 HELD_SECONDS: Final = 1.0  # A message queued this long in an idle conversation is considered held.
-_LOCKS: Final = "thread-writer-locks"  # One ID.lock per open conversation, held by its runner.
+LOCKS: Final = "thread-writer-locks"  # One ID.lock per open conversation, held by its runner.
 _NO_TERMINAL: Final = frozenset({"exec", "e", "app-server", "exec-server", "mcp-server"})
 _TURN_EVENT: Final = re.compile(
     r'\{[^{]*"type":"event_msg","payload":\{"type":"(task_started|task_complete|turn_aborted)"'
@@ -115,7 +115,7 @@ def _standalone(home: Path, terminals: list[psutil.Process]) -> Iterator[Session
 
     Such a process keeps a lock file open for each conversation, named after the conversation's id.
     """
-    for name, terminal in running_programs.holders(os.path.realpath(home / _LOCKS), terminals).items():
+    for name, terminal in running_programs.holders(os.path.realpath(home / LOCKS), terminals).items():
         thread_id = name.removesuffix(".lock")
         metadata = _first_line(home, thread_id)
         if isinstance(metadata.get("source", ""), str):  # For a subagent, `source` is an object.
@@ -161,13 +161,13 @@ def is_unattended(home: Path, thread_id: str) -> bool:
 
 def open_threads(home: Path) -> set[str]:
     """Return the ids of the conversations that are open in any process, or were when it was killed."""
-    return {path.stem for path in (home / _LOCKS).glob("*.lock")}
+    return {path.stem for path in (home / LOCKS).glob("*.lock")}
 
 
 def opened_at(home: Path, thread_id: str) -> float:
     """Return the Unix time at which a conversation was opened, or 0 if it is closed."""
     try:
-        return (home / _LOCKS / f"{thread_id}.lock").stat().st_mtime
+        return (home / LOCKS / f"{thread_id}.lock").stat().st_mtime
     except OSError:
         return 0.0
 

@@ -25,12 +25,14 @@ class Agent:
         form_lines_max: The most lines of a form's message that the program shows in a terminal. It is 0
             unless tests have shown that only the user can fill in a form there.
         records_messages: True if `last_turn` has the final message.
+        state_file: A path that changes when `signature` does. Without one, an idle agent is polled.
     """
 
     program = "agent"
     environ: Mapping[str, str] = os.environ
     form_lines_max = 0
     records_messages = False
+    state_file = ""
 
     def sessions(self) -> dict[str, Session]:
         """Return the interactive sessions that use this MCP server, by thread."""

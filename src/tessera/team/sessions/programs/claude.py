@@ -34,6 +34,7 @@ class Claude(Agent):
     def __init__(self, process: psutil.Process) -> None:
         self._home = claude.home_of(os.environ)
         self._process = process
+        self.state_file = str(claude.record_path(self._home, process.pid))
         self._last: dict[str, object] = {}
         self._turns: dict[str, ClaudeTurns] = {}  # by conversation
 

@@ -36,6 +36,7 @@ class Codex(Agent):
         self.environ = {**self._inherited, **os.environ}
         self._home = codex.home_of(self.environ)
         self._process = process
+        self.state_file = str(self._home / codex.LOCKS)
         self._serves_editor = codex.serves_editor(process)
         self._is_shared = "app-server" in running_programs.words(process) and not self._serves_editor
         self._started_at = process.create_time()
