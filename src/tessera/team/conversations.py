@@ -54,7 +54,7 @@ class Conversations:
         """Join the agent's sessions, and look after each from then on, even before it calls a tool."""
         Thread(target=self._sessions.keep_joined, name="tessera-joined", daemon=True).start()
         while True:
-            await asyncio.sleep(joining.POLL_SECONDS)
+            await asyncio.sleep(joining.QUIET_SECONDS if self._tools else joining.POLL_SECONDS)
             for thread in await asyncio.to_thread(self._sessions.threads):
                 with suppress(TesseraError, OSError):  # a tool call reports it
                     await self._tools_of(thread)

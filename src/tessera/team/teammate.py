@@ -65,8 +65,15 @@ class Teammate:
         self._known: set[Heartbeats] = set()  # the leases whose earlier attempts have been looked up
         self._remarks: list[str] = []  # for the next tool result
         self._announcer = Announcer(session, runtime)
+        changed = asyncio.Event()
+        polled = asyncio.Event()
+        session.on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, changed.set)
+        session.has_business = lambda: bool(self._agent.leases or self._sender.waiters({}))
         # Separate loops, so that mail arrives while the store is unreachable.
-        self._loops = [asyncio.create_task(_repeat(step)) for step in (self._poll, self._announce)]
+        self._loops = [
+            asyncio.create_task(_repeat(self._poll, session, changed, then=polled.set)),
+            asyncio.create_task(_repeat(self._announce, session, polled, grace=joining.POLL_SECONDS)),
+        ]
 
     async def call(self, name: str, arguments: dict[str, Any], caller: Caller = _PLAIN_CALLER) -> Result:
         """Call a tool, and add any news to its result."""
@@ -93,6 +100,7 @@ class Teammate:
 
     async def close(self) -> None:
         """Stop all polling and heartbeats."""
+        self._session.on_change = lambda: None  # the event loop is about to close
         for loop in self._loops:
             loop.cancel()
         await asyncio.gather(*self._loops, return_exceptions=True)
@@ -200,8 +208,17 @@ class Teammate:
         return {task_id: kept.held.lease for task_id, kept in self._agent.leases.items()}
 
 
-async def _repeat(step: Callable[[], Awaitable[None]]) -> None:
+async def _repeat(
+    step: Callable[[], Awaitable[None]],
+    session: JoinedSession,
+    due: asyncio.Event,
+    *,
+    grace: float = 0,
+    then: Callable[[], None] = lambda: None,
+) -> None:
+    """Run `step` and `then` whenever `due` is set, or else after the usual pause and `grace` seconds."""
     while True:
+        due.clear()
         try:
             await step()
         except NotFound:  # the service is too old, or the store is missing
@@ -211,4 +228,8 @@ async def _repeat(step: Callable[[], Awaitable[None]]) -> None:
         except Exception:  # nothing would restart this loop
             log.exception("cannot check the agent's news; trying again")
             await asyncio.sleep(joining.SEARCH_SECONDS)
-        await asyncio.sleep(joining.POLL_SECONDS)
+        then()
+        seconds = joining.QUIET_SECONDS if session.is_quiet else joining.POLL_SECONDS
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds + grace):
+                await due.wait()

@@ -106,13 +106,25 @@ class Program(Agent, own_agent.Agent):
     records_messages = True
 
     def __init__(
-        self, machine, turn, *, joins=True, program="agent", resumes=None, tools="joined", directory="/api"
+        self,
+        machine,
+        turn,
+        *,
+        joins=True,
+        program="agent",
+        resumes=None,
+        tools="joined",
+        directory="/api",
+        store_log="",
+        state_file="",
     ):
         super().__init__(machine, lambda _: self._take(turn, self.prompts[-1]), is_native=True)
         self._directory = str(directory)
         self._machine, self._joins = machine, joins
         self._process = self._server = machine.new_process()
         self._tools = tools
+        self._store_log = store_log
+        self.state_file = state_file
         self.program = program
         self.prompts = []
         self.reports = []
@@ -147,7 +159,16 @@ class Program(Agent, own_agent.Agent):
         self.holder = Conversation(host, "")
         if self._joins:
             stem = f"pc.api-{self.program}-"
-            team = Team(["q"], STORE, lambda _: self.node.store, machine.mail, stem, self._directory, int)
+            team = Team(
+                ["q"],
+                STORE,
+                lambda _: self.node.store,
+                machine.mail,
+                stem,
+                self._directory,
+                int,
+                self._store_log,
+            )
             joining = Joining(host, team)
             self.holder = joining.session("")
             self.node.spawn(joining.run)
