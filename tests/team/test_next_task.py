@@ -1,4 +1,4 @@
-"""`next_task` submits and claims in one call, and the last result is a marked message. Times are simulated."""
+"""`next_task` submits and claims in one call, and the last result is a marked message."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""A real lead and a real worker in two terminals, after `tessera team`: what a task costs, and why one stops."""
+"""A real lead and worker in two terminals, after `tessera team`: what a task costs, and why one stops."""
 
 from __future__ import annotations
 
