@@ -168,4 +168,5 @@ def test_a_lead_gets_the_command_for_a_new_worktree(machine, main, worktree):
 
     assert f"In {worktree}, codex can join only after" in response
     assert "`tessera mcp install codex --queue q`" in response
+    assert f"In {worktree}, codex can join only after" in lead.call("status")
     assert "can join only" not in lead.call("delegate", text="Review", to="claude")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 from functools import cache
+from pathlib import Path
 from typing import Final
 
 from tessera.core.credentials.redaction import redact
@@ -20,6 +21,7 @@ from tessera.team.delegation import attention
 from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
+from tessera.team.set_up_record import missing_tools
 
 VIEW_SECONDS: Final = 3  # for which the agents and pauses are not read again
 EXITED_SECONDS: Final = 8  # in which a conversation may move to another process
@@ -92,7 +94,8 @@ class Stalls:
         if task.state == "leased":
             return self._trouble(task)
         if task.state == "ready" and (trouble := self._trouble(task)):
-            return f"The task waits, because {trouble}"
+            set_up = missing_tools(Path(self._session.member.directory), recipient_of(task.labels))
+            return f"The task waits, because {trouble}{set_up}"
         return f"{_PASSED_OVER} {_REASSIGN}" if task.state == "ready" and self._is_stalled(task) else ""
 
     def _follow(self, task: SentTask, seen: set[str]) -> None:

@@ -15,13 +15,12 @@ from typing import Final
 from tessera.bridge.recipients import Endpoint
 from tessera.core.errors import TesseraError
 from tessera.core.system import machine_id
-from tessera.core.times.timestamps import moment, rfc3339
 from tessera.library import Tessera
 from tessera.messages import Mail
 from tessera.team.checkouts import Checkouts
 from tessera.team.mailbox import Mailbox
 from tessera.team.roster import Roster
-from tessera.team.sessions import names
+from tessera.team.sessions import names, stops
 from tessera.team.sessions.conversation import Conversation, Host
 from tessera.team.sessions.holder import Turn
 from tessera.team.sessions.membership import Membership
@@ -335,24 +334,20 @@ class JoinedSession(Conversation):
         is_free = activity in ("idle", "unknown") and not self.unfinished and not self._is_limited(turn)
         situation = Situation(self.member, turn, self.members(), self.starter.is_set_up)
         self._task_wakes.step(situation, self._endpoint, is_free=is_free)
-        if activity != "busy" and self._is_limited(turn):
-            return Problem(f"has reached its usage limit, until {moment(rfc3339(turn.resets_us))}")
-        if activity != "busy" and turn.stop == "limited" and not turn.resets_us:
-            return Problem("has reached a usage limit or a rate limit")
-        return self._task_wakes.obstacle() or self._problem(activity, self._endpoint["endpoint_id"])
+        if activity == "busy":
+            return None
+        troubles = self._task_wakes.troubles(self._endpoint["endpoint_id"])
+        return (
+            stops.limit(turn, self._host.runtime.now_us())
+            or self._task_wakes.obstacle()
+            or stops.unresponsive(activity, troubles, self._holds_wake)
+        )
 
     def _is_limited(self, turn: Turn) -> bool:
         return turn.resets_us > self._host.runtime.now_us()
 
-    def _problem(self, activity: str, endpoint_id: str) -> Problem | None:
-        troubles = self._task_wakes.troubles(endpoint_id)
-        if activity == "busy" or not (troubles or activity == "blocked"):
-            return None
-        if self._session is not None and claude.holds_wake(Path(self._session.home), self.conversation()):
-            return Problem(claude.HOLDS_WAKE)
-        if activity == "blocked":
-            return Problem("is waiting for your answer to a dialog in its terminal")
-        return Problem(f"{troubles[0]}. Look for an error or a usage limit in its terminal, then prompt it")
+    def _holds_wake(self) -> bool:
+        return self._session is not None and claude.holds_wake(Path(self._session.home), self.conversation())
 
 
 def _cannot_be_woken(reason: str) -> Problem:
