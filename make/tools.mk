@@ -44,7 +44,7 @@ browser: .venv/axe/$(AXE_VERSION) chromium
 
 typescript: .venv/typescript/installed
 
-agent-programs: .venv/agents/installed .venv/adapters/installed sandbox-runtime
+agent-programs: .venv/agents/installed .venv/opencode2/installed .venv/adapters/installed sandbox-runtime
 
 sandbox-runtime: .venv/sandbox-runtime/installed bubblewrap
 
@@ -113,6 +113,7 @@ suite chaos: $(if $(findstring postgres,$(BACKEND)),postgres)
 .venv/agents/installed: tests/system/agents/package*.json
 .venv/cloudflare/installed: tests/system/cloudflare/package*.json
 .venv/mcp/installed: interop/mcp/package*.json
+.venv/opencode2/installed: make/npm/opencode2/package*.json
 .venv/peers/installed: benchmarks/peers/package*.json
 .venv/sandbox-runtime/installed: make/npm/sandbox-runtime/package*.json
 .venv/typescript/installed: make/npm/typescript/package*.json

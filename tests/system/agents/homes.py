@@ -23,6 +23,7 @@ from tests.system.agents.waiting import until
 
 ROOT = Path(__file__).parents[3]
 PROGRAMS = ROOT / ".venv" / "agents" / "node_modules" / ".bin"
+OPENCODE_2 = ROOT / ".venv" / "opencode2" / "node_modules" / ".bin"
 TESSERA = Path(sys.executable).parent
 KEY = "a-key-that-the-scripted-model-does-not-read"
 
@@ -43,6 +44,7 @@ class Home:
             directory.mkdir(mode=0o700)
         adapters.link(self.path / ".local" / "share")
         self.env = self._environment()
+        self.start_options: dict[str, tuple[str, ...]] = {"opencode": ("--port", "0")}  # which wakes need
         self._servers: list[subprocess.Popen[bytes]] = []
         self.run("git", "init", "--quiet", ".")
         registry = self.path / ".config" / "gita" / "repos.csv"
@@ -93,6 +95,12 @@ class Home:
         }
         self.write(".claude.json", json.dumps(settings))
         self.write(".claude/settings.json", "{}")
+
+    def install_opencode_2(self) -> None:
+        """Make `opencode` run version 2 in the processes and terminals that are started from now on."""
+        assert OPENCODE_2.exists(), "opencode 2 is not installed: run `make agent-programs`"
+        self.env["PATH"] = f"{OPENCODE_2}{os.pathsep}{self.env['PATH']}"
+        self.start_options["opencode"] = ("--standalone",)
 
     def ask_before_commands(self) -> None:
         """Configure Claude Code and opencode to ask before every shell command, for tests of that prompt."""

@@ -61,6 +61,7 @@ class Model:
         self.script_for: Callable[[wire.Request], Script] | None = None
         self.requests: list[wire.Request] = []
         self.outside: list[str] = []
+        self.logins: set[str | None] = set()  # the `authorization` headers of the requests
         self._turns: dict[str, Turn] = {}
         self._lock = threading.Lock()
         self._network = ExitStack()
@@ -171,6 +172,7 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
             if api is None:
                 self._json({"input_tokens": 100})
                 return
+            model.logins.add(self.headers.get("authorization"))
             payload: dict[str, Any] = json.loads(body)
             if message := "; ".join(wire.refusals(payload.get("tools", []))):
                 error = {"type": "invalid_request_error", "message": message}

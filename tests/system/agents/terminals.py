@@ -27,7 +27,6 @@ READY = {
     "codex": r"(?mi)^ *(scripted|gpt-\S+) (default|low|medium|high)",
     "opencode": r"ctrl\+p commands",
 }
-OPTIONS = {"opencode": ("--port", "0")}  # opencode is unreachable without a port
 # What Codex and Claude Code ask once after an installation, with the key that selects the answer.
 DIALOGS = {
     "Hooks need review": ("Down", "\u203a 2. Trust all"),
@@ -122,8 +121,10 @@ class Terminal:
         run`.
         """
         self.press("C-l")  # output left by an earlier agent could be mistaken for a prompt
-        self.enter(shlex.join([*args, program, *OPTIONS.get(program, ())]))
+        self.enter(shlex.join([*args, program, *self.home.start_options.get(program, ())]))
         self.until_ready(program)
+        if "--standalone" in self.home.start_options.get(program, ()):
+            self.until("Build · ")  # opencode 2 ignores keys until it has loaded its agents
 
     def until_ready(self, program: str) -> None:
         """Wait for an agent's prompt, and accept newly installed hooks or tools on the way."""
