@@ -11,7 +11,7 @@ from tessera.cli.mcp import set_up, set_up_plans
 from tessera.cli.mcp.claude_permission import ASK_RULES
 from tessera.errors import InvalidRequest
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
-from tests.support import allowed_set_up
+from tests.support import allowed_set_up, opencode_version
 
 pytestmark = pytest.mark.usefixtures("home")
 CLIENTS = ["claude", "codex", "opencode"]
@@ -96,9 +96,23 @@ def test_removal_restores_the_users_settings(path, text):
 def test_opencode_asks_before_it_decides_and_keeps_the_users_rules(own, kept):
     write(OPENCODE, json.dumps({"permission": own}))
     allow("opencode")
-    *others, (tool, rules) = json.loads(OPENCODE.read_text())["permission"].items()
+    *others, version_1, version_2 = json.loads(OPENCODE.read_text())["permission"].items()
 
-    assert (dict(others), tool, rules["*tessera *answer *"]) == (kept, "bash*", "ask")
+    assert (dict(others), version_1[0], version_2[0]) == (kept, "bash*", "shell*")
+    assert version_1[1]["*tessera *answer *"] == version_2[1]["*tessera *answer *"] == "ask"
+
+
+@pytest.mark.parametrize(("printed", "is_2"), [("1.19.5", False), ("opencode v2.2.5", True)])
+def test_only_opencode_2_gets_the_settings_that_keep_its_tools_loaded(tmp_path, monkeypatch, printed, is_2):
+    opencode_version.install(tmp_path, monkeypatch, printed)
+    before = everything()
+    allow("opencode")
+    settings = json.loads(OPENCODE.read_text())
+    remove("opencode")
+
+    assert (settings["mcp"]["tessera"].get("codemode") is False) == is_2
+    assert (settings.get("experimental") == {"location_idle_timeout": False}) == is_2
+    assert everything() == before
 
 
 def test_an_earlier_set_up_gains_the_rules_that_ask():

@@ -7,6 +7,7 @@ import os
 import re
 import sys
 import time
+from base64 import b64encode
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
@@ -50,6 +51,7 @@ class Handler(BaseHTTPRequestHandler):
                 {"info": info, "parts": [{"type": "text", "text": text}]} for text in conversation["texts"]
             ]
             summary = {"role": "assistant", "agent": "compaction", "time": time_, "parentID": "msg_a"}
+            summary |= {"error": conversation["error"]} if "error" in conversation else {}
             messages = [*prompts, {"info": summary, "parts": []}] if prompts else []
             self._respond(prompts[-1] if found[2] else messages[-int(parse_qs(url.query)["limit"][0]) :])
 
@@ -78,7 +80,8 @@ class Handler(BaseHTTPRequestHandler):
 
     def _respond(self, response: Any, status: int = 200) -> None:
         password = os.environ.get("OPENCODE_SERVER_PASSWORD")
-        if password and "authorization" not in self.headers:
+        login = f"{os.environ.get('OPENCODE_SERVER_USERNAME', 'opencode')}:{password}"
+        if password and self.headers["authorization"] != f"Basic {b64encode(login.encode()).decode()}":
             status = 401
         self.send_response(status if response is not None else 204)
         self.end_headers()

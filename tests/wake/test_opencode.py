@@ -112,6 +112,38 @@ def test_server_password_is_read_from_the_environment(
     assert [session.trouble for session in found(home)] == [""]
 
 
+def test_server_user_name_is_read_from_the_environment(
+    home: Path, open_terminal: Open, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    open_terminal("--port", "0", OPENCODE_SERVER_PASSWORD="sesame", OPENCODE_SERVER_USERNAME="ali")
+    monkeypatch.setenv("OPENCODE_SERVER_PASSWORD", "sesame")
+    assert [session.trouble for session in found(home)] == ["no_password"]
+    monkeypatch.setenv("OPENCODE_SERVER_USERNAME", "ali")
+    assert [session.trouble for session in found(home)] == [""]
+
+
+@pytest.mark.parametrize(
+    ("recorded", "expected"),
+    [
+        ({"agent": "build"}, None),
+        ({"agent": "plan"}, "planning"),
+        ({"error": {"name": "MessageAbortedError", "data": {"message": "Aborted"}}}, "interrupted"),
+        ({"error": {"name": "APIError", "data": {"message": "Rate limit", "statusCode": 429}}}, "limited"),
+        ({"error": {"name": "APIError", "data": {"message": "Rate limit", "statusCode": 400}}}, None),
+    ],
+)
+def test_a_stop_is_read_from_the_last_message_of_an_idle_conversation(
+    home: Path, open_terminal: Open, recorded: dict[str, Any], expected: str | None
+) -> None:
+    conversations = {"ses_a": {"updated": 1, "texts": ["Work"], **recorded}}
+    open_terminal("--port", "0")
+    [session] = found(home)
+    write_state(home, conversations=conversations)
+    assert opencode.stop(session, "ses_a") == expected
+    write_state(home, conversations=conversations, turns={"ses_a": {"type": "busy"}})
+    assert opencode.stop(session, "ses_a") is None
+
+
 def test_fresh_terminal_gets_a_new_conversation(home: Path, open_terminal: Open) -> None:
     """The first wake creates and displays a conversation, and the next wake reuses it."""
     write_state(home, conversations={"ses_old": {"updated": 1, "texts": []}})

@@ -3,20 +3,29 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import Iterator, Mapping
+from functools import cache
 from typing import Final
 
 from tessera.agent_programs.record import AgentProgram, Directory, Provider, Refresh, Settings, strings, table
 
 INLINE_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"  # a variable that overrides the configuration files
 SETTINGS_FILE: Final = "OPENCODE_CONFIG"  # a variable that names one more of them
+# The types of version 2's errors that mean a provider's rate limit, quota or usage limit.
+LIMIT_ERRORS: Final = (
+    *("provider.rate-limit", "provider.quota", "provider.free-limit", "provider.go-limit"),
+    *("provider.budget-limit", "provider.model-budget-limit", "provider.chatgpt-limit"),
+)
 _REFERENCE: Final = r"\{env:(\w+)\}"
 # Without these it installs its plugin SDK from npm for every task, and waits for that.
 _INSTALLED: Final = {
     "node_modules/.keep": "",
     "package-lock.json": '{"packages": {"": {"dependencies": {"@opencode-ai/plugin": "*"}}}}',
 }
+COMMAND_SECONDS_MAX: Final = 60
+_DATA: Final = Directory(".local/share/opencode", "XDG_DATA_HOME", "opencode", logins=("auth.json",))
 _ZEN: Final = Provider(("OPENCODE_API_KEY",), ("https://opencode.ai",))
 _BUILT_IN: Final = {
     "amazon-bedrock": Provider(
@@ -45,6 +54,41 @@ _BUILT_IN: Final = {
 }
 
 
+def is_version_2() -> bool:
+    """Return True if the `opencode` in the PATH is version 2 or later."""
+    import shutil
+
+    path = shutil.which("opencode")
+    return path is not None and bool(re.match(r"opencode v[2-9]", _version(path, os.path.getmtime(path))))
+
+
+@cache
+def _version(path: str, modified: float) -> str:
+    """Return what a program prints for `--version`. `modified` keeps an upgrade from hitting the cache."""
+    return _output([path, "--version"], os.environ)
+
+
+def _output(command: list[str], environ: Mapping[str, str]) -> str:
+    """Run opencode outside any project. Return its output, or an empty string if it fails."""
+    import subprocess
+
+    null = subprocess.DEVNULL
+    try:
+        return subprocess.check_output(  # noqa: S603
+            command, cwd="/", env=environ, stdin=null, stderr=null, text=True, timeout=COMMAND_SECONDS_MAX
+        )
+    except (OSError, subprocess.SubprocessError):
+        return ""
+
+
+def stored_logins(environ: Mapping[str, str]) -> dict[str, Settings]:
+    """Return the logins of version 2 by provider. It keeps them in its database, beside the conversations."""
+    if not (is_version_2() and any(_DATA.path(environ).glob("*.db"))):
+        return {}
+    logins = json.loads(_output(["opencode", "auth", "export", "--standalone"], environ) or "[]")
+    return {each["integrationID"]: each["value"] for each in logins if each["active"]}
+
+
 def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> Iterator[Provider]:
     """Yield the LLM providers of the selected models, or all known providers if no model is selected."""
     main = strings(model or settings.get("model"))
@@ -65,9 +109,9 @@ def _refresh(login: Settings) -> Iterator[Refresh]:
     """Force a refresh before a token expires, which is when the user's sessions would try too.
 
     opencode refreshes only to call a model. So it is shown the token as expired, and calls a model that does
-    not exist.
+    not exist. Version 2 does not use the file, and would start its shared server with these settings.
     """
-    for name in login:
+    for name in login if login and not is_version_2() else ():
         env = {
             "OPENCODE_AUTH_CONTENT": json.dumps(login | {name: table(login, name) | {"expires": 1}}),
             "OPENCODE_DB": ":memory:",
@@ -81,13 +125,18 @@ OPENCODE: Final = AgentProgram(
     name="opencode",
     marker_variables=("OPENCODE",),
     config=Directory(
-        ".config/opencode", "XDG_CONFIG_HOME", "opencode", linked=("*",), placeholders=_INSTALLED
+        ".config/opencode",
+        "XDG_CONFIG_HOME",
+        "opencode",
+        linked=("*",),
+        hidden=("service.json",),  # the password of version 2's shared server, which runs any command
+        placeholders=_INSTALLED,
     ),
     providers=_providers,
     refresh=_refresh,
-    tested_version="1.19.5",
+    tested_version="1.19.5 and 2.2.5",
     other_directories=(
-        Directory(".local/share/opencode", "XDG_DATA_HOME", "opencode", logins=("auth.json",)),
+        _DATA,
         Directory(".local/state/opencode", "XDG_STATE_HOME", "opencode", copied=("model.json",)),
         Directory(
             ".cache/opencode", "XDG_CACHE_HOME", "opencode", linked=("models.json", "bin/*", "packages/*")

@@ -49,6 +49,7 @@ class Directory(NamedTuple):
     subdirectory: str = ""
     copied: tuple[str, ...] = ()  # files that the program rewrites
     linked: tuple[str, ...] = ()  # globs for files and directories that it only needs to read
+    hidden: tuple[str, ...] = ()  # names that are not linked, although they match
     logins: tuple[str, ...] = ()  # JSON files with OAuth tokens, which it refreshes
     placeholders: Mapping[str, str] = {}  # files to create, unless one of the user's is linked in their place
 

@@ -58,6 +58,8 @@ SENTENCES: Final[dict[str, str]] = {
     "command_not_run": "The endpoint's command could not be started.",
     "no_first_message": "Codex is running without its server. Send it a first message to enable wakes.",
     "no_port": "opencode is running without a server. Start it with `opencode --port 0`.",
+    "not_standalone": "opencode 2 is using its shared server. Start it with `opencode --standalone`.",
+    "no_conversation": "opencode 2 has no conversation yet. Send it any message.",
     "no_password": "The agent's server requires a password. Start the wake service with the same password.",
     "inbox_refused": "The agent's server rejected the wake. The reason includes its response.",
     "inbox_silent": "The agent's server did not respond. It may have received the wake.",

@@ -108,8 +108,8 @@ def _session(client: Client, session: dict[str, Any], now_ms: int) -> Finding:
     """
     program = session["program"]
     version = session["version"]
-    tested = PROGRAMS[program].tested_version if program in PROGRAMS else None
-    is_tested = version in ("", tested)
+    tested = PROGRAMS[program].tested_version if program in PROGRAMS else ""
+    is_tested = version in ("", *tested.split(" and "))
     label = f"{program} {version}{'' if is_tested else f' (tested with {tested})'} in {session['folder']}"
     if session["trouble"] is not None:
         return Finding("sessions", False, f"{label}: {delay_reasons.explained(session['trouble'])}")

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs.codex import CODEX, LOADED_TOOLS
+from tessera.agent_programs.opencode import is_version_2
 from tessera.agent_programs.record import table
 from tessera.core.documents.agent_files import json_object, program, text_of, with_json
 from tessera.core.errors import InvalidRequest
@@ -30,6 +31,8 @@ _WAS_EMPTY: Final = re.compile(r'\n\s*"mcpServers"\s*:\s*\{"')
 # as `required` would instead keep Codex from starting whenever the server fails.
 _WAIT_KEY: Final = "mcp_optional_startup_grace_ms"
 _WAIT_LINE: Final = f"{_WAIT_KEY} = 10000  # Written by Tessera, so that the first prompt has its tools"
+# By default, opencode 2 stops its MCP servers after an idle hour, which would leave nothing to wake it.
+_STAYS_LOADED: Final = {"location_idle_timeout": False}
 
 Entry = dict[str, Any]
 
@@ -49,7 +52,8 @@ def default_path(client: str, environ: Mapping[str, str]) -> Path:
 def start_command(client: str, name: str) -> str:
     """Return the command that starts a client with permission to use the tools of the server `name`."""
     if client == "opencode":
-        return "opencode --port 0"  # no setting makes it listen for wakes
+        # No setting gives a terminal its own server, which wakes need.
+        return "opencode --standalone" if is_version_2() else "opencode --port 0"
     return f"claude --allowedTools mcp__{name}" if client == "claude" else "codex"
 
 
@@ -129,7 +133,8 @@ def _entry(client: str, arguments: list[str], url: str, key_file: str | None) ->
         server |= {"env_vars": [KEY_VARIABLE]} if needs_variable else {}
         return {**server, "startup_timeout_sec": START_SECONDS, "tool_timeout_sec": TOOL_SECONDS}
     if client == "opencode":  # it passes on its whole environment
-        return {"type": "local", "command": [program(), *server["args"]], "timeout": TOOL_SECONDS * 1_000}
+        server = {"type": "local", "command": [program(), *server["args"]], "timeout": TOOL_SECONDS * 1_000}
+        return server | {"codemode": False} if is_version_2() else server  # or they need JavaScript
     if needs_variable:
         server["env"] = {KEY_VARIABLE: f"${{{KEY_VARIABLE}:-}}"}
     return server
@@ -177,8 +182,17 @@ def _claude(path: Path, name: str, entry: Entry | None) -> str:
 def _opencode(path: Path, name: str, entry: Entry | None) -> str:
     settings = json_object(path)
     after = _with(settings, "mcp", name, entry, path)
+    if entry and _joins(after) and is_version_2():
+        after["experimental"] = _STAYS_LOADED | table(after, "experimental")
+    elif _joins(settings) and not _joins(after) and after.get("experimental") == _STAYS_LOADED:
+        del after["experimental"]
     is_emptied = after != settings and after.keys() == {"$schema"}  # which opencode adds by itself
     return "{}\n" if is_emptied else with_json(path, after)
+
+
+def _joins(settings: dict[str, Any]) -> bool:
+    """Return True if opencode's settings have a server that joins a queue."""
+    return any("--queue" in table(each).get("command", ()) for each in table(settings, "mcp").values())
 
 
 def _codex(path: Path, name: str, entry: Entry | None) -> str:

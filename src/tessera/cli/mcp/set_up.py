@@ -51,7 +51,8 @@ def install(request: Request, queues: list[str], url: str, key_file: str | None,
         current_repository(), [client], queues, url, key_file, name=name, settings=request.settings, wide=wide
     )
     _ask_and_apply(plan, request)
-    advice = _NEXT.format(start=start_command(client, name), queue=queues[0])
+    start = start_command(client, name).replace("--standalone", "--standalone  # and send it any message")
+    advice = _NEXT.format(start=start, queue=queues[0])
     request.emit(
         {"paths": list(map(str, plan.paths)), "changed": bool(plan.changes), "queues": queues}, advice
     )

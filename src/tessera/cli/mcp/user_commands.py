@@ -12,8 +12,9 @@ from tessera.agent_programs.record import table
 from tessera.core.documents.json_editing import edited
 
 PATTERNS: Final = ("*tessera *answer *", "*tessera accept *", "*tessera review *", "*tessera resume *")
-# opencode matches this key with `bash`. That key itself would replace the user's `"bash": "ask"`.
-_SHELL: Final = "bash*"
+# These match the shell tools of versions 1 and 2. Without `*`, they would replace the user's `"bash": "ask"`.
+_SHELLS: Final = ("bash*", "shell*")
+_ASKS: Final = dict.fromkeys(PATTERNS, "ask")
 
 
 def opencode_text_with(text: str) -> str:
@@ -21,16 +22,18 @@ def opencode_text_with(text: str) -> str:
     settings = json.loads(text)
     permission = settings.get("permission", {})
     rules = permission if isinstance(permission, dict) else {"*": permission}
-    own = {**table(rules, _SHELL), **dict.fromkeys(PATTERNS, "ask")}
-    return edited(text, settings | {"permission": rules | {_SHELL: own}})
+    own = {shell: table(rules, shell) | _ASKS for shell in _SHELLS}
+    return edited(text, settings | {"permission": rules | own})
 
 
 def opencode_text_without(text: str) -> str:
     """Undo `opencode_text_with`."""
     settings = json.loads(text.strip() or "{}")
-    if table(settings, "permission", _SHELL) != dict.fromkeys(PATTERNS, "ask"):
+    rules = table(settings, "permission")
+    kept = {tool: rule for tool, rule in rules.items() if tool not in _SHELLS or rule != _ASKS}
+    if kept == rules:
         return text
-    del settings["permission"][_SHELL]
+    settings["permission"] = kept
     if not settings["permission"]:
         del settings["permission"]
     return edited(text, settings) if settings.keys() - {"$schema"} else "{}\n"  # opencode adds that key

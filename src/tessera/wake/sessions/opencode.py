@@ -1,72 +1,68 @@
-"""Sessions of the opencode agent program, which runs an HTTP server if started with `--port`.
+"""Sessions of the opencode agent program, which are reached through a terminal's own HTTP server.
 
-The server (documented at `/doc`) lists all conversations in the working directory, but does not say which one
-is on screen. A session therefore represents one opencode process and its terminal, not a conversation.
+Version 1 runs one with `--port`, and version 2 with `--standalone`. Otherwise, terminals of version 2 share a
+background server, which does not say whose conversation is whose.
+
+The server (see `/doc` or `/openapi.json`) lists all conversations in the working directory, but does not say
+which one is on screen. A session therefore represents one opencode process, not a conversation.
 
 A wake-up prompt goes to the conversation used most recently since the process started. If none has been used,
 the prompt starts a new conversation and opencode switches to it. A joined session reports its conversation
 itself, so that several can work in one directory.
 
-A prompt runs as the default agent unless it names one, so a wake names the agent that the user last used.
+In version 1, a prompt runs as the default agent unless it names one, so a wake names the agent that the user
+last used. In version 2, a conversation keeps its agent. No request makes its terminal show a conversation, so
+a wake never starts one.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-from base64 import b64encode
-from collections.abc import Container, Iterable, Mapping
-from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException
+from collections.abc import Container, Iterable
+from contextlib import suppress
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Final, TypeVar
-from urllib.parse import urlencode, urlsplit
+from typing import Any, Final
+from urllib.parse import urlencode
 
 import msgspec
 import psutil
 
-from tessera.agent_programs.opencode import OPENCODE
+from tessera.agent_programs.opencode import LIMIT_ERRORS, OPENCODE
+from tessera.agent_programs.record import table
 from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.wake import states
-from tessera.wake.limits import HOOK_SECONDS_MAX, SOCKET_SECONDS_MAX
+from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import mentioned
 from tessera.wake.sessions import running_programs
+from tessera.wake.sessions.opencode_server import (
+    NoServer,
+    RequestError,
+    StatusError,
+    data,
+    is_version_2,
+    request,
+    standalone_server,
+)
 from tessera.wake.sessions.session import Session, Status
 from tessera.wake.states import Result
 from tessera.wake.system.processes import started
 
 PROGRAM: Final = OPENCODE.name
 home_of: Final = OPENCODE.config_directory
-SERVER_KEY: Final = "OPENCODE_SERVER_PASSWORD"  # Defined by opencode for servers and clients.
 LAST_USED: Final = 5  # Recent conversations to search for a wake.
 CONVERSATIONS_MAX: Final = 100  # Recent conversations to search for a running turn.
 MESSAGES: Final = 50  # Recent messages to search in each conversation.
+INTERRUPTED: Final = "MessageAbortedError"
 _CONTINUES: Final = frozenset({"-c", "--continue"})
 _NAMES: Final = frozenset({"-s", "--session"})
 _UNKNOWN: Final[Status] = "unknown"
 _NO_TERMINAL: Final = frozenset(
-    {"acp", "agent", "attach", "auth", "completion", "db", "debug", "export", "github", "import", "mcp",
-     "models", "plug", "plugin", "pr", "providers", "run", "serve", "session", "stats", "uninstall",
-     "upgrade", "web"}
+    {"acp", "agent", "api", "attach", "auth", "completion", "db", "debug", "export", "github", "import",
+     "mcp", "models", "pair", "plug", "plugin", "pr", "providers", "reload", "run", "serve", "service",
+     "session", "stats", "uninstall", "update", "upgrade", "web", "--version"}
 )  # fmt: skip
-_T = TypeVar("_T")
-
-
-class _RequestError(Exception):
-    """No valid response was received. The server may still have processed the request."""
-
-
-class _NoServer(_RequestError):
-    """No server is listening at the address."""
-
-
-class _StatusError(_RequestError):
-    """The server returned an error status."""
-
-    def __init__(self, status: int, content: bytes) -> None:
-        super().__init__(f"{status} {content.decode(errors='replace')}"[:150])
-        self.status = status
 
 
 class _Time(msgspec.Struct, frozen=True):
@@ -77,6 +73,7 @@ class _Time(msgspec.Struct, frozen=True):
 class _Conversation(msgspec.Struct, frozen=True):
     id: str
     time: _Time
+    agent: str | None = None
 
 
 class _Part(msgspec.Struct, frozen=True):
@@ -88,6 +85,7 @@ class _Author(msgspec.Struct, frozen=True, rename={"prompt_id": "parentID"}):
     time: _Time
     agent: str | None = None
     prompt_id: str | None = None  # The user's message that this one replies to.
+    error: dict[str, Any] = {}
 
 
 class _Agent(msgspec.Struct, frozen=True):
@@ -144,53 +142,67 @@ def _of_process(home: Path, process: psutil.Process) -> list[Session]:
 
 def _session(process: psutil.Process, since: str, home: Path) -> Session:
     port = next(iter(running_programs.ports(process)), None)
-    address = "" if port is None else f"http://127.0.0.1:{port}"
-    folder = running_programs.folder(process)
-    status = _UNKNOWN
-    version = ""
-    trouble = "" if address else "no_port"
-    with suppress(_RequestError):  # A busy machine may time out.
-        if address:
-            try:
-                version = _request(address, "/global/health", _Health).version
-                folder = _request(address, "/path", _Where).directory
-                status = _status(address)
-            except _StatusError as error:
-                trouble = "no_password" if error.status == 401 else "no_inbox"
-    return Session(
+    session = Session(
         program=PROGRAM,
         session_id=f"{process.pid}-{since}",
         pid=process.pid,
         started=since,
-        folder=folder,
+        folder=running_programs.folder(process),
         home=str(home),
-        status=status,
-        address=address,
+        address="" if port is None else f"http://127.0.0.1:{port}",
         executable=running_programs.executable(process),
-        version=version,
-        trouble=trouble,
     )
+    if "--standalone" in running_programs.words(process):
+        try:
+            session = replace(session, address=standalone_server(process.pid, since)[0], version="2")
+        except NoServer:
+            return replace(session, trouble="no_inbox")
+    elif port is None:
+        session = replace(session, version=running_programs.version(process, PROGRAM))
+        return replace(session, trouble="not_standalone" if is_version_2(session) else "no_port")
+    health, where = ("/api/info", "/api/location") if is_version_2(session) else ("/global/health", "/path")
+    with suppress(RequestError):  # A busy machine may time out.
+        try:
+            version = request(session, health, _Health).version
+            folder = request(session, where, _Where).directory
+            return replace(session, version=version, folder=folder, status=_status(session))
+        except StatusError as error:
+            return replace(session, trouble="no_password" if error.status == 401 else "no_inbox")
+    return session
 
 
-def _status(address: str) -> Status:
-    if _request(address, "/permission", list[Any]) or _request(address, "/question", list[Any]):
+def _status(session: Session) -> Status:
+    read = data if is_version_2(session) else request
+    dialogs = (
+        ("/api/permission/request", "/api/form") if is_version_2(session) else ("/permission", "/question")
+    )
+    if any(read(session, path, list[Any]) for path in dialogs):
         return "blocked"
-    turns = _request(address, "/session/status", dict[str, _State]).values()
-    return "busy" if any(turn.type != "idle" for turn in turns) else "idle"
+    return "busy" if _busy(session) else "idle"
+
+
+def _busy(session: Session) -> set[str]:
+    """Return the ids of the conversations in which this process has a turn."""
+    if is_version_2(session):
+        return set(data(session, "/api/session/active", dict[str, Any]))
+    turns = request(session, "/session/status", dict[str, _State])
+    return {name for name, turn in turns.items() if turn.type != "idle"}
 
 
 def status_of(session: Session) -> Status:
     """Return what a session is doing now."""
-    with suppress(_RequestError):
-        return _status(session.address)
+    with suppress(RequestError):
+        return _status(session)
     return _UNKNOWN
 
 
-def working_conversations(session: Session) -> list[str]:
-    """Return the ids of the conversations in which this process has a turn, except those of subagents."""
-    with suppress(_RequestError):
-        turns = _request(session.address, "/session/status", dict[str, _State])
-        if busy := {name for name, turn in turns.items() if turn.type != "idle"}:
+def working_conversations(session: Session, *just_started: str) -> list[str]:
+    """Return the ids of the conversations in which this process has a turn, except those of subagents.
+
+    The turns of `just_started` count even if they have already ended.
+    """
+    with suppress(RequestError):
+        if busy := _busy(session).union(just_started):
             return [each.id for each in _conversations(session, CONVERSATIONS_MAX) if each.id in busy]
     return []
 
@@ -201,7 +213,7 @@ def resumed_conversation(session: Session, argv: list[str]) -> str | None:
         return ""
     if _CONTINUES.isdisjoint(argv):
         return _value_of(_NAMES, argv) or ""
-    with suppress(_RequestError):
+    with suppress(RequestError):
         return next((each.id for each in _conversations(session, 1)), "")
     return None
 
@@ -219,27 +231,36 @@ def _prompt(session: Session, text: str) -> Result:
         return Result(states.LOST, "owner_ended")
     try:
         current = _current_conversation(session)
+        if is_version_2(session):
+            if current is None:
+                return Result(states.NOT_READY, "no_conversation")
+            return _submit(session, f"/api/session/{current}/prompt", {"text": text})
         agent = _agent(session, current)
-        conversation = current or _request(session.address, "/session", _Conversation, {}).id
-    except (_RequestError, *PROCESS_ERRORS):
+        conversation = current or request(session, "/session", _Conversation, {}).id
+    except (RequestError, *PROCESS_ERRORS):
         return Result(states.NOT_READY, "no_inbox")
     prompt = {"parts": [{"type": "text", "text": text}], **({"agent": agent} if agent else {})}
-    try:
-        _request(
-            session.address, f"/session/{conversation}/prompt_async", type(None), prompt, HOOK_SECONDS_MAX
-        )
-    except _NoServer:
-        return Result(states.NOT_READY, "no_inbox")
-    except _StatusError as error:
-        return Result(states.NOT_READY, f"inbox_refused: {error}")
-    except _RequestError:
-        return Result(states.STAGED, "inbox_silent")
-    with suppress(_RequestError):
+    result = _submit(session, f"/session/{conversation}/prompt_async", prompt)
+    if result != Result(states.WRITTEN):
+        return result
+    with suppress(RequestError):
         if current is None:
-            _request(session.address, "/tui/select-session", bool, {"sessionID": conversation})
+            request(session, "/tui/select-session", bool, {"sessionID": conversation})
         # The server does not know what the terminal has selected since, so the user must see the choice.
         notice = f"This wake runs as {agent or 'the default agent'}. Tab counts after your next message."
-        _request(session.address, "/tui/show-toast", bool, {"message": notice, "variant": "info"})
+        request(session, "/tui/show-toast", bool, {"message": notice, "variant": "info"})
+    return result
+
+
+def _submit(session: Session, path: str, prompt: dict[str, Any]) -> Result:
+    try:
+        request(session, path, object, prompt, HOOK_SECONDS_MAX)
+    except NoServer:
+        return Result(states.NOT_READY, "no_inbox")
+    except StatusError as error:
+        return Result(states.NOT_READY, f"inbox_refused: {error}")
+    except RequestError:
+        return Result(states.STAGED, "inbox_silent")
     return Result(states.WRITTEN)
 
 
@@ -265,25 +286,48 @@ def _agent(session: Session, conversation: str | None) -> str | None:
     if conversation and (prompt := _last_prompt(session, conversation)):
         is_since_start = prompt.time.created >= process.create_time() * 1_000
         choices.insert(0 if is_since_start else 1, prompt.agent)
-    known = {
-        each.name for each in _request(session.address, "/agent", list[_Agent]) if each.mode != "subagent"
-    }
+    known = {each.name for each in request(session, "/agent", list[_Agent]) if each.mode != "subagent"}
     return next((name for name in choices if name in known), None)
 
 
 def is_planning(session: Session, conversation: str) -> bool:
     """Return True if a conversation's latest prompt went to the agent `plan`."""
-    with suppress(_RequestError):
+    with suppress(RequestError):
+        if is_version_2(session):
+            return data(session, f"/api/session/{conversation}", _Conversation).agent == "plan"
         prompt = _last_prompt(session, conversation)
         return prompt is not None and prompt.agent == "plan"
     return False
 
 
+def stop(session: Session, conversation: str) -> str | None:
+    """Return "interrupted", "limited" or "planning" if that is recorded for a conversation without a turn."""
+    with suppress(RequestError):
+        if conversation not in _busy(session):
+            error = _last_error(session, conversation)
+            if error.get("name") == INTERRUPTED:
+                return "interrupted"
+            if error.get("type") in LIMIT_ERRORS or table(error, "data").get("statusCode") == 429:
+                return "limited"
+            return "planning" if is_planning(session, conversation) else None
+    return None
+
+
+def _last_error(session: Session, conversation: str) -> dict[str, Any]:
+    """Return the error that ended a conversation's latest turn, or `{}`. An interrupt is as in version 1."""
+    if is_version_2(session):
+        ends = data(session, f"/api/session/{conversation}/message?type=idle&limit=1", list[dict[str, Any]])
+        end = next(iter(ends), {})
+        return {"name": INTERRUPTED} if end.get("outcome") == "interrupted" else table(end, "error")
+    messages = request(session, f"/session/{conversation}/message?limit=1", list[_Message])
+    return messages[0].info.error if messages else {}
+
+
 def _last_prompt(session: Session, conversation: str) -> _Author | None:
     path = f"/session/{conversation}/message"
-    last = next((each.info for each in _request(session.address, f"{path}?limit=1", list[_Message])), None)
+    last = next((each.info for each in request(session, f"{path}?limit=1", list[_Message])), None)
     if last and last.prompt_id:  # A reply may be from another agent, such as the one that summarizes.
-        return _request(session.address, f"{path}/{last.prompt_id}", _Message).info
+        return request(session, f"{path}/{last.prompt_id}", _Message).info
     return last
 
 
@@ -293,8 +337,9 @@ def _value_of(option: Container[str], argv: list[str]) -> str | None:
 
 
 def _exists(session: Session) -> bool:
-    with suppress(_StatusError):
-        _request(session.address, f"/session/{session.conversation}", _Conversation)
+    prefix = "/api" if is_version_2(session) else ""
+    with suppress(StatusError):
+        request(session, f"{prefix}/session/{session.conversation}", dict[str, Any])
         return True
     return False
 
@@ -304,8 +349,10 @@ def _conversations(session: Session, count: int) -> list[_Conversation]:
 
     Subagents' conversations are excluded.
     """
-    query = urlencode({"directory": session.folder, "roots": "true", "limit": count})
-    return _request(session.address, f"/session?{query}", list[_Conversation])
+    query = urlencode({"directory": session.folder, "limit": count})
+    if is_version_2(session):
+        return data(session, f"/api/session?{query}&parentID=null", list[_Conversation])
+    return request(session, f"/session?{query}&roots=true", list[_Conversation])
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
@@ -318,26 +365,29 @@ async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:
 
 def _taken(session: Session, message_ids: set[str]) -> set[str]:
     found: set[str] = set()
-    with suppress(_RequestError):
+    with suppress(RequestError):
         for conversation in _conversations(session, LAST_USED):
-            for message in _request(
-                session.address, f"/session/{conversation.id}/message?limit={MESSAGES}", list[_Message]
-            ):
-                if message.info.role == "user":
-                    found |= message_ids.intersection(
-                        mentioned("\n".join(part.text for part in message.parts))
-                    )
+            for text in _prompts(session, conversation.id):
+                found |= message_ids.intersection(mentioned(text))
     return found
+
+
+def _prompts(session: Session, conversation: str) -> list[str]:
+    path = f"/session/{conversation}/message?limit={MESSAGES}"
+    if is_version_2(session):
+        return [each.text for each in data(session, f"/api{path}&type=user", list[_Part])]
+    messages = request(session, path, list[_Message])
+    return ["\n".join(part.text for part in each.parts) for each in messages if each.info.role == "user"]
 
 
 def last_messages(session: Session) -> tuple[Status, list[Any]]:
     """Return the session's status, and the latest messages of its conversation as raw JSON."""
     try:
-        status = _status(session.address)
+        status = _status(session)
         current = _current_conversation(session)
         path = f"/session/{current}/message?limit={MESSAGES}"
-        return status, [] if current is None else _request(session.address, path, list[Any])
-    except (_RequestError, *PROCESS_ERRORS):
+        return status, [] if current is None else request(session, path, list[Any])
+    except (RequestError, *PROCESS_ERRORS):
         return _UNKNOWN, []
 
 
@@ -346,39 +396,7 @@ def retried_error(session: Session, times: int) -> str:
 
     Return an empty string if there is no such call.
     """
-    with suppress(_RequestError):
-        turns = _request(session.address, "/session/status", dict[str, _State]).values()
+    with suppress(RequestError):
+        turns = request(session, "/session/status", dict[str, _State]).values()
         return next((turn.message for turn in turns if turn.attempt >= times), "")
     return ""
-
-
-def _request(
-    address: str,
-    path: str,
-    kind: type[_T],
-    body: Mapping[str, Any] | None = None,
-    seconds: float = SOCKET_SECONDS_MAX,
-) -> _T:
-    """Send a GET request, or a POST if there is a body, and decode the response."""
-    port = urlsplit(address).port
-    headers = {"content-type": "application/json"}
-    if password := os.environ.get(SERVER_KEY):
-        headers["authorization"] = "Basic " + b64encode(f"opencode:{password}".encode()).decode()
-    with closing(HTTPConnection("127.0.0.1", port, timeout=seconds)) as connection:
-        try:
-            connection.connect()
-        except OSError as error:
-            raise _NoServer(address) from error
-        try:
-            sent = None if body is None else msgspec.json.encode(body)
-            connection.request("GET" if body is None else "POST", path, sent, headers)
-            response = connection.getresponse()
-            content = response.read()
-        except (OSError, HTTPException) as error:
-            raise _RequestError(f"{path}: {type(error).__name__}") from error
-    if response.status >= 400:
-        raise _StatusError(response.status, content)
-    try:
-        return msgspec.json.decode(content or b"null", type=kind)
-    except msgspec.MsgspecError as error:
-        raise _RequestError(f"{path}: {error}") from error

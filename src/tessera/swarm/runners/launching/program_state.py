@@ -79,7 +79,9 @@ def _seed_directory(root: Path, part: Directory, environ: Mapping[str, str]) -> 
     for name in part.copied:
         if (source / name).is_file():
             untrusted_files.write(root, Path(part.default, name), (source / name).read_bytes())
-    linked = [path for pattern in part.linked for path in source.glob(pattern)]
+    linked = [
+        path for pattern in part.linked for path in source.glob(pattern) if path.name not in part.hidden
+    ]
     for name, text in part.placeholders.items():
         if not any((source / name).is_relative_to(path) for path in linked):
             untrusted_files.write(root, Path(part.default, name), text.encode())

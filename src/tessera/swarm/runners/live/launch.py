@@ -22,7 +22,7 @@ from tessera.swarm.processes import program_settings
 from tessera.swarm.runners.live import claude_hook, own_modules
 from tessera.swarm.runners.live.claude import STATUS_LINE
 from tessera.swarm.workspace import agent_settings
-from tessera.wake.sessions.opencode import SERVER_KEY
+from tessera.wake.sessions.opencode_server import SERVER_KEY
 
 GREETING: Final = (
     "I started this session with Tessera. It sends you my tasks as messages that begin with the words"

@@ -14,7 +14,6 @@ from tessera.wake.sessions import opencode
 from tessera.wake.sessions.session import Session
 
 RETRIES: Final = 2  # an error from the model is reported after this many retries
-_INTERRUPTED: Final = "MessageAbortedError"
 
 
 class Opencode:
@@ -87,5 +86,5 @@ def _apply(info: dict[str, Any], parts: list[Any], activity: Activity) -> None:
             case {"type": "tool", "tool": str(name), "state": {"input": arguments}}:
                 activity.record_tool_call(name, arguments)
     match info:
-        case {"error": {"name": name, "data": {"message": str(text)}}} if name != _INTERRUPTED:
+        case {"error": {"name": name, "data": {"message": str(text)}}} if name != opencode.INTERRUPTED:
             activity.error = text

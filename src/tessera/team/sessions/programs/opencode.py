@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from threading import Thread
+from typing import Final
 
 import psutil
 
@@ -10,8 +12,10 @@ from tessera.core.runtime import Runtime
 from tessera.team.sessions.holder import Activity
 from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent
 from tessera.wake.reporting.presence import Problem
-from tessera.wake.sessions import opencode, running_programs
+from tessera.wake.sessions import opencode, opencode_server, running_programs
 from tessera.wake.sessions.session import Session
+
+NO_CONVERSATION: Final = Problem("cannot be woken until you have sent it a message")
 
 
 class Opencode(Agent):
@@ -20,22 +24,35 @@ class Opencode(Agent):
     program = opencode.PROGRAM
 
     def __init__(self, process: psutil.Process) -> None:
-        self._process = process
+        """`process` has started this MCP server. In version 2, that is not the terminal but a server."""
+        words = running_programs.words(process)
+        self._process = (process.parent() or process) if "--stdio" in words else process
+        self._is_shared = "--service" in words
         self._reachable: Session | None = None
         self._conversation: str | None = None
+        self._listener: Thread | None = None  # only in version 2
 
     def sessions(self) -> dict[str, Session]:
-        found = opencode.in_process(opencode.home_of(os.environ), self._process.pid)
+        home = opencode.home_of(os.environ)
+        if self._is_shared:
+            here = (each for each in opencode.find([home]) if each.folder == os.getcwd())
+            return next(({"": each} for each in here if each.trouble == "not_standalone"), {})
+        found = opencode.in_process(home, self._process.pid)
         self._reachable = next((each for each in found if not each.trouble), None)
+        if self._reachable and opencode_server.is_version_2(self._reachable) and self._listener is None:
+            self._listener = Thread(target=self._listen, args=[self._reachable], name="turns", daemon=True)
+            self._listener.start()
         self._follow_conversation()
-        return {"": found[0]} if found else {}
+        return {"": found[0]} if found and (self._conversation or self._listener is None) else {}
 
     def signature(self) -> object:
         self._follow_conversation()
         return self._conversation
 
     def problem(self, thread: str) -> Problem | None:
-        return SINGLE_RUN
+        if self._is_shared:  # the server outlives its terminals
+            return None
+        return SINGLE_RUN if self._listener is None else NO_CONVERSATION
 
     def note_call(self, thread: str) -> None:
         self._follow_conversation()
@@ -50,16 +67,25 @@ class Opencode(Agent):
         status = "unknown" if self._reachable is None else opencode.status_of(self._reachable)
         return "ended" if status == "idle" and conversation not in ("", self._conversation) else status
 
+    def stop(self, conversation: str) -> str | None:
+        """Return "interrupted", "limited" or "planning" if that is why a conversation is not working."""
+        return opencode.stop(self._reachable, conversation) if self._reachable and conversation else None
+
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
         session = self._reachable
         return session is not None and opencode.is_planning(session, self.conversation(thread))
 
-    def _follow_conversation(self) -> None:
+    def _listen(self, session: Session) -> None:
+        """Follow even the turns that are too short for polling, as a wake cannot start a conversation."""
+        for conversation in opencode_server.started_turns(session):
+            self._follow_conversation(conversation)
+
+    def _follow_conversation(self, *just_started: str) -> None:
         session = self._reachable
         if session is None:
             return
         if self._conversation is None:
             self._conversation = opencode.resumed_conversation(session, running_programs.words(self._process))
-        working = opencode.working_conversations(session)
+        working = opencode.working_conversations(session, *just_started)
         if working and self._conversation not in working:
             self._conversation = working[0]
