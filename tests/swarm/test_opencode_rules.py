@@ -1,11 +1,15 @@
-"""The permission rules with which an unsandboxed swarm starts opencode."""
+"""The permission rules and files with which a swarm starts opencode."""
 
 import json
 
 import pytest
 
-from tessera.agent_programs.opencode import INLINE_SETTINGS
+from tessera.agent_programs.opencode import INLINE_SETTINGS, OPENCODE
+from tessera.errors import InvalidRequest
 from tessera.swarm.processes.program_settings import asking_opencode
+from tessera.swarm.runners.launching import program_state
+from tessera.swarm.runners.live import session
+from tests.support import opencode_version
 
 OWN = ".config/opencode/opencode.json"
 
@@ -54,3 +58,24 @@ def test_the_users_denials_of_other_tools_do_not_become_questions(tmp_path):
 
     assert list(found["edit *"].items()) == [("*", "ask"), ("*.env", "deny")]
     assert (found["webfetch *"], found["websearch *"]) == ({"*": "deny"}, {"*": "ask"})
+
+
+def test_a_sandbox_cannot_read_the_password_of_the_shared_server(tmp_path):
+    rules(tmp_path, {OWN: {}, ".config/opencode/service.json": {"password": "sesame"}})
+
+    readable = program_state.seed(tmp_path / "private", OPENCODE, {"HOME": str(tmp_path)}, tmp_path)
+
+    assert readable == [tmp_path / OWN]
+
+
+def test_version_2_is_not_run_to_refresh_a_login_of_version_1(tmp_path, monkeypatch):
+    opencode_version.install(tmp_path, monkeypatch)
+
+    assert not list(OPENCODE.refresh({"openai": {"type": "oauth", "refresh": "r", "expires": 1}}))
+
+
+def test_version_2_is_refused_as_a_live_session(tmp_path, monkeypatch):
+    opencode_version.install(tmp_path, monkeypatch)
+
+    with pytest.raises(InvalidRequest, match="do not support opencode 2"):
+        session.check("opencode")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -40,12 +41,25 @@ def test_model_requests_add_up_and_malformed_reports_are_ignored() -> None:
     assert usage.run.cost_usd == 0.75
 
 
+def test_reports_on_stderr_count_once_when_their_line_is_complete(tmp_path: Path) -> None:
+    usage = new_usage()
+    usage.plugin_log = tmp_path / "stderr"
+    line = '{"_tessera/request":{"usd":0.25,"tokens":{"input_tokens":25}}}\n'
+    usage.plugin_log.write_text(f'level=ERROR\n{{"_tessera/\n{line}{line[:30]}')
+    assert not report(usage, {})
+
+    usage.plugin_log.write_text(usage.plugin_log.read_text() + line[30:])
+    assert report(usage, {}, cost={"amount": 0.5, "currency": "USD"})
+    assert (usage.run.cost_usd, usage.run.usage["total_tokens"]) == (0.5, 50)
+
+
 @pytest.mark.parametrize(
     ("meta", "data", "seconds"),
     [
         ({}, {"codexErrorInfo": "usageLimitExceeded"}, 600),
         ({}, {"codexErrorInfo": {"httpConnectionFailed": {}}}, None),
         ({}, {"errorKind": "rate_limit"}, 600),
+        ({}, {"errorName": "provider.quota"}, 600),
         ({"_claude/rateLimit": REJECTED}, None, 7_200),
         ({"_claude/rateLimit": REJECTED | {"resetsAt": NOW * 2}}, None, 600),
         ({"_claude/rateLimit": REJECTED | {"isUsingOverage": True}}, None, None),

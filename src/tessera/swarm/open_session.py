@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from tessera.agent_programs import PROGRAMS
+from tessera.agent_programs import PROGRAMS, opencode
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.locations.worktree_owner import git_directory_of_owner
 from tessera.core.runtime import Runtime
@@ -86,6 +86,8 @@ def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime)
             " supported. Tessera can reopen conversations of Claude Code, Codex and OpenCode. Agents that"
             " use `live` or `command` in swarm.toml are not supported"
         )
+    if program is opencode.OPENCODE and opencode.is_version_2():
+        raise InvalidRequest(f"opencode 2 cannot open a copy of a conversation: run `tessera logs {name}`")
     repository = Repository(root, runtime, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)
     with _worktree_of(name, saved.worktree, repository) as worktree:

@@ -30,6 +30,7 @@ from tessera.swarm.git import repository as git_repository
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.init import detection, sandbox, template
+from tessera.swarm.runners.launching import missing_access
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import processes, team_service, undo, validation
 from tessera.team.started.records import Consent, Records
@@ -65,6 +66,8 @@ def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> No
         )
     rows |= summary.consequences(swarm, [*([path] if draft else []), *pending.files], changed)
     summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
+    for warning in missing_access.warnings(swarm, os.environ):
+        click.echo(f"warning: {warning}", err=True)
     if not yes:
         confirm("Allow this?")
     if draft:
@@ -160,7 +163,8 @@ def _prepare(checkout: Checkout, swarm: config.Swarm, runtime: Runtime) -> None:
     """Create the private clone and install the adapters now, so that the first task need not wait."""
     git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge, prunes=True)
     try:
-        validation.require_programs(swarm, lambda text: click.echo(text, err=True))
+        for block in filter(None, (*swarm.agents, swarm.review.agent)):
+            validation.require_program(block, swarm, lambda text: click.echo(text, err=True))
     except InvalidRequest as error:  # the other programs work, and the lead is told about this one
         click.echo(f"warning: {error.detail}", err=True)
 

@@ -21,7 +21,6 @@ from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.costs.turn_usage import TurnUsage
 from tessera.swarm.runners.launching.choices import Choice
 from tessera.swarm.runners.launching.opencode_usage import with_usage_plugin
-from tessera.swarm.runners.launching.program_access import user_environment
 from tessera.swarm.runners.launching.programs import Program, program_for
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -63,7 +62,7 @@ class AcpAgent:
             program = _read_only(program)
             self._rules = Rules(read_only=True)
         self._usage = TurnUsage(program, lambda run: request_for_more(budget, run))
-        with_plugin = with_usage_plugin(program, scratch, user_environment(workspaces))
+        with_plugin = with_usage_plugin(program, scratch, workspaces)
         access = Access(read=(scratch,))
         try:
             process = AcpProcess(with_plugin, workspaces, worktree, env, scratch / "stderr", access)

@@ -41,7 +41,6 @@ from tessera.swarm.runners.launching import missing_login
 from tessera.swarm.runners.launching.choices import Choice, choices_of
 from tessera.swarm.runners.launching.codex_tools import with_loaded_tools
 from tessera.swarm.runners.launching.opencode_usage import with_usage_plugin
-from tessera.swarm.runners.launching.program_access import user_environment
 from tessera.swarm.runners.launching.programs import Program, program_for
 from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.swarm.runners.permissions.asking_permission import Asker
@@ -168,7 +167,7 @@ class AcpHandler(TaskHandler):
                 launcher = self._workspaces.launcher(worktree)
                 env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
                 env |= lease_environment(context.lease)
-                program = with_usage_plugin(agent.program, scratch, user_environment(self._workspaces))
+                program = await asyncio.to_thread(with_usage_plugin, agent.program, scratch, self._workspaces)
                 program = with_loaded_tools(program, tools.command, launcher.environment())
                 access = Access(read=(scratch,))  # has the tools and the plugin
                 conversation = Conversation(

@@ -56,7 +56,7 @@ class AcpProcess:
         In a sandbox, the process is granted `access` in addition to what the agent program always needs.
         """
         self._name = program.name
-        self._log = log
+        self.log = log
         pipe = subprocess.PIPE
         argv, named = named_programs.locate(program.command, workspaces, worktree)
         needs = program_access(
@@ -118,7 +118,7 @@ class AcpProcess:
         if await self._child.wait_async(GRACE_SECONDS):
             code = self._child.exit_code()
             status = f"exit code {code}" if code >= 0 else f"it was killed by {signal.Signals(-code).name}"
-        end = self._log.read_text(errors="replace")[-WINDOW_CHARS:]
+        end = self.log.read_text(errors="replace")[-WINDOW_CHARS:]
         stderr = recording.current().redact(end)[-STDERR_CHARS_SHOWN:].strip()
         return f"{status}: {stderr}" if stderr else status
 

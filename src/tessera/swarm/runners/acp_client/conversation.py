@@ -11,6 +11,7 @@ from typing import Any, Final, cast
 
 from msgspec import Struct
 
+from tessera.agent_programs.opencode import OPENCODE
 from tessera.core.names import VERSION
 from tessera.core.times import awake_time
 from tessera.swarm.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request
@@ -116,6 +117,8 @@ class Conversation:
 
     async def start(self) -> None:
         """Connect to the agent program. Raise `CannotStart` if the protocol handshake fails."""
+        if self._program.name == OPENCODE.name:
+            self._usage.plugin_log = self._process.log
         await self._process.connect(cast(acp.Client, self), self._usage.read_response)
         self._connection = self._process.connection
         request = self._connection.initialize(

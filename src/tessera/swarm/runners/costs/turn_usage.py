@@ -6,12 +6,17 @@ Malformed usage reports from the agent program are ignored.
 from __future__ import annotations
 
 import asyncio
+import json
+import re
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
 from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
+from tessera.agent_programs import opencode
 from tessera.core.documents import lenient
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners.launching.programs import Program
@@ -22,6 +27,7 @@ from tessera.worker.agent_runs import AgentRun
 _LIMIT_ERRORS: Final = {
     "codexErrorInfo": ("usageLimitExceeded", "rateLimitExceeded"),
     "errorKind": ("rate_limit", "billing_error"),
+    "errorName": opencode.LIMIT_ERRORS,
 }
 _Amount = Annotated[float, Meta(ge=0, le=1e12)]
 _Count = Annotated[int, Meta(ge=0)]
@@ -68,6 +74,7 @@ class TurnUsage:
         updated: An `asyncio.Event` that is set when `run` may have changed.
         limit: The usage limit that the program has reported reaching, if any.
         has_stopped_at_limit: True if the turn was cut short by that limit.
+        plugin_log: The program's stderr, if Tessera's plugin may report there.
     """
 
     def __init__(self, program: Program, over_budget: Callable[[AgentRun], Request | None]) -> None:
@@ -86,6 +93,8 @@ class TurnUsage:
         self.updated = asyncio.Event()
         self.has_stopped_at_limit = False
         self.limit: LimitSignal | None = None
+        self.plugin_log: Path | None = None
+        self._log_bytes_read = 0
 
     async def begin(self, session_id: str, session_usd: float) -> None:
         """Start tracking the usage of an agent session. `session_usd` is what it has already cost."""
@@ -98,6 +107,7 @@ class TurnUsage:
         If the task's budget is now spent, return a request for a person to approve more spending.
         """
         before = self.run.usage, self.run.cost_usd
+        self._read_log()
         if update.session_update == "usage_update":
             self._read_update(update)
         elif update.session_update == "tool_call" and self._step_tokens:
@@ -112,6 +122,8 @@ class TurnUsage:
 
         Agent programs send this field, but the SDK's model of the response omits it since version 1.2.
         """
+        if lenient.convert(message, str, key="method") is None:  # `observe` reads it for notifications
+            self._read_log()
         result = lenient.convert(message, dict, key="result") or {}
         if "stopReason" in result:
             self._reported = lenient.convert(result, _PromptUsage, key="usage")
@@ -135,18 +147,35 @@ class TurnUsage:
     def _read_update(self, update: Any) -> None:
         meta = update.field_meta or {}
         self.run.model = lenient.convert(meta.get("_claude/model"), str) or self.run.model
-        if request := lenient.convert(meta.get("_tessera/request"), _ModelRequest):
-            self._count_request(request)
-        elif stop := lenient.convert(meta.get("_tessera/limit"), _OpencodeLimit):
-            self.limit = LimitSignal(stop.resets_at, stop.message[:MESSAGE_CHARS_MAX])
-            self.has_stopped_at_limit = True
-        elif state := lenient.convert(meta.get("_claude/rateLimit"), _ClaudeLimit):
+        if self._read_report(meta):
+            return
+        if state := lenient.convert(meta.get("_claude/rateLimit"), _ClaudeLimit):
             is_reached = state.status == "rejected" and not state.is_using_overage
             self.limit = LimitSignal(state.resets_at) if is_reached else None
         elif not self._reports_requests:
             self._step_tokens = update.used
             if update.cost is not None and update.cost.currency == "USD":
                 self._count_cost(lenient.convert(update.cost.amount, _Amount))
+
+    def _read_log(self) -> None:
+        if self.plugin_log is None:
+            return
+        with self.plugin_log.open("rb") as log:
+            log.seek(self._log_bytes_read)
+            lines, end, _ = log.read().rpartition(b"\n")
+        self._log_bytes_read += len(lines + end)
+        for report in re.findall(rb'\{"_tessera/.*', lines):
+            with suppress(ValueError):
+                self._read_report(json.loads(report))
+
+    def _read_report(self, meta: dict[str, Any]) -> bool:
+        """Apply a report of Tessera's opencode plugin. Return False if `meta` is not one."""
+        if request := lenient.convert(meta.get("_tessera/request"), _ModelRequest):
+            self._count_request(request)
+        elif stop := lenient.convert(meta.get("_tessera/limit"), _OpencodeLimit):
+            self.limit = LimitSignal(stop.resets_at, stop.message[:MESSAGE_CHARS_MAX])
+            self.has_stopped_at_limit = True
+        return bool(request or stop)
 
     def _count_request(self, request: _ModelRequest) -> None:
         self._reports_requests = True

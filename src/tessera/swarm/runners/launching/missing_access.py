@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from tessera.agent_programs import PROGRAMS, claude
+from tessera.agent_programs import PROGRAMS, claude, opencode
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.processes import program_settings
 from tessera.swarm.sandbox import variables
@@ -31,6 +31,12 @@ def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
         return
     if sys.platform == "darwin" and _needs_keychain(swarm, {**environ, **swarm.workspace.env}):
         yield claude.KEYCHAIN_ADVICE
+    logins = opencode.stored_logins(environ) if opencode.OPENCODE.name in _executables(swarm) else {}
+    if hidden := ", ".join(name for name, login in logins.items() if login["type"] != "key"):
+        yield (
+            f"in the sandbox, opencode 2 cannot use your login to {hidden}. Give it an API key with"
+            f" `opencode auth login`, or set `enabled = false` under [sandbox] in {FILE}"
+        )
     names, paths = _cloud_credentials(swarm, {**environ, **swarm.workspace.env})
     names += _PROXIES if sandbox.network == "open" else ()  # otherwise Tessera's own proxy connects
     visible = {*variables.inherited(environ, sandbox.env), *swarm.workspace.env}
@@ -50,11 +56,15 @@ def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
         )
 
 
-def _needs_keychain(swarm: Swarm, environ: Mapping[str, str]) -> bool:
-    """Return True if the swarm may run Claude Code, which has no login that a sandbox can get."""
+def _executables(swarm: Swarm) -> set[str]:
     blocks = list(filter(None, (*swarm.agents, swarm.review.agent)))
     commands = [block.runs for block in blocks] + [one.program for block in blocks for one in block.fallback]
-    if all(Path(command.split()[0]).name != claude.CLAUDE.name for command in commands if command):
+    return {Path(command.split()[0]).name for command in commands if command}
+
+
+def _needs_keychain(swarm: Swarm, environ: Mapping[str, str]) -> bool:
+    """Return True if the swarm may run Claude Code, which has no login that a sandbox can get."""
+    if claude.CLAUDE.name not in _executables(swarm):
         return False
     settings = program_settings.read(claude.CLAUDE, environ)
     return claude.needs_keychain(settings, program_settings.variables(claude.CLAUDE, settings, environ))

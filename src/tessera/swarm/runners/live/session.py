@@ -11,6 +11,7 @@ from contextlib import ExitStack, closing
 from typing import Final
 
 from tessera import agent_programs
+from tessera.agent_programs import opencode
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
@@ -52,6 +53,11 @@ def check(program: str, sandbox: Sandbox | None = None) -> None:
     for needed in (program, "tmux"):
         if shutil.which(needed) is None:
             raise InvalidRequest(f"{needed} is not installed, or not in the PATH: a live session needs it")
+    if program == opencode.OPENCODE.name and opencode.is_version_2():
+        raise InvalidRequest(
+            "live (interactive) sessions do not support opencode 2: remove `live = true` from swarm.toml, or"
+            " install version 1 with `npm install -g opencode-ai`"
+        )
     if sandbox is not None and not sandbox.backend.isolates_sockets():
         raise InvalidRequest(
             f"live (interactive) sessions cannot run in the {sandbox.backend.name} sandbox on this machine,"
