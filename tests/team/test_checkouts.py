@@ -126,7 +126,20 @@ def test_the_edits_of_a_killed_agent_are_named(coarse, cluster, store, machine, 
     assert (checkout["what"], checkout["uncommitted"]) == ("tried this task", ["tax.py"])
 
 
-def test_a_sender_and_an_author_on_another_machine_are_named(store, machine, main):
+def test_an_earlier_attempts_checkout_is_not_given_as_the_authors(cluster, store, machine, main, worktree):
+    lead = start(machine, main)
+    agent = start(machine, worktree)
+    delegate(lead)
+    claim(agent)
+    agent.call("submit", **agent.lease, ok=False, error="No.")
+    cluster.sleep(120)
+    lease = store.claim("q", "script")
+    store.submit(lease.task_id, lease.fencing_token, "Done.", "key")
+
+    assert "checkout" not in lead.call("status")
+
+
+def test_a_sender_on_another_machine_is_named(store, machine, main):
     store.announce_agent(
         name="far.api-claude-1",
         queues=["q"],

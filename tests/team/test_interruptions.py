@@ -88,11 +88,53 @@ def test_an_agent_that_the_user_has_told_to_continue_is_woken_as_usual(cluster, 
     agent = interrupted(cluster, machine, reads)
     machine.start(works())
     agent.chat("I will delegate a part.")
-    delegate(agent)
+    delegate(agent, part_of="t")
     cluster.sleep(120)
 
     assert "> done" in agent.reports[0]
     assert store.questions(open=True).questions == []
+
+
+def test_other_work_can_be_delegated_while_the_task_waits(cluster, store, machine):
+    agent = interrupted(cluster, machine, reads)
+    machine.start(works())
+    agent.chat("I will ask about something else.")
+    delegate(agent)
+    cluster.sleep(900)
+
+    assert ["> done" in report for report in agent.reports] == [True]
+    assert (store.task("t").state, len(store.questions(open=True).questions)) == ("leased", 1)
+
+
+def test_a_correction_holds_the_task_without_waking_the_sender(cluster, store, machine):
+    lead = machine.start(reads)
+    agent = machine.start(ignores)
+    agent.status = "busy"
+    task_id = delegate(lead)
+    agent.claim()
+    cluster.sleep(1)
+    agent.transcript.interrupt()
+    agent.transcript.prompt("No, wait.")
+    cluster.sleep(300)
+    assert lead.reports == []
+
+    agent.kill()
+    machine.start(works())
+    cluster.sleep(900)
+    store.reap()
+    cluster.sleep(900)
+    assert (store.task(task_id).wait_reason, len(lead.reports)) == ("input", 1)
+
+
+def test_the_answer_wakes_the_only_agent_for_a_task_that_it_has_lost(cluster, store, machine):
+    agent = interrupted(cluster, machine, works())
+    store.park("t", store.task("t").fencing_token, "Continue?")
+    cluster.sleep(600)
+    for question in store.questions(open=True).questions:
+        store.answer(question.question_id, "Continue.")
+    cluster.sleep(300)
+
+    assert store.results("t")[0].worker == agent.holder.name
 
 
 def test_the_sender_hears_of_it_once_and_cannot_decide(cluster, store, machine):

@@ -65,7 +65,9 @@ def test_three_tasks_take_three_calls_and_a_message(cluster, store, machine, mon
         ("I have checked it.\n\nRESULT {}: No bugs.\n- one\n- two\n", "No bugs.\n- one\n- two"),
         ("**RESULT {}:** No bugs.", "No bugs."),
         ("RESULT {}:\n**None** found.", "**None** found."),
-        ("RESULT {}:`rate` is wrong.", "`rate` is wrong."),
+        ("RESULT {}: See:\n```\nx = 1\n```", "See:\n```\nx = 1\n```"),
+        ("`RESULT {}:` will follow.", None),
+        ("Shall I write this?\n```\nRESULT {}: SUMMARY\n```", None),
         ("Lunch is at noon.", None),
         ("RESULT: No bugs.", None),
         ("RESULT another: No bugs.", None),
@@ -77,6 +79,18 @@ def test_only_a_message_with_the_tasks_mark_is_a_result(cluster, store, worker, 
     say(cluster, worker, message.format(worker.task_id))
 
     assert [each.output for each in store.results(worker.task_id)] == ([output] if output else [])
+
+
+def test_one_message_can_have_the_results_of_two_tasks(cluster, store, machine, worker):
+    second = delegate(machine.start(ignores), "Check cart.py")
+    worker.call("next_task")
+    cluster.sleep(1)
+    say(cluster, worker, f"RESULT {worker.task_id}: 19\nRESULT other: x\nRESULT {second}: 7")
+
+    assert [store.results(each)[0].output for each in (worker.task_id, second)] == [
+        "19\nRESULT other: x",
+        "7",
+    ]
 
 
 def test_a_message_from_before_the_claim_is_no_result(cluster, store, worker):
@@ -115,6 +129,7 @@ def test_a_json_task_is_submitted_with_a_call_and_a_failed_call_claims_nothing(s
 
     assert agent.call("next_task", task_id="t", fencing_token=9, output=1)["code"] == "stale_lease"
     assert agent.call("next_task", output=1)["code"] == "invalid_request"
+    assert agent.call("next_task", **lease_in(text))["code"] == "invalid_request"
     assert store.task("later").attempts == 0
     text = agent.call("next_task", **lease_in(text), output={"rate": 19})
     assert store.results("t")[0].output == {"rate": 19}

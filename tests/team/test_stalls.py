@@ -48,10 +48,10 @@ def test_a_killed_agent_is_reported_within_seconds_and_can_resume(cluster, store
     assert outcome(store, agent.task_id) == ("done", 1, 0)
 
 
-def test_each_dialog_that_stays_open_wakes_the_lead_once(cluster, machine):
+def test_each_dialog_wakes_the_lead_once_if_it_stays_open_long_enough(cluster, machine):
     lead = machine.start(reads)
     agent = working_for(lead, machine)
-    for seconds in (15, 100, 100):
+    for seconds in (15, 60, 60, 150):
         agent.status = "blocked"
         cluster.sleep(seconds)
         shown = needs_attention(machine)
@@ -106,7 +106,7 @@ def test_a_pause_for_a_task_in_words_stops_only_that_program(coarse, cluster, st
     sibling = machine.start(works(), program="codex")
     agent.call("release", **agent.lease, pause_seconds=HOUR)
     agent.status = "idle"
-    machine.start(works(), program="claude")
+    other = machine.start(works(), program="claude")
     for_anyone = delegate(lead, "Check cart.py")
     cluster.sleep(600)
 
@@ -116,6 +116,15 @@ def test_a_pause_for_a_task_in_words_stops_only_that_program(coarse, cluster, st
     assert "tessera limits pause q 0 --resource program:codex" in needs_attention(machine)
     store.enqueue(queue="q", kind="task", **text_tasks.fields("For a script"))
     assert store.claim("q", "script")
+    other.kill()
+    agent.status = "busy"
+    enqueue(store)
+    cluster.sleep(120)
+    assert store.task("t").state == "done"
+    store.enqueue(queue="q", kind="lint", brief={}, task_id="lint")
+    lease = agent.claim()
+    assert lease["task_id"] == "lint"
+    agent.call("submit", **lease, output="done")
 
     store.pause_starts("q", 0, resource="program:codex")
     cluster.sleep(HOUR / 4)

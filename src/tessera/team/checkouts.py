@@ -1,7 +1,7 @@
 """Record in which checkout each agent works on a task, and describe it to those who work elsewhere.
 
-A worker's checkout is an entry in the task's transcript. A sender holds no lease with which it could write
-one, so its directory is in a file on its own machine. Other machines get it from the list of agents.
+A result's checkout is an entry in the task's transcript, which every machine can read. Those of a sender
+and of an unfinished attempt are in a file, because only agents on the same machine can reach their edits.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import subprocess
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -33,6 +33,7 @@ _STATUS: Final = (
     *("--porcelain=v2", "--branch", "--no-renames", "--ignore-submodules=all", "-z"),
 )
 _FIELDS_BEFORE_PATH: Final = {"1": 8, "u": 10, "?": 1}
+Role = Literal["sent", "tried"]
 
 
 class Checkout(Struct, frozen=True, omit_defaults=True):
@@ -60,28 +61,32 @@ class Checkouts:
         """Describe the agent's own checkout, or return None if it works outside a repository."""
         return self._repository and self._current(Checkout(name, self._machine, self._root))
 
-    def note_sender(self, task_id: str, name: str) -> None:
-        """Record that the agent has delegated a task."""
+    def note(self, task_id: str, name: str, role: Role) -> None:
+        """Record that the agent has sent or claimed a task."""
+        others = [each for each in self._noted(task_id, role) if each.directory != self._root]
         with suppress(OSError):
-            lease_tokens.write(self._file(task_id), Checkout(name, self._machine, self._root))
+            lease_tokens.write(
+                self._file(task_id, role), [*others, Checkout(name, self._machine, self._root)]
+            )
 
     def for_claim(self, store: Tessera, task: TaskView, earlier: list[str]) -> str:
         """Describe where a task's sender, its earlier attempts and the `earlier` tasks were, if elsewhere."""
-        found = [("sent this task", each) for each in self._of_sender(task)]
-        for task_id in filter(None, [task.requeued_from, task.task_id if task.attempts > 1 else None]):
-            found += [("tried this task", self._current(each)) for each in self._of_workers(store, task_id)]
-        for task_id in earlier:
-            found += [(f"did {task_id}", each) for each in self._of_workers(store, task_id)[-1:]]
+        task_ids = [task.task_id, *filter(None, [task.requeued_from])]
+        senders = [each for task_id in task_ids for each in self._noted(task_id, "sent")][-1:]
+        found = [
+            ("sent this task", self._if_elsewhere(each)) for each in senders or self._remote_senders(task)
+        ]
+        found += [each for task_id in task_ids for each in self._attempts(task_id)]
+        found += [(f"did {task_id}", each) for task_id in earlier for each in _authors(store, task_id)]
         return self._described(found)
 
     def of_result(self, store: Tessera, task_id: str) -> str:
         """Describe where a finished task's author was when it submitted, if elsewhere."""
-        return self._described([("did this task", each) for each in self._of_workers(store, task_id)[-1:]])
+        return self._described([("did this task", each) for each in _authors(store, task_id)])
 
-    def of_unfinished(self, store: Tessera, task_id: str) -> str:
+    def of_unfinished(self, task_id: str) -> str:
         """Describe where a task's attempts may have left edits, if elsewhere."""
-        workers = self._of_workers(store, task_id)
-        return self._described([("tried this task", self._current(each)) for each in workers])
+        return self._described(self._attempts(task_id))
 
     def _described(self, found: list[tuple[str, Checkout]]) -> str:
         own = self._machine, self._root
@@ -94,37 +99,47 @@ class Checkouts:
             del fields["machine"]
         return {name: untrusted.excerpt(value) for name, value in fields.items()}
 
-    def _of_sender(self, task: TaskView) -> list[Checkout]:
-        sender = sender_of(task.labels)
-        if sender is None:
-            return []
-        for task_id in filter(None, [task.task_id, task.requeued_from]):
-            with suppress(OSError, msgspec.MsgspecError):
-                return [self._current(msgspec.json.decode(self._file(task_id).read_bytes(), type=Checkout))]
-        remote = (each for each in self._roster.agents().known if each.machine != self._machine)
-        return [Checkout(sender, each.machine, each.directory) for each in remote if each.name == sender]
+    def _attempts(self, task_id: str) -> list[tuple[str, Checkout]]:
+        return [("tried this task", self._if_elsewhere(each)) for each in self._noted(task_id, "tried")]
 
-    def _of_workers(self, store: Tessera, task_id: str) -> list[Checkout]:
-        """Return the last record of each checkout in which a task has run, oldest first."""
-        found: dict[tuple[str, str], Checkout] = {}
-        with suppress(*UNREADABLE, msgspec.MsgspecError):
-            for entry in store.transcript(task_id).entries:
-                if (entry.kind, entry.label) == ("notice", LABEL):
-                    checkout = msgspec.json.decode(entry.text, type=Checkout)
-                    found.pop((checkout.machine, checkout.directory), None)
-                    found[checkout.machine, checkout.directory] = checkout
-        return list(found.values())
+    def _noted(self, task_id: str, role: Role) -> list[Checkout]:
+        with suppress(OSError, msgspec.MsgspecError):
+            return msgspec.json.decode(self._file(task_id, role).read_bytes(), type=list[Checkout])
+        return []
+
+    def _remote_senders(self, task: TaskView) -> list[Checkout]:
+        sender = sender_of(task.labels)
+        named = (each for each in self._roster.agents().known if each.name == sender) if sender else ()
+        return [
+            Checkout(each.name, each.machine, each.directory)
+            for each in named
+            if each.machine != self._machine
+        ]
+
+    def _if_elsewhere(self, checkout: Checkout) -> Checkout:
+        return checkout if checkout.directory == self._root else self._current(checkout)
 
     def _current(self, checkout: Checkout) -> Checkout:
-        """Update a record, if it names a checkout of the agent's own repository."""
+        """Add git's status to a record, if it names a checkout of the agent's own repository."""
         other = repository_of(Path(checkout.directory)) if checkout.machine == self._machine else None
         if other and self._repository and other.state == self._repository.state:
             with suppress(OSError, subprocess.SubprocessError):
                 return _with_status(checkout)
         return checkout
 
-    def _file(self, task_id: str) -> Path:
-        return self._files / f"{origin_of(task_id)}.sender"
+    def _file(self, task_id: str, role: Role) -> Path:
+        return self._files / f"{origin_of(task_id)}.{role}"
+
+
+def _authors(store: Tessera, task_id: str) -> list[Checkout]:
+    """Return the checkout from which a task's last attempt has submitted, if it has recorded that."""
+    with suppress(*UNREADABLE, msgspec.MsgspecError):
+        own = [
+            each for each in store.transcript(task_id).entries if (each.kind, each.label) == ("notice", LABEL)
+        ]
+        if own and own[-1].attempt == store.task(task_id).attempts:
+            return [msgspec.json.decode(own[-1].text, type=Checkout)]
+    return []
 
 
 def _with_status(checkout: Checkout) -> Checkout:

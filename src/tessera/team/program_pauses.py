@@ -1,19 +1,28 @@
-"""Pause one agent program in a queue, because the others have accounts of their own.
+"""Keep one agent program from a queue's tasks of the kind that all tasks in words share.
 
-The pause is that of a resource which no task uses. The store keeps and lists it, and joined agents obey it.
+Other programs have accounts of their own. The pause is that of a resource which no task uses.
+The store keeps and lists it, and joined agents obey it.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from tessera.core.errors import TesseraError
+from tessera.core.text_tasks import DEFAULT_KIND
 from tessera.library import Tessera
 from tessera.models import InUse
 
 _PREFIX: Final = "program:"
 _PROGRAMS_MAX: Final = 20
+
+
+class Pause(NamedTuple):
+    """When a program's pause ends, and the kinds of the waiting tasks that it can take meanwhile."""
+
+    until: str
+    other_kinds: list[str]
 
 
 def resource_for(store: Tessera, queue: str, program: str) -> str | None:
@@ -22,10 +31,14 @@ def resource_for(store: Tessera, queue: str, program: str) -> str | None:
     return None if has_resources else _PREFIX + program
 
 
-def until(store: Tessera, queue: str, program: str) -> str | None:
-    """Return when a program's pause ends, or None if it is not paused."""
+def of_program(store: Tessera, queue: str, program: str) -> Pause | None:
+    """Return a program's pause, or None if it is not paused."""
     used = _used(store, queue, after=_PREFIX, limit=_PROGRAMS_MAX)
-    return next((each.paused_until for each in used if each.resource == _PREFIX + program), None)
+    until = next((each.paused_until for each in used if each.resource == _PREFIX + program), None)
+    if until is None:
+        return None
+    upcoming = store.backlog(queue, outlook=True).upcoming or {}
+    return Pause(until, [kind for kind in upcoming if kind != DEFAULT_KIND])
 
 
 def _used(store: Tessera, queue: str, *, after: str | None = None, limit: int) -> list[InUse]:

@@ -26,6 +26,7 @@ TASKS_CONSIDERED_MAX: Final = 20  # by a session that may pass over some
 YIELD_SECONDS: Final = 30  # for which a lead leaves a task to the workers
 TEAM_YIELD_SECONDS: Final = 600  # after `tessera team`. It is finite, because a worker may wait for that task
 _INTERRUPTED: Final = Problem("was interrupted, and leaves the queued tasks until the user prompts it")
+Find = Callable[[int, list[str] | None], list[ClaimableTask]]  # given a limit, and any kinds
 
 
 class Situation(NamedTuple):
@@ -56,17 +57,21 @@ class TaskChoice:
         self._known: dict[ClaimableTask, tuple[TaskView, int]] = {}  # with the time at which each was found
         self.problem: Problem | None = None
 
-    def among(self, found: list[ClaimableTask], situation: Situation) -> list[ClaimableTask]:
-        """Return the tasks that are worth a wake."""
+    def among(self, find: Find, limit: int, situation: Situation) -> list[ClaimableTask]:
+        """Return up to `limit` claimable tasks that are worth a wake."""
         self.problem = None
+        considered = max(limit, TASKS_CONSIDERED_MAX) if situation.is_selective else limit
+        found = find(considered, None)
+        if found and (pause := program_pauses.of_program(self._store, found[0].queue, situation.own.program)):
+            self.problem = Problem(
+                f"is paused until {moment(pause.until)}, as its program has reached a limit"
+            )
+            found = find(considered, pause.other_kinds) if pause.other_kinds else []
         self._known = {task: known for task, known in self._known.items() if task in found}
-        if found and (until := program_pauses.until(self._store, found[0].queue, situation.own.program)):
-            self.problem = Problem(f"is paused until {moment(until)}, as its program has reached a limit")
-            return []
-        agents = cache(self._agents)
-        return [
-            each for each in found if not (situation.is_selective and self._skips(each, situation, agents))
-        ]
+        if situation.is_selective:
+            agents = cache(self._agents)
+            found = [each for each in found if not self._skips(each, situation, agents)]
+        return found[:limit]
 
     def _skips(self, found: ClaimableTask, situation: Situation, agents: Callable[[], AgentList]) -> bool:
         now_us = self._runtime.elapsed_us()
@@ -77,7 +82,8 @@ class TaskChoice:
             return False
         task, found_us = self._known[found]
         turn = situation.turn
-        if turn.stop == "interrupted" and instant_us(task.created_at) <= turn.interrupted_us:
+        claimable_us = instant_us(max(task.updated_at, task.not_before or ""))
+        if turn.stop == "interrupted" and claimable_us <= turn.interrupted_us:
             self.problem = _INTERRUPTED
             return True
         seconds = TEAM_YIELD_SECONDS if situation.is_team else YIELD_SECONDS

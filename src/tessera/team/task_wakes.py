@@ -17,7 +17,7 @@ from tessera.features.triage import agent_list
 from tessera.library import Tessera
 from tessera.team.leases.declines import NOTE_PREFIX
 from tessera.team.sessions.conversation import Host
-from tessera.team.task_choice import TASKS_CONSIDERED_MAX, Situation, TaskChoice
+from tessera.team.task_choice import Situation, TaskChoice
 from tessera.wake.reporting.presence import Member, Problem
 
 JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit
@@ -69,13 +69,12 @@ class _SessionWork(ReadyWork):
             self._wakes.read()
 
     def _claimable(self, limit: int) -> list[ClaimableTask]:
-        considered = max(limit, TASKS_CONSIDERED_MAX) if self.situation.is_selective else limit
-        return self.choice.among(self._own_claimable(considered), self.situation)[:limit]
+        return self.choice.among(self._own_claimable, limit, self.situation)
 
-    def _own_claimable(self, limit: int) -> list[ClaimableTask]:
+    def _own_claimable(self, limit: int, kinds: list[str] | None) -> list[ClaimableTask]:
         own = addresses(self.situation.own)
         try:
-            return self._store.claimable(self._rule.queue, limit=limit, addresses=own)
+            return self._store.claimable(self._rule.queue, kinds, limit=limit, addresses=own)
         except InvalidRequest as error:
             if not lacks_addresses(error):
                 raise

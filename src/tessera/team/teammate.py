@@ -127,23 +127,29 @@ class Teammate:
 
     async def _send(self, tool: Declaration, request: delegation_tools.Request) -> str:
         await self._follow_leases()
+        held = None
         if isinstance(request, delegation_tools.Delegate):
-            await self._prepare_delegation()
+            held = await self._held_for(request)
         if isinstance(request, delegation_tools.Status) and request.seconds:
             await self._poll()
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._until_needed(), request.seconds)
         async with self._sending:
-            return await asyncio.to_thread(self._sender.run, tool, request, self._held())
+            return await asyncio.to_thread(
+                self._sender.run, tool, request, self._held() if held is None else held
+            )
 
-    async def _prepare_delegation(self) -> None:
+    async def _held_for(self, request: delegation_tools.Delegate) -> Held:
+        """Return the tasks of which a new one may be a part. An interrupted one must be named."""
         if self._leases.lost:
             _, loss = self._leases.lost.popitem()
             raise InvalidState(
                 f"nothing was delegated. {loss.text}", next="Call again if this is for other work."
             )
-        for kept in list(self._agent.leases.values()):
+        if kept := self._agent.leases.get(request.part_of or ""):
             await kept.interruptions.end(kept.conversation)
+        stopped = await self._interrupted()
+        return {task_id: lease for task_id, lease in self._held().items() if task_id not in stopped}
 
     async def _until_needed(self) -> None:
         while self._sender.waiters(self._held()) and not await self._notices():
@@ -179,16 +185,22 @@ class Teammate:
             self._known.add(kept)
 
     async def _announce(self) -> None:
-        current = []
-        if self._session.is_present and not await self._is_stopped():
-            warnings = await asyncio.to_thread(self._neighbours.notices)
-            current = [*await self._notices(), *self._next_tasks.refusals, *warnings]
+        current = await self._prompts() if self._session.is_present else []
         await asyncio.to_thread(self._announcer.announce, current)
 
-    async def _is_stopped(self) -> bool:
-        """Return True if the user has interrupted a task, which any prompt could make the agent continue."""
-        leases = list(self._agent.leases.values())
-        return any([await kept.interruptions.observe(kept.conversation) for kept in leases])
+    async def _prompts(self) -> list[Notice]:
+        """Return the news to prompt for. None of it may make the agent continue an interrupted task."""
+        if not await self._interrupted():
+            warnings = await asyncio.to_thread(self._neighbours.notices)
+            return [*await self._notices(), *self._next_tasks.refusals, *warnings]
+        turn = await asyncio.to_thread(self._session.last_turn, self._session.conversation())
+        is_unrelated = turn.stop != "interrupted" and not self._sender.has_parts(self._held())
+        notice = self._sender.reporter.notice(self._held())
+        return [notice] if notice and is_unrelated else []
+
+    async def _interrupted(self) -> list[str]:
+        leases = list(self._agent.leases.items())
+        return [task_id for task_id, kept in leases if await kept.interruptions.observe(kept.conversation)]
 
     async def _notices(self, *, without: str = "") -> list[Notice]:
         """Return the agent's news, except what the result of the tool `without` already says."""

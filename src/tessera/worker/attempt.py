@@ -104,7 +104,7 @@ class Attempt:
         try:
             if seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
                 self._lose()  # the claim's response was read too late
-            if held.lease.labels and checks_needs and _may_be_held_back(held.lease):
+            if held.lease.labels and _may_be_held_back(held.lease, checks_needs):
                 await self._check_needs()
             if held.lease.children and children.may_lack_outputs(held.lease) and not self._ended.done():
                 await self._load_child_outputs()
@@ -443,9 +443,11 @@ class Attempt:
         return Report(self.held.lease, word, seconds, why, receipt, result_lost, output)
 
 
-def _may_be_held_back(lease: Lease) -> bool:
+def _may_be_held_back(lease: Lease, checks_needs: bool) -> bool:
     """Return True if a task needs others, or is in words and may have been interrupted in a terminal."""
-    return bool(needs.count(lease.labels)) or (lease.attempts > 1 and text_tasks.is_text(lease.labels))
+    if needs.count(lease.labels):
+        return checks_needs
+    return lease.attempts > 1 and text_tasks.is_text(lease.labels)
 
 
 def _describe(release: Release) -> str:

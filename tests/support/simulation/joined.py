@@ -210,7 +210,7 @@ class Program(Agent, own_agent.Agent):
     def activity(self, conversation):
         return "ended" if conversation != self._conversation and self.status == "idle" else self.status
 
-    def last_turn(self, conversation):
+    def last_turn(self, conversation, runtime):
         return self._machine.transcripts[conversation].turns.last()
 
     def _serve(self):

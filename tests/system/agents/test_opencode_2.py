@@ -11,6 +11,7 @@ import psutil
 import pytest
 
 import tessera
+from tessera.core.runtime import real_runtime
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.team.sessions.programs.opencode import Opencode
 from tests.system.agents.leads import WAKE, Team
@@ -232,16 +233,20 @@ def test_a_conversation_records_why_it_has_stopped(version: int, monkeypatch: py
         terminal = team.terminal
         agent = Opencode(psutil.Process(terminal.started()[0].pid))
 
+        def stop() -> str | None:
+            turn = agent.last_turn(conversation, real_runtime())
+            return "planning" if turn.is_planning else None if turn.stop == "unknown" else turn.stop
+
         def becomes(expected: str | None, prompt: str) -> None:
             terminal.wait(lambda: model.times_seen(prompt), prompt)
             terminal.wait(lambda: agent.activity(conversation) == "idle", "the end of the turn")
-            terminal.wait(lambda: agent.stop(conversation) == expected, str(expected))
+            terminal.wait(lambda: stop() == expected, str(expected))
 
         model.script = long_turn(end)
         terminal.enter("Think.")
         conversation = terminal.wait(lambda: agent.sessions() and agent.conversation(""), "a conversation")
         terminal.wait(lambda: model.times_seen("Think."), "the request")
-        assert agent.stop(conversation) is None
+        assert stop() is None
         terminal.press("Escape")
         terminal.until("again to interrupt")
         terminal.press("Escape")

@@ -14,6 +14,7 @@ from tessera.core.limits import (
 )
 from tessera.core.models import NULL, raw
 from tessera.core.operations.paging import page_of
+from tessera.core.purposes import INTERRUPTED_AT
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
 from tessera.core.text import text_sizes
@@ -116,7 +117,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
             return question
         closed_as = "withdrawn" if question.withdrawn_at else "answered"
         raise InvalidState(f"the question was already {closed_as} at {question.answered_at}")
-    grants.may_answer(caller, row.key_id)
+    ends_own_hold = withdraws and INTERRUPTED_AT in question.subject  # the user has prompted the agent
+    grants.may_answer(caller, None if ends_own_hold else row.key_id)
     if question.awaited is False:
         cause = "its deadline has passed" if question.timed_out else "the task no longer waits for it"
         raise InvalidState(f"the question cannot be answered: {cause}")

@@ -61,7 +61,9 @@ class StoreTools:
             return result
         notes = await self._briefing(claims[0], msgspec.json.encode(result.structured))
         if name == "claim":
-            await self._record_checkout(claims[0].task_id, claims[0].fencing_token)
+            await asyncio.to_thread(
+                self._session.checkouts.note, claims[0].task_id, self._session.name, "tried"
+            )
             return notices.attach(name, result, notes)
         self._to_read.pop(claims[0].task_id, None)
         return self._offer(claims[0].task_id, result, notes) if notes else result

@@ -47,7 +47,7 @@ def stall_of(task_id: str) -> str:
 
 
 def _stall(task: SentTask) -> str:
-    is_held = task.state == "leased" and task.queue not in TEAM_QUEUES
+    is_held = task.state != "ready" and task.queue not in TEAM_QUEUES
     return "an agent has stopped working on one" if is_held else "no agent takes one"
 
 

@@ -138,8 +138,12 @@ class Reports:
         if change:
             lines += change_reports.of_earlier_commits(store, chain)
         if not is_started(chain.tasks[0]):
-            describe = self._checkouts.of_result if state == "done" else self._checkouts.of_unfinished
-            lines += filter(None, [describe(store, chain.tasks[-1].task_id)])
+            last_id = chain.tasks[-1].task_id
+            checkouts = self._checkouts
+            place = (
+                checkouts.of_result(store, last_id) if state == "done" else checkouts.of_unfinished(last_id)
+            )
+            lines += filter(None, [place])
         else:
             used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
             amounts = (used.dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")

@@ -36,7 +36,7 @@ _CANCELLED: Final = (
 
 
 class Sender:
-    """One agent's delegated tasks. Only one method may run at a time, and all but `waiters` block."""
+    """One agent's delegated tasks. Only one method may run at a time, and most of them block."""
 
     def __init__(self, session: JoinedSession, directory: Path, runtime: Runtime) -> None:
         self._session = session
@@ -50,6 +50,10 @@ class Sender:
         """Return the ids of the held tasks that wait for delegated ones. None is the conversation."""
         unfinished = [task for task in self._list.tasks.values() if task.state not in ENDED_STATES]
         return set(attention.by_waiter(unfinished, held))
+
+    def has_parts(self, held: Held) -> bool:
+        """Return True if an unfinished or unread task was delegated for a held one."""
+        return any(attention.by_waiter(list(self._list.tasks.values()), held))
 
     def run(self, tool: Declaration, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
@@ -117,7 +121,7 @@ class Sender:
         else:
             new_tasks.require_room(session.store(), origin, is_task=waiter is not None)
             if not call:
-                session.checkouts.note_sender(task_id, session.name)
+                session.checkouts.note(task_id, session.name, "sent")
             session.store().enqueue(task_id=task_id, **fields)
             self.reporter.refresh()
             lines = [f"Delegated as {task_id}.", *remarks]
@@ -210,7 +214,7 @@ class Sender:
         task_id = self._unfinished(request.task_id).task_id
         Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
         self._list.mark_read([task_id])
-        edits = self._session.checkouts.of_unfinished(self._session.store(), task_id)
+        edits = self._session.checkouts.of_unfinished(task_id)
         return "\n".join(filter(None, [_CANCELLED, edits]))
 
     def _own(self, task_id: str) -> TaskView:

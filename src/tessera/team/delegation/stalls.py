@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection
 from functools import cache
 from pathlib import Path
@@ -26,6 +27,7 @@ from tessera.team.set_up_record import missing_tools
 VIEW_SECONDS: Final = 3  # for which the agents and pauses are not read again
 EXITED_SECONDS: Final = 8  # in which a conversation may move to another process
 TROUBLE_SECONDS: Final = 30  # in which a user who is present answers a dialog
+REPEAT_FACTOR: Final = 4  # by which a cause must last longer each time, as each report costs model requests
 _DIGITS: Final = re.compile(r"\d")
 _EXITED: Final = (
     "That agent has exited. The task is retried when its lease expires, unless the user resumes it."
@@ -51,6 +53,7 @@ class Stalls:
         self._session = session
         self._causes: dict[str, str] = {}  # by task: its last obstacle, or else its queue and any trouble
         self._since_us: dict[str, int] = {}  # by task: when its cause was first seen
+        self._reports = Counter[tuple[str, str]]()  # by task and cause
         self._now_us = 0  # of the last `refresh`
         self._view_key: object = None
         self._is_interruption = cache(lambda asked: INTERRUPTED_AT in session.store().question(asked).subject)
@@ -104,14 +107,17 @@ class Stalls:
         cause = (
             self._obstacle(task) if is_started(task) else task.queue + _DIGITS.sub("", self._trouble(task))
         )
-        if cause and cause != self._causes.get(task.task_id, cause):
-            seen.discard(stall)
+        if task.question_id and self._is_interruption(task.question_id):
+            cause = task.question_id
+            seen.add(task.question_id)  # the user may only be correcting the agent
+        before = self._causes.get(task.task_id, cause)
+        if cause and cause != before and stall in seen:
+            seen.remove(stall)
+            self._reports[task.task_id, before] += 1
         if cause != self._causes.get(task.task_id):
             self._since_us[task.task_id] = self._now_us
         if cause or task.state == "leased":
             self._causes[task.task_id] = cause
-        if task.question_id and self._is_interruption(task.question_id):  # its question reports it
-            seen.add(stall)
 
     def _obstacle(self, task: SentTask) -> str:
         starter = self._session.starter
@@ -147,7 +153,9 @@ class Stalls:
         if is_started(task):
             return bool(self._obstacle(task))
         if task.question_id and self._is_interruption(task.question_id):
-            return True
+            return not any(
+                each.name == task.worker and each.state == "busy" for each in self._agents().running
+            )
         is_late = attention.is_late(task, self._now_us)
         if _is_landing(task):
             return is_late and not (task.question_id or self._session.store().backlog(task.queue).leased)
@@ -156,6 +164,7 @@ class Stalls:
         takers = self._agents().takers(*_route(task))
         if trouble := self._trouble(task):
             seconds = EXITED_SECONDS if trouble == _EXITED else TROUBLE_SECONDS
+            seconds *= REPEAT_FACTOR ** self._reports[task.task_id, self._causes.get(task.task_id, "")]
             has_lasted = self._now_us - self._since_us.get(task.task_id, self._now_us) >= seconds * SECOND_US
             return has_lasted and (task.state == "leased" or is_late or bool(takers))
         if is_late and not takers:  # a worker runs, but its kinds and effects are unknown

@@ -174,7 +174,11 @@ class AgentSession:
 
 def _with_own_pause(session: JoinedSession, lease: Lease, arguments: dict[str, Any]) -> dict[str, Any]:
     """Confine a pause to the agent's program. It would otherwise cover the one kind of all tasks in words."""
-    if arguments.get("resource") or not text_tasks.is_text(lease.labels):
+    if (
+        arguments.get("resource")
+        or lease.kind != text_tasks.DEFAULT_KIND
+        or not text_tasks.is_text(lease.labels)
+    ):
         return arguments
     resource = program_pauses.resource_for(session.store(), lease.queue, session.member.program)
     return {**arguments, "resource": resource}

@@ -111,8 +111,9 @@ class Heartbeats:
     async def _step(self) -> bool:
         """Act on the agent's current activity. Return False if there is nothing more to do."""
         activity = await self._activity()
-        if activity in ("idle", "background", "ended"):
-            await self._check_news(may_wake=activity != "ended")
+        await self.interruptions.observe(self.conversation)
+        if activity in ("idle", "background", "ended") or self.interruptions.is_pending:
+            await self._check_news(may_wake=activity in ("idle", "background"))
         self._work = lease_policy.observed(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
         verdict = lease_policy.judge(self._work, activity, self._elapsed())
         turn = await asyncio.to_thread(self._holder.last_turn, self.conversation)
@@ -141,11 +142,11 @@ class Heartbeats:
         if self.news is None:
             return
         notice = await self.read_news(BETWEEN_TURNS)
-        if await self.interruptions.observe(self.conversation):
+        if self.interruptions.is_pending:
             self._holder.unfinished.add(self._task_id)
             await asyncio.to_thread(self.announcer.announce, [])
-            await self.interruptions.ask()
-            await self.read_news()
+            if await self.interruptions.ask():
+                await self.read_news()
             return
         if self._is_waiting:  # other tasks may wake it, or two agents could wait for each other
             self._holder.unfinished.discard(self._task_id)

@@ -62,20 +62,22 @@ class Interruptions:
             if each.answered_at:
                 self._decided_us = max(self._decided_us, at_us)
 
-    async def ask(self) -> None:
-        """Ask the user about a pending interruption, unless they have been asked."""
-        if self.is_pending and self._asked_us <= self._decided_us:
-            question = _QUESTION.format(worker=self._held.lease.worker)
-            meaning = {"purpose": "session", "subject": {INTERRUPTED_AT: str(self._last_us)}}
-            with suppress(InvalidRequest, InvalidState):  # the agent keeps its lease all the same
-                await self._held.run(internal("ask"), {"question": question, **meaning})
+    async def ask(self) -> bool:
+        """Ask the user about a pending interruption. Return False if they have already been asked."""
+        if self._asked_us > self._decided_us:
+            return False
+        question = _QUESTION.format(worker=self._held.lease.worker)
+        meaning = {"purpose": "session", "subject": {INTERRUPTED_AT: str(self._last_us)}}
+        with suppress(InvalidRequest, InvalidState):  # the agent keeps its lease all the same
+            await self._held.run(internal("ask"), {"question": question, **meaning})
+        return True
 
     async def end(self, conversation: str) -> None:
         """Note that the agent has continued, which only the user can have made it do."""
         if await self.observe(conversation):
             self._decided_us = max(self._last_us, self._asked_us)
             for question_id in self._open:
-                with suppress(TesseraError):  # the key that has asked may not be allowed to
+                with suppress(TesseraError):  # a service of version 0.7 refuses the key that has asked
                     request = {"question_id": question_id, "answer": None, "withdraw": True}
                     await self._execute(internal("answer"), request)
 

@@ -85,7 +85,7 @@ class JoinedSession(Conversation):
         self._led = set[str]()  # the conversations that have delegated tasks of their own
         state = host.presence.directory
         machine = machine_id.of_directory(state)
-        self.checkouts = Checkouts(team.directory, machine, state / "senders" / host.store_id, self.roster)
+        self.checkouts = Checkouts(team.directory, machine, state / "checkouts" / host.store_id, self.roster)
         unnamed = Member(
             "",
             host.store_id,
@@ -130,7 +130,7 @@ class JoinedSession(Conversation):
         return self._host.agent.records_messages and self._session is not None
 
     def last_turn(self, conversation: str) -> Turn:
-        return self._host.agent.last_turn(conversation)
+        return self._host.agent.last_turn(conversation, self._host.runtime)
 
     def members(self) -> list[Member]:
         """Return this machine's running sessions that have joined the store."""

@@ -30,21 +30,40 @@ def with_identity(tool: str, arguments: dict[str, Any], name: str, queues: list[
 
 async def execute(run: Execute, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
     """Run an operation with `run`, as the agent of `session`."""
-    if tool.row.name == "claim":
-        queues = arguments.get("queues") or [arguments["queue"]]
-        unpaused = await asyncio.to_thread(_unpaused, session, queues)
-        if not unpaused:
-            return Empty(PAUSED_RETRY_SECONDS)
-        arguments = arguments if unpaused == queues else {**arguments, "queues": unpaused}
-        try:
-            return await run(tool, {**arguments, "addresses": task_wakes.addresses(session.member)})
-        except InvalidRequest as error:
-            if not task_wakes.lacks_addresses(error):
-                raise
+    if tool.row.name != "claim":
+        return await run(tool, arguments)
+    requests = await asyncio.to_thread(_unpaused_claims, session, arguments)
+    response = Empty(PAUSED_RETRY_SECONDS)
+    if not requests:
+        await asyncio.sleep(arguments.get("wait_seconds") or 0)
+    for request in requests:
+        response = await _claim(run, session, tool, request)
+        if not isinstance(response, Empty):
+            break
+    return response
+
+
+async def _claim(run: Execute, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
+    try:
+        return await run(tool, {**arguments, "addresses": task_wakes.addresses(session.member)})
+    except InvalidRequest as error:
+        if not task_wakes.lacks_addresses(error):
+            raise
     return await run(tool, arguments)
 
 
-def _unpaused(session: JoinedSession, queues: list[str]) -> list[str]:
-    return [
-        each for each in queues if not program_pauses.until(session.store(), each, session.member.program)
-    ]
+def _unpaused_claims(session: JoinedSession, arguments: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return the claims that leave out what the agent's program is paused for. Usually that is nothing."""
+    queues = arguments.get("queues") or [arguments["queue"]]
+    pauses = {
+        each: program_pauses.of_program(session.store(), each, session.member.program) for each in queues
+    }
+    if not any(pauses.values()):
+        return [arguments]
+    requests = []
+    for queue, pause in pauses.items():
+        wanted = arguments.get("kinds")
+        kinds = [each for each in pause.other_kinds if each in (wanted or [each])] if pause else wanted
+        if kinds or not pause:
+            requests.append({**arguments, "queue": queue, "queues": None, "kinds": kinds})
+    return requests

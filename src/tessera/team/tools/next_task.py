@@ -16,7 +16,7 @@ import msgspec
 from msgspec import UNSET, UnsetType, structs
 
 from tessera.core import text_tasks
-from tessera.core.errors import TesseraError
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.models import KnownId, Model, Token
 from tessera.core.runtime import Runtime
 from tessera.mcp.protocol import Result
@@ -34,6 +34,9 @@ _CALL: Final = "Do this task, then call next_task with its task_id, fencing_toke
 _WRITE: Final = (
     'Do this task. No other is waiting, so submit it by ending your turn with "RESULT {task_id}:" at the '
     "start of a line, followed by the whole result. Call submit only to report a failure."
+)
+_MARK: Final = re.compile(
+    r"(?:#+ )?(?P<bold>\*\*)?RESULT (?P<task_id>[^\s*]+?)(?(bold)(?::\*\*|\*\*:)|:(?=\s|$))"
 )
 _REFUSED: Final = "Your message was not submitted as the result of the Tessera task {task_id}: {error}"
 
@@ -72,12 +75,17 @@ class NextTasks:
         self._call = call
         self._runtime = runtime
         self._watches: set[asyncio.Task[None]] = set()
+        self._marked_ids: set[str] = set()  # the tasks whose result may be a message
         self.refusals: list[Notice] = []
 
     async def call(self, request: NextTask) -> Result:
         """Submit the request's result, if it has one, and claim a task."""
         lines = []
         if arguments := msgspec.to_builtins(request):
+            if missing := [name for name in NextTask.__struct_fields__ if name not in arguments]:
+                raise InvalidRequest(
+                    f"{missing[0]}: it is required to submit", next="Pass all arguments, or none."
+                )
             receipt = await self._call("submit", arguments)
             if receipt.is_error:
                 return receipt
@@ -103,6 +111,7 @@ class NextTasks:
         may_write = self._session.records_messages and text_tasks.is_text(lease.labels)
         if not may_write or await asyncio.to_thread(self._has_more):
             return _CALL
+        self._marked_ids.add(lease.task_id)
         watch = asyncio.create_task(self._submit_messages(kept))
         self._watches = {each for each in self._watches if not each.done()} | {watch}
         return _WRITE.format(task_id=lease.task_id)
@@ -117,13 +126,14 @@ class NextTasks:
 
     async def _submit_messages(self, kept: Heartbeats) -> None:
         task_id = kept.held.lease.task_id
-        mark = re.compile(rf"^[#*` ]*RESULT {re.escape(task_id)}[*`]*:(?:\*\*|`(?=\s))?", re.MULTILINE)
         read_us = self._runtime.now_us()
         while self._agent.leases.get(task_id) is kept:
             turn = await asyncio.to_thread(self._session.last_turn, kept.conversation)
-            found = mark.search(turn.message) if turn.finished_us > read_us else None
+            output = (
+                _marked(turn.message, self._marked_ids).get(task_id) if turn.finished_us > read_us else ""
+            )
             read_us = max(read_us, turn.finished_us)
-            if found and (output := turn.message[found.end() :].strip()):
+            if output:
                 await self._submit(kept, output)
             await asyncio.sleep(WATCH_SECONDS)
 
@@ -134,6 +144,22 @@ class NextTasks:
         if receipt.is_error:
             text = _REFUSED.format(task_id=task_id, error=receipt.text)
             self.refusals = [Notice(f"refused {self._runtime.now_us()}", text, BETWEEN_TURNS)]
+
+
+def _marked(message: str, task_ids: set[str]) -> dict[str, str]:
+    """Return the text that follows each task's mark. A mark in a block of code is only quoted."""
+    parts: dict[str, str] = {}
+    task_id = ""
+    is_code = False
+    for line in message.splitlines(keepends=True):
+        is_code ^= line.lstrip().startswith(("```", "~~~"))
+        mark = None if is_code else _MARK.match(line)
+        if mark and mark["task_id"] in task_ids:
+            task_id = mark["task_id"]
+            parts[task_id] = line[mark.end() :]
+        elif task_id:
+            parts[task_id] += line
+    return {task_id: text.strip() for task_id, text in parts.items()}
 
 
 def _text(result: Result) -> str:

@@ -65,7 +65,7 @@ class Agent:
         """Return what the agent is doing in a conversation."""
         return "unknown"
 
-    def last_turn(self, conversation: str) -> Turn:
+    def last_turn(self, conversation: str, runtime: Runtime) -> Turn:
         """Return how a conversation's last turn ended. It is polled, so it must be cheap."""
         return Turn()
 

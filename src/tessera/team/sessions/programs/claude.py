@@ -72,7 +72,7 @@ class Claude(Agent):
         is_cleared = record.get("sessionId", "") != conversation and activity in ("idle", "background")
         return "ended" if is_cleared else activity
 
-    def last_turn(self, conversation: str) -> Turn:
+    def last_turn(self, conversation: str, runtime: Runtime) -> Turn:
         turns = ClaudeTurns(lambda: next(iter(claude.transcripts_of(self._home, conversation)), None))
         return self._turns.setdefault(conversation, turns).last()
 

@@ -76,7 +76,7 @@ class Codex(Agent):
         activity = self._status(conversation)
         return "ended" if activity == "idle" and conversation in self._closed else activity
 
-    def last_turn(self, conversation: str) -> Turn:
+    def last_turn(self, conversation: str, runtime: Runtime) -> Turn:
         turns = CodexTurns(lambda: codex.transcript(self._home, conversation))
         return self._turns.setdefault(conversation, turns).last()
 

@@ -8,13 +8,15 @@ from typing import Final
 
 import psutil
 
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.team.sessions.holder import Activity
+from tessera.team.sessions.holder import Activity, Turn
 from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent
 from tessera.wake.reporting.presence import Problem
 from tessera.wake.sessions import opencode, opencode_server, running_programs
 from tessera.wake.sessions.session import Session
 
+TURN_SECONDS: Final = 1  # for which the last turn is not read again
 NO_CONVERSATION: Final = Problem("cannot be woken until you have sent it a message")
 
 
@@ -30,6 +32,7 @@ class Opencode(Agent):
         self._is_shared = "--service" in words
         self._reachable: Session | None = None
         self._conversation: str | None = None
+        self._turns: dict[str, tuple[Turn, int]] = {}  # by conversation, with when each was read
         self._listener: Thread | None = None  # only in version 2
 
     def sessions(self) -> dict[str, Session]:
@@ -67,9 +70,20 @@ class Opencode(Agent):
         status = "unknown" if self._reachable is None else opencode.status_of(self._reachable)
         return "ended" if status == "idle" and conversation not in ("", self._conversation) else status
 
-    def stop(self, conversation: str) -> str | None:
-        """Return "interrupted", "limited" or "planning" if that is why a conversation is not working."""
-        return opencode.stop(self._reachable, conversation) if self._reachable and conversation else None
+    def last_turn(self, conversation: str, runtime: Runtime) -> Turn:
+        """Each look costs several requests, so an interruption's time is when it was first seen."""
+        turn, read_us = self._turns.get(conversation, (Turn(), 0))
+        now_us = runtime.now_us()
+        if self._reachable is None or not conversation or 0 <= now_us - read_us < TURN_SECONDS * SECOND_US:
+            return turn
+        stop = opencode.stop(self._reachable, conversation)
+        if stop == "interrupted":
+            turn = turn if turn.stop == stop else turn.interrupted(now_us)
+        else:
+            turn = turn.continued()._replace(stop="limited" if stop == "limited" else "unknown")
+        turn = turn._replace(is_planning=stop == "planning")
+        self._turns[conversation] = turn, now_us
+        return turn
 
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
         session = self._reachable
