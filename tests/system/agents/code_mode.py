@@ -28,11 +28,15 @@ def declared(text: str) -> list[str]:
 
 
 def source(call: Call) -> str:
-    """Return the JavaScript that makes a call and prints its result."""
+    """Return the JavaScript that makes a call, and those that precede it, and prints the results."""
     if call.tool == LOOK_UP:
         found = f"ALL_TOOLS.filter(tool => /{call.arguments['pattern']}/.test(tool.name))"
         return f"{_OPTIONS}\nfor (const tool of {found}) text(tool.description);"
-    return f"{_OPTIONS}\nconst result = await tools.{call.tool}({json.dumps(call.arguments)});\n{_PRINT}"
+    blocks = (
+        f"{{\nconst result = await tools.{each.tool}({json.dumps(each.arguments)});\n{_PRINT}\n}}"
+        for each in (*call.preceded_by, call)
+    )
+    return "\n".join([_OPTIONS, *blocks])
 
 
 def printed(output: str) -> str:

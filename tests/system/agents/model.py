@@ -115,9 +115,12 @@ class Model:
             turn = replace(turn, searches=SEARCHES_MAX)
         step = turn.next_step()
         if isinstance(step, Call):
-            name = next((tool for tool in request.tools if re.search(rf"(^|[_./-]){step.tool}$", tool)), None)
+            name = _full_name(step.tool, request)
             if name is not None:
-                step = Call(name, step.arguments)
+                earlier = (
+                    replace(each, tool=_full_name(each.tool, request) or "") for each in step.preceded_by
+                )
+                step = Call(name, step.arguments, tuple(earlier))
                 turn = replace(turn, searches=0)
             elif SEARCH in request.tools and turn.searches < SEARCHES_MAX:
                 # Tessera's tool names are lowercase. A search for just `note` would find NotebookEdit before
@@ -133,6 +136,10 @@ class Model:
             with self._lock:
                 self._turns[call_id] = turn
         return call_id, step
+
+
+def _full_name(tool: str, request: wire.Request) -> str | None:
+    return next((each for each in request.tools if re.search(rf"(^|[_./-]){tool}$", each)), None)
 
 
 class _Server(ThreadingHTTPServer):

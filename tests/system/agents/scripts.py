@@ -15,10 +15,15 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Call:
-    """A tool call, by the last part of the tool's name: `claim` for `mcp__tessera__claim`."""
+    """A tool call, by the last part of the tool's name: `claim` for `mcp__tessera__claim`.
+
+    The model makes the calls in `preceded_by` in the same response. Only Claude Code and Codex's default
+    model support that.
+    """
 
     tool: str
     arguments: Mapping[str, Any] = field(default_factory=dict)
+    preceded_by: tuple[Call, ...] = ()
 
 
 @dataclass(frozen=True)

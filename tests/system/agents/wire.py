@@ -105,12 +105,13 @@ class Messages:
 
     def response(self, payload: Document, call_id: str, step: Step) -> Document:
         block, stop = self._block(call_id, step)
+        earlier = () if isinstance(step, Say) else step.preceded_by
         return {
             "id": new_id("msg_"),
             "type": "message",
             "role": "assistant",
             "model": payload.get("model"),
-            "content": [block],
+            "content": [*(self._block(new_id("call_"), each)[0] for each in earlier), block],
             "stop_reason": stop,
             "stop_sequence": None,
             "usage": {"input_tokens": 10, "output_tokens": 5},
@@ -118,21 +119,25 @@ class Messages:
 
     def events(self, payload: Document, call_id: str, step: Step) -> list[Document | str]:
         response = self.response(payload, call_id, step)
-        (block,) = response["content"]
-        if isinstance(step, Say):
-            empty = {"type": "text", "text": ""}
-            delta = {"type": "text_delta", "text": step.text}
-        else:
-            empty = {**block, "input": {}}
-            delta = {"type": "input_json_delta", "partial_json": json.dumps(block["input"])}
         stop = {"stop_reason": response["stop_reason"], "stop_sequence": None}
         return [
             {"type": "message_start", "message": {**response, "content": [], "stop_reason": None}},
-            {"type": "content_block_start", "index": 0, "content_block": empty},
-            {"type": "content_block_delta", "index": 0, "delta": delta},
-            {"type": "content_block_stop", "index": 0},
+            *(event for each in enumerate(response["content"]) for event in self._block_events(*each)),
             {"type": "message_delta", "delta": stop, "usage": {"output_tokens": 5}},
             {"type": "message_stop"},
+        ]
+
+    def _block_events(self, index: int, block: Document) -> list[Document]:
+        if block["type"] == "text":
+            empty = {"type": "text", "text": ""}
+            delta = {"type": "text_delta", "text": block["text"]}
+        else:
+            empty = {**block, "input": {}}
+            delta = {"type": "input_json_delta", "partial_json": json.dumps(block["input"])}
+        return [
+            {"type": "content_block_start", "index": index, "content_block": empty},
+            {"type": "content_block_delta", "index": index, "delta": delta},
+            {"type": "content_block_stop", "index": index},
         ]
 
 
