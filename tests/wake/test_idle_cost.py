@@ -30,6 +30,14 @@ def test_a_withdrawn_wake_that_was_postponed_does_not_make_the_loop_spin(wake_ha
     assert wake_harness.do(wake_harness.service.dispatcher.soon()) == 1
 
 
+def test_an_acknowledgement_is_looked_for_soon_after_a_delivery(wake_harness):
+    wake_harness.file_endpoint(ack_mode="acknowledged")
+    wake_harness.send()
+    wake_harness.step()
+
+    assert wake_harness.do(wake_harness.service.dispatcher.soon()) == 0.2
+
+
 def test_a_scan_lists_the_processes_once(wake_harness, monkeypatch):
     listings = []
     monkeypatch.setenv("TESSERA_WAKE_FIND", "all")

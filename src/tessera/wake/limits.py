@@ -32,6 +32,7 @@ HEARTBEAT_SECONDS: Final = 15
 CHECK_US: Final = 15_000_000  # Interval between endpoint liveness checks.
 FRESH_US: Final = 2_000_000  # Maximum age of a liveness check that a send relies on.
 SWEEP_US: Final = 1_000_000
+FIRST_SWEEP_US: Final = 200_000  # After a delivery, whose acknowledgement permits the next wake.
 IDLE_SECONDS: Final = 5  # Interval between sweeps while no wake is open.
 JUMP_US: Final = 2_000_000  # Drift between the wall and monotonic clocks that counts as a jump.
 EXPIRED_PER_SWEEP_MAX: Final = 500

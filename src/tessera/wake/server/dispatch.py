@@ -30,6 +30,7 @@ from tessera.wake.limits import (
     BLOCKED_US,
     CHECK_US,
     DELIVERIES_MAX,
+    FIRST_SWEEP_US,
     FRESH_US,
     IDLE_SECONDS,
     JUMP_US,
@@ -100,22 +101,24 @@ class Dispatcher:
         self._not_before: dict[str, int] = {}  # Endpoint -> earliest next write, on the monotonic clock.
         self._checked: dict[str, int] = {}  # Endpoint -> time of its last liveness check.
         self._blocked: dict[str, int] = {}  # Endpoint -> time a hook reported a permission prompt.
-        self._swept_at: int | None = None
+        self._sweep_at = runtime.elapsed_us()  # When the next sweep is due.
         self._clock_offset: int | None = None  # Wall clock minus monotonic clock.
 
     async def step(self) -> None:
         """Expire overdue deliveries, recheck the agent sessions, and start the deliveries that are due."""
         await self.watch_clock()
         now = self._runtime.elapsed_us()
-        if self._swept_at is None or now - self._swept_at >= SWEEP_US:
-            self._swept_at = now
+        if now >= self._sweep_at:
+            self._sweep_at = now + SWEEP_US
             await self._acknowledge_taken()
             await self._run(deliveries.sweep)
             await self.refresh(age_us=CHECK_US)
         self._not_before = {endpoint_id: at for endpoint_id, at in self._not_before.items() if at > now}
         for due in await self._run(lambda tx: tx.all("due_endpoints", now=tx.now)):
-            is_free = due.endpoint_id not in self._writers and due.endpoint_id not in self._not_before
-            if is_free and len(self._writers) < DELIVERIES_MAX:
+            if (
+                due.endpoint_id not in {*self._writers, *self._not_before}
+                and len(self._writers) < DELIVERIES_MAX
+            ):
                 self._writers[due.endpoint_id] = asyncio.create_task(self._write_all(due.endpoint_id))
 
     async def idle(self) -> None:
@@ -130,13 +133,13 @@ class Dispatcher:
         promptly. It is longer while no prompt is open.
         """
         now = self._runtime.elapsed_us()
-        next_at = min(self._not_before.values(), default=now + SWEEP_US)
         next_due = await self._run(lambda tx: tx.one("next_due").value)
-        if next_due is not None:
-            ahead = next_due * 1_000 - self._runtime.now_us()
-            if ahead > 0:
-                next_at = min(next_at, now + ahead)
-        return IDLE_SECONDS if next_due is None else max(0.001, min(SWEEP_US, next_at - now) / 1e6)
+        if next_due is None:
+            return IDLE_SECONDS
+        next_at = min([self._sweep_at, *self._not_before.values()])
+        if (ahead := next_due * 1_000 - self._runtime.now_us()) > 0:
+            next_at = min(next_at, now + ahead)
+        return max(0.001, (next_at - now) / 1e6)
 
     def forget(self, endpoint_id: str) -> None:
         """Clear the cached status and backoff of an endpoint (agent session), so the next poll checks it."""
@@ -294,6 +297,7 @@ class Dispatcher:
             self._not_before[endpoint_id] = self._runtime.elapsed_us() + PUT_BACK_US
             return False
         await self._run(deliveries.report, head.message_id, delivery.lease_id, result.outcome, result.reason)
+        self._sweep_at = min(self._sweep_at, self._runtime.elapsed_us() + FIRST_SWEEP_US)
         return True
 
     async def watch_clock(self) -> None:
