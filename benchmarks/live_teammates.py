@@ -2,7 +2,7 @@
 
     python -m benchmarks.live_teammates [--hcom PATH] [--idle SECONDS] [--patience SECONDS] [LEAD:WORKER ...]
 
-Uses the test suite's programs (`make agent-programs`), set up by `tessera mcp install PROGRAM --queue`, and
+Uses the test suite's programs (`make agent-programs`), set up by `tessera team`, and
 Codex on its default model's settings. The lead hands out one task, then three, then single ones. Each needs
 one command. The pair then idles. Finally, the processes in the worker's terminal are killed while it has a
 task. Requests for titles are not counted.

@@ -158,17 +158,24 @@ class Pair(ExitStack):
 
 
 class TesseraPair(Pair):
-    """Two agents that have joined a queue."""
+    """Two agents in a repository that `tessera team` has set up."""
+
+    def start(self) -> None:
+        self.home.write(".gitconfig", "[user]\nname = User\nemail = user@example.org\n")
+        self.home.run("git", "commit", "--allow-empty", "-m", "Start")
+        self.home.run("tessera", "team", "--yes")
+        super().start()
 
     def is_hand_over(self, step: Step) -> bool:
-        return any(call.tool.endswith(("delegate", "submit", "finish")) for call in calls_of(step))
+        if isinstance(step, Say):
+            return step.text.startswith("RESULT")
+        return any(call.tool.endswith("delegate") or "output" in call.arguments for call in calls_of(step))
 
     def _executable(self) -> str:
         return sys.executable
 
     def _set_up(self, program: str, role: str) -> str:
-        advice = self.home.run("tessera", "mcp", "install", program, "--queue", "jobs", "--yes")
-        return re.findall(rf"(?m)^  ({program}.*)", advice)[0]
+        return program
 
     def _send(self, text: str) -> Call:
         return Call("delegate", {"text": text})
@@ -180,18 +187,14 @@ class TesseraPair(Pair):
         yield from super()._report()
 
     def _work(self, request: Request) -> Steps:
-        wakes = [prompt for prompt in request.prompts if WAKE in prompt]
-        lease = lease_in(wakes[-1]) or lease_in((yield Call("claim")))
-        while lease:
-            output = yield self._run(COMMAND.findall(json.dumps(lease["brief"]))[0])
-            lease = lease_in((yield self._submit(lease, output.split()[-1])))
+        text = yield Call("next_task")
+        while lease := lease_in(text):
+            output = (yield self._run(COMMAND.findall(json.dumps(lease["brief"]))[0])).split()[-1]
+            if (mark := f"RESULT {lease['task_id']}:") in text:
+                yield Say(f"{mark} {output}")
+            ids = {name: lease[name] for name in ("task_id", "fencing_token")}
+            text = yield Call("next_task", {**ids, "output": output})
         yield Say("Nothing is left.")
-
-    def _submit(self, lease: dict[str, Any], output: str) -> Call:
-        arguments = {"task_id": lease["task_id"], "output": output}
-        if any(tool.endswith("tessera__finish") for tool in self.model.latest[False].tools):
-            return Call("finish", arguments)
-        return batch([Call("submit", arguments | {"fencing_token": lease["fencing_token"]}), Call("claim")])
 
 
 class HcomPair(Pair):

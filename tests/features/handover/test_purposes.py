@@ -11,7 +11,8 @@ import pytest
 import tessera
 from tessera import Tessera
 from tessera.core import old_markers
-from tessera.core.errors import InvalidRequest, InvalidState
+from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
+from tessera.core.purposes import INTERRUPTED_AT
 from tessera.mcp import tool_server
 from tessera.mcp.tool_catalog import Tool
 from tessera.models import Question
@@ -150,3 +151,19 @@ def test_ordinary_questions_need_no_newer_service_or_export_format(store: Tesser
 def test_a_subject_has_a_size_limit(store: Tessera) -> None:
     with pytest.raises(InvalidRequest, match="subject"):
         store.ask("t", 1, "Run it?", purpose="permission", subject={"what": "x" * 40_000})
+
+
+def test_a_key_can_withdraw_only_its_own_question_about_an_interruption(harness, store: Tessera) -> None:
+    agent = harness.key(queues=["q"])
+    store.enqueue(queue="q", kind="k", brief={}, task_id="own")
+    assert (lease := agent.claim("q", "agent"))
+    hold, other = (
+        agent.ask(lease.task_id, lease.fencing_token, "Continue?", purpose="session", subject=subject)
+        for subject in ({INTERRUPTED_AT: "1"}, {})
+    )
+
+    with pytest.raises(Forbidden):
+        agent.answer(hold.question_id, "Yes.")
+    with pytest.raises(Forbidden):
+        agent.answer(other.question_id, None, withdraw=True)
+    assert agent.answer(hold.question_id, None, withdraw=True).withdrawn_at
