@@ -156,7 +156,8 @@ def test_a_subject_has_a_size_limit(store: Tessera) -> None:
 def test_a_key_can_withdraw_only_its_own_question_about_an_interruption(harness, store: Tessera) -> None:
     agent = harness.key(queues=["q"])
     store.enqueue(queue="q", kind="k", brief={}, task_id="own")
-    assert (lease := agent.claim("q", "agent"))
+    lease = agent.claim("q", "agent")
+    assert lease
     hold, other = (
         agent.ask(lease.task_id, lease.fencing_token, "Continue?", purpose="session", subject=subject)
         for subject in ({INTERRUPTED_AT: "1"}, {})
