@@ -132,14 +132,13 @@ class Dispatcher:
         The sleep ends when the next prompt or retry is due, and is capped so that timeouts are noticed
         promptly. It is longer while no prompt is open.
         """
-        now = self._runtime.elapsed_us()
         next_due = await self._run(lambda tx: tx.one("next_due").value)
         if next_due is None:
             return IDLE_SECONDS
-        next_at = min([self._sweep_at, *self._not_before.values()])
+        wait_us = min([self._sweep_at, *self._not_before.values()]) - self._runtime.elapsed_us()
         if (ahead := next_due * 1_000 - self._runtime.now_us()) > 0:
-            next_at = min(next_at, now + ahead)
-        return max(0.001, (next_at - now) / 1e6)
+            wait_us = min(wait_us, ahead)
+        return max(0.001, wait_us / 1e6)
 
     def forget(self, endpoint_id: str) -> None:
         """Clear the cached status and backoff of an endpoint (agent session), so the next poll checks it."""
