@@ -77,6 +77,7 @@ def test_registered_endpoint_takes_precedence(
     """Two discovered sessions are ambiguous, but a registered endpoint is preferred over both."""
     start_session("one")
     start_session("two")
+    until(lambda: len(endpoints(daemon)) == 2, "both sessions")  # a scan may fall between their starts
     with pytest.raises(AmbiguousEndpoint) as raised:
         daemon.send("k")
     first = raised.value.extra["endpoints"][0]
