@@ -214,7 +214,7 @@ def test_few_titles_are_read(store: Tessera, monkeypatch: pytest.MonkeyPatch) ->
 @pytest.mark.parametrize("outage", ["API Error: 529 Overloaded", "stream disconnected before completion"])
 def test_a_provider_outage_is_not_a_lesson(store: Tessera, outage: str) -> None:
     fail(store, outage)
-    fail(store, "curl: (7) Failed to connect to vault", "own")
+    fail(store, "push failed: unexpected status 502 from the registry", "own")
     assert [entry["ref"] for entry in recalled(store)] == ["negative.knowledge/own"]
 
 

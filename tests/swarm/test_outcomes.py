@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from tessera.core.failures.provider_outages import begins_with_outage
 from tessera.swarm import gates
 from tessera.swarm.runners.turns import ending, outages
 from tessera.swarm.sandbox.choice import HINT
@@ -113,4 +114,4 @@ def test_an_endless_outage_becomes_a_failure(
 
     assert HINT not in swarm.work(command=f"echo {OUTAGE}; exit 1") + swarm.work(command="exit 1")
     assert OUTAGE in swarm.errors("a")[0]
-    assert outages.is_outage(project.store.task("a").last_error)  # so it is not shown as a lesson
+    assert begins_with_outage(project.store.task("a").last_error)  # so it is not shown as a lesson

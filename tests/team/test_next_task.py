@@ -82,13 +82,14 @@ def test_only_a_message_with_the_tasks_mark_is_a_result(cluster, store, worker, 
 
 
 def test_one_message_can_have_the_results_of_two_tasks(cluster, store, machine, worker):
+    first = "```json\n19\n```\nRESULT other: x"
     second = delegate(machine.start(ignores), "Check cart.py")
     worker.call("next_task")
     cluster.sleep(1)
-    say(cluster, worker, f"RESULT {worker.task_id}: 19\nRESULT other: x\nRESULT {second}: 7")
+    say(cluster, worker, f"```a``` is\nRESULT {worker.task_id}: {first}\nRESULT {second}: 7")
 
     assert [store.results(each)[0].output for each in (worker.task_id, second)] == [
-        "19\nRESULT other: x",
+        first,
         "7",
     ]
 

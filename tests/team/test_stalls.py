@@ -121,7 +121,7 @@ def test_a_pause_for_a_task_in_words_stops_only_that_program(coarse, cluster, st
     enqueue(store)
     cluster.sleep(120)
     assert store.task("t").state == "done"
-    store.enqueue(queue="q", kind="lint", brief={}, task_id="lint")
+    store.enqueue(queue="q", kind="lint", brief={}, task_id="lint", recipient="codex")
     lease = agent.claim()
     assert lease["task_id"] == "lint"
     agent.call("submit", **lease, output="done")

@@ -139,9 +139,9 @@ def test_a_stop_is_read_from_the_last_message_of_an_idle_conversation(
     open_terminal("--port", "0")
     [session] = found(home)
     write_state(home, conversations=conversations)
-    assert opencode.stop(session, "ses_a") == expected
+    assert opencode.stop(session, "ses_a")[0] == expected
     write_state(home, conversations=conversations, turns={"ses_a": {"type": "busy"}})
-    assert opencode.stop(session, "ses_a") is None
+    assert opencode.stop(session, "ses_a")[0] is None
 
 
 def test_fresh_terminal_gets_a_new_conversation(home: Path, open_terminal: Open) -> None:
@@ -218,3 +218,9 @@ def test_error_explains_how_to_start_opencode(daemon: Daemon, home: Path, open_t
     open_terminal()
     with pytest.raises(Unavailable, match=r"opencode in .*/api: no_port\. .*opencode --port 0"):
         daemon.send("k")
+
+
+def test_a_directory_may_be_named_like_a_command_of_version_2(home: Path, open_terminal: Open) -> None:
+    open_terminal("api", "--port", "0")
+
+    assert [session.trouble for session in found(home)] == [""]

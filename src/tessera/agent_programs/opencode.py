@@ -54,11 +54,11 @@ _BUILT_IN: Final = {
 }
 
 
-def is_version_2() -> bool:
-    """Return True if the `opencode` in the PATH is version 2 or later."""
+def is_version_2(executable: str = "opencode") -> bool:
+    """Return True if an opencode, by default that in the PATH, is version 2 or later."""
     import shutil
 
-    path = shutil.which("opencode")
+    path = shutil.which(executable)
     return path is not None and bool(re.match(r"opencode v[2-9]", _version(path, os.path.getmtime(path))))
 
 

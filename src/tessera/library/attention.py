@@ -345,7 +345,7 @@ def _paused(
     """Yield the paused queues, those that a timed pause keeps idle, and every pause in the `joined` ones."""
     yield from map(paused_queue, sorted(paused))
     idle = (name for name, queue in queues.items() if queue.ready and not queue.leased and name not in joined)
-    for name in islice(chain(sorted(joined & queues.keys()), idle), TIMED_PAUSES_MAX):
+    for name in chain(sorted(joined & queues.keys())[:TIMED_PAUSES_MAX], islice(idle, TIMED_PAUSES_MAX)):
         pauses = timed_pauses(store, name, PAGE_MAX if name in joined else 1)
         shown = (each for each in pauses if name in joined or not (each.kind or each.resource))
         yield from (pause_finding(name, each) for each in shown)

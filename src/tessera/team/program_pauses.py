@@ -16,6 +16,7 @@ from tessera.models import InUse
 
 _PREFIX: Final = "program:"
 _PROGRAMS_MAX: Final = 20
+_NEWEST_MAX: Final = 200  # of the ready tasks, among which those with a recipient are found
 
 
 class Pause(NamedTuple):
@@ -37,8 +38,9 @@ def of_program(store: Tessera, queue: str, program: str) -> Pause | None:
     until = next((each.paused_until for each in used if each.resource == _PREFIX + program), None)
     if until is None:
         return None
-    upcoming = store.backlog(queue, outlook=True).upcoming or {}
-    return Pause(until, [kind for kind in upcoming if kind != DEFAULT_KIND])
+    unaddressed = store.backlog(queue, outlook=True).upcoming or {}
+    newest = store.find_tasks(queue=queue, state="ready", limit=_NEWEST_MAX).tasks
+    return Pause(until, sorted({*unaddressed, *(each.kind for each in newest)} - {DEFAULT_KIND}))
 
 
 def _used(store: Tessera, queue: str, *, after: str | None = None, limit: int) -> list[InUse]:

@@ -199,7 +199,10 @@ def test_a_sandbox_gets_stored_keys_and_the_set_up_warns_of_other_logins(team: T
     del provider["options"]["apiKey"]
     home.configure(".config/opencode/opencode.json", provider={"scripted": provider})
     oauth = {"type": "oauth", "methodID": "device", "refresh": "r", "access": "a", "expires": 0}
-    for name, value in {"scripted": {"type": "key", "key": "stored-key"}, "github-copilot": oauth}.items():
+    for name, value in {
+        "scripted": {"type": "key", "key": "stored-key-8f3a2b71"},
+        "github-copilot": oauth,
+    }.items():
         login = json.dumps({"integrationID": name, "value": value})
         home.run("opencode", "api", "--standalone", "post", "/api/credential", "--data", login)
 
@@ -208,9 +211,12 @@ def test_a_sandbox_gets_stored_keys_and_the_set_up_warns_of_other_logins(team: T
     assert not (home.project / "swarm.toml").exists()
 
     team.start("claude")
+    team.work = say("My key is stored-key-8f3a2b71.\nDONE")
     team.delegate("opencode")
     assert "done by opencode-" in team.wake()
-    assert "Bearer stored-key" in team.model.logins
+    assert "Bearer stored-key-8f3a2b71" in team.model.logins
+    (task,) = team.store.tasks().tasks
+    assert "My key is [redacted]" in str(team.store.transcript(task.task_id))
 
 
 @pytest.mark.slow
@@ -242,6 +248,7 @@ def test_a_conversation_records_why_it_has_stopped(version: int, monkeypatch: py
             terminal.wait(lambda: agent.activity(conversation) == "idle", "the end of the turn")
             terminal.wait(lambda: stop() == expected, str(expected))
 
+        started_us = real_runtime().now_us()
         model.script = long_turn(end)
         terminal.enter("Think.")
         conversation = terminal.wait(lambda: agent.sessions() and agent.conversation(""), "a conversation")
@@ -251,6 +258,10 @@ def test_a_conversation_records_why_it_has_stopped(version: int, monkeypatch: py
         terminal.until("again to interrupt")
         terminal.press("Escape")
         becomes("interrupted", "Think.")
+        resumed = Opencode(psutil.Process(terminal.started()[0].pid))
+        resumed.sessions()
+        times = {each.last_turn(conversation, real_runtime()).interrupted_us for each in (agent, resumed)}
+        assert [started_us < each < real_runtime().now_us() for each in times] == [True]
 
         model.script = limited
         terminal.enter("Spend.")

@@ -20,3 +20,8 @@ def is_outage(error: str) -> bool:
     """Return True if an agent program's error message ends with a report of a provider outage."""
     lines = error.strip().splitlines()
     return bool(_OUTAGE.match(error)) or any(map(_OUTAGE.search, lines[-LAST_LINES:]))
+
+
+def begins_with_outage(error: str) -> bool:
+    """Return True if an error of any origin is such a report. Another error may merely quote one."""
+    return bool(_OUTAGE.match(error) or _OUTAGE.match(re.sub(r"^(Internal error|ERROR): ", "", error)))

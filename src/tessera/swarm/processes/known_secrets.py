@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.agent_programs import PROGRAMS
+from tessera.agent_programs import PROGRAMS, opencode
 from tessera.core.credentials.secret_variables import in_variables, is_path
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
@@ -53,6 +53,9 @@ def of_worker(
         for directory in program.directories:
             for name in directory.logins:
                 yield from _in_settings(program_settings.read_file(directory.path(env) / name))
+    if _may_run_opencode(spec):  # reading the logins of version 2 starts a process
+        for login in opencode.stored_logins(env).values():
+            yield from filter(None, [login.get("key")])
     with suppress(OSError):
         yield from in_env_files(Path(spec.repository), os.listdir(spec.repository))
 
@@ -79,6 +82,12 @@ def in_env_files(root: Path, names: Iterable[str]) -> Iterator[str]:
             yield from in_variables({variable: value})
             if len(value) >= ENV_VALUE_CHARS_MIN and not _is_ordinary(variable, value):
                 yield value
+
+
+def _may_run_opencode(spec: WorkerSpec) -> bool:
+    blocks = list(filter(None, (spec.agents, spec.review.agent, *spec.reviewers.values())))
+    commands = [block.runs for block in blocks] + [one.program for block in blocks for one in block.fallback]
+    return any(opencode.OPENCODE.name in (command or "") for command in commands)
 
 
 def _in_settings(settings: Mapping[str, object]) -> Iterator[str]:

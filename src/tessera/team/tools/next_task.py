@@ -38,6 +38,7 @@ _WRITE: Final = (
 _MARK: Final = re.compile(
     r"(?:#+ )?(?P<bold>\*\*)?RESULT (?P<task_id>[^\s*]+?)(?(bold)(?::\*\*|\*\*:)|:(?=\s|$))"
 )
+_FENCE: Final = re.compile(r"\s*(```+[^`]*|~~~.*)$")
 _REFUSED: Final = "Your message was not submitted as the result of the Tessera task {task_id}: {error}"
 
 
@@ -152,8 +153,8 @@ def _marked(message: str, task_ids: set[str]) -> dict[str, str]:
     task_id = ""
     is_code = False
     for line in message.splitlines(keepends=True):
-        is_code ^= line.lstrip().startswith(("```", "~~~"))
         mark = None if is_code else _MARK.match(line)
+        is_code ^= bool(_FENCE.match(line, mark.end() if mark else 0))
         if mark and mark["task_id"] in task_ids:
             task_id = mark["task_id"]
             parts[task_id] = line[mark.end() :]

@@ -59,10 +59,11 @@ _CONTINUES: Final = frozenset({"-c", "--continue"})
 _NAMES: Final = frozenset({"-s", "--session"})
 _UNKNOWN: Final[Status] = "unknown"
 _NO_TERMINAL: Final = frozenset(
-    {"acp", "agent", "api", "attach", "auth", "completion", "db", "debug", "export", "github", "import",
-     "mcp", "models", "pair", "plug", "plugin", "pr", "providers", "reload", "run", "serve", "service",
-     "session", "stats", "uninstall", "update", "upgrade", "web", "--version"}
+    {"acp", "agent", "attach", "auth", "completion", "db", "debug", "export", "github", "import", "mcp",
+     "models", "plug", "plugin", "pr", "providers", "run", "serve", "session", "stats", "uninstall",
+     "upgrade", "web", "--version"}
 )  # fmt: skip
+_COMMANDS_OF_VERSION_2: Final = ("api", "pair", "reload", "service", "update")  # in version 1, directories
 
 
 class _Time(msgspec.Struct, frozen=True):
@@ -137,7 +138,11 @@ def _of_process(home: Path, process: psutil.Process) -> list[Session]:
     words = running_programs.words(process)
     is_terminal = words and _NO_TERMINAL.isdisjoint(words[1:3])
     since = started(process.pid)
-    return [_session(process, since, home)] if is_terminal and since is not None else []
+    if not is_terminal or since is None:
+        return []
+    session = _session(process, since, home)
+    is_command = is_version_2(session) and any(word in _COMMANDS_OF_VERSION_2 for word in words[1:2])
+    return [] if is_command else [session]
 
 
 def _session(process: psutil.Process, since: str, home: Path) -> Session:
@@ -300,27 +305,31 @@ def is_planning(session: Session, conversation: str) -> bool:
     return False
 
 
-def stop(session: Session, conversation: str) -> str | None:
-    """Return "interrupted", "limited" or "planning" if that is recorded for a conversation without a turn."""
+def stop(session: Session, conversation: str) -> tuple[str | None, float]:
+    """Return "interrupted", "limited" or "planning" if that is recorded for a conversation without a turn.
+
+    The second value is the time of the last record, in milliseconds since the epoch.
+    """
     with suppress(RequestError):
         if conversation not in _busy(session):
-            error = _last_error(session, conversation)
+            error, at_ms = _last_error(session, conversation)
             if error.get("name") == INTERRUPTED:
-                return "interrupted"
+                return "interrupted", at_ms
             if error.get("type") in LIMIT_ERRORS or table(error, "data").get("statusCode") == 429:
-                return "limited"
-            return "planning" if is_planning(session, conversation) else None
-    return None
+                return "limited", at_ms
+            return "planning" if is_planning(session, conversation) else None, at_ms
+    return None, 0
 
 
-def _last_error(session: Session, conversation: str) -> dict[str, Any]:
-    """Return the error that ended a conversation's latest turn, or `{}`. An interrupt is as in version 1."""
+def _last_error(session: Session, conversation: str) -> tuple[dict[str, Any], float]:
+    """Return the error, or `{}`, and the time of the last turn. An interrupt is as in version 1."""
     if is_version_2(session):
         ends = data(session, f"/api/session/{conversation}/message?type=idle&limit=1", list[dict[str, Any]])
         end = next(iter(ends), {})
-        return {"name": INTERRUPTED} if end.get("outcome") == "interrupted" else table(end, "error")
+        error = {"name": INTERRUPTED} if end.get("outcome") == "interrupted" else table(end, "error")
+        return error, table(end, "time").get("created", 0)
     messages = request(session, f"/session/{conversation}/message?limit=1", list[_Message])
-    return messages[0].info.error if messages else {}
+    return (messages[0].info.error, messages[0].info.time.created) if messages else ({}, 0)
 
 
 def _last_prompt(session: Session, conversation: str) -> _Author | None:

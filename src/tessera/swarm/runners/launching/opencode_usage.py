@@ -42,7 +42,7 @@ def with_usage_plugin(program: Program, scratch: Path, workspaces: Workspaces) -
         return program
     environ = user_environment(workspaces)
     settings = program_settings.parse({**environ, **program.env}.get(INLINE_SETTINGS, ""))
-    if is_version_2():
+    if is_version_2(program.command[0]):
         keys = _api_keys(stored_logins(environ), scratch) if workspaces.sandbox else {}
         # Without `execute`, the tools of MCP servers are offered directly instead of through JavaScript.
         settings = program_settings.merged({"tools": {"execute": False}}, keys, settings)

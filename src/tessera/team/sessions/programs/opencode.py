@@ -71,14 +71,13 @@ class Opencode(Agent):
         return "ended" if status == "idle" and conversation not in ("", self._conversation) else status
 
     def last_turn(self, conversation: str, runtime: Runtime) -> Turn:
-        """Each look costs several requests, so an interruption's time is when it was first seen."""
         turn, read_us = self._turns.get(conversation, (Turn(), 0))
         now_us = runtime.now_us()
         if self._reachable is None or not conversation or 0 <= now_us - read_us < TURN_SECONDS * SECOND_US:
             return turn
-        stop = opencode.stop(self._reachable, conversation)
+        stop, at_ms = opencode.stop(self._reachable, conversation)
         if stop == "interrupted":
-            turn = turn if turn.stop == stop else turn.interrupted(now_us)
+            turn = turn.interrupted(round(at_ms * 1_000))
         else:
             turn = turn.continued()._replace(stop="limited" if stop == "limited" else "unknown")
         turn = turn._replace(is_planning=stop == "planning")
