@@ -5,7 +5,8 @@ Hooks import this package on every agent event, so it must stay quick to import.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import os
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from tessera.agent_programs.claude import CLAUDE
@@ -26,3 +27,8 @@ def marker_in(environ: Mapping[str, str]) -> str | None:
     """Return the name of a variable which shows that an agent started this process, or None."""
     names = ("TESSERA_WORKTREE", *(name for each in PROGRAMS.values() for name in each.marker_variables))
     return next((name for name in names if environ.get(name)), None)
+
+
+def program_of(command: Sequence[str]) -> AgentProgram | None:
+    """Return the agent program that a command starts, judging by its file name, or None."""
+    return PROGRAMS.get(os.path.basename(command[0])) if command else None
