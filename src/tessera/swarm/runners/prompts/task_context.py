@@ -9,6 +9,7 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.task_addresses import team_of
 from tessera.core.text.safe_text import shortened
 from tessera.features.user_tasks.calls import call_in
+from tessera.library.briefing.sections import as_text, indented, section
 from tessera.library.user_tasks.rounds import Round
 from tessera.mcp.answer_authors import described
 from tessera.swarm import blockers
@@ -16,7 +17,6 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.listing import TITLE_CHARS
 from tessera.swarm.lifecycle.work import split_brief, stored_output
 from tessera.swarm.runners.committing.commit_message import summary_of
-from tessera.swarm.runners.prompts.task_prompt import as_text, indented, section
 from tessera.worker import Context
 
 TASKS_PER_STATE_MAX: Final = 8

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import os
 import textwrap
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from tessera.core.canonical_json import json_text
 from tessera.features.queue.models import Handover, Lease, Outcome, Question
 from tessera.features.user_tasks.acceptance import REPORT
 from tessera.features.user_tasks.calls import CALL, Change, Snapshot, call_in
+from tessera.library.briefing.sections import as_text, bullets, indented, section
 from tessera.mcp.answer_authors import attributed
 from tessera.swarm import gates
 from tessera.swarm.git.worktrees import TaskBranch
@@ -266,11 +266,6 @@ def quoted(introduction: str, output: str) -> str:
     return f"{introduction}\n\n{textwrap.indent(output, '    ')}"
 
 
-def bullets(items: Iterable[str]) -> str:
-    """Format items as a Markdown list."""
-    return "\n".join(f"- {item}" for item in items)
-
-
 def answered(question: Question) -> str:
     """Return a sentence with a question's answer and its author."""
     return attributed(question.answered_by, f"has answered: {json_text(question.answer)}")
@@ -281,26 +276,5 @@ def last_line(answer: str) -> str:
     return answer.rstrip().rpartition("\n")[2].lstrip(" *`_#")
 
 
-def section(heading: str, items: Iterable[str]) -> str:
-    """Format items as a Markdown list under a heading. Return an empty string if there are none."""
-    listed = bullets(items)
-    return f"# {heading}\n\n{listed}" if listed else ""
-
-
-def indented(text: str) -> str:
-    """Indent an agent's text as a list item, which keeps it from passing for a person's message."""
-    return "\n    ".join(text.splitlines())
-
-
 def _result(task: Outcome) -> str:
     return f"{task.task_id} ({task.state}): {as_text(task.output)[:OUTPUT_CHARS_MAX]}"
-
-
-def as_text(document: Any) -> str:
-    """Format a JSON value for a prompt: a string unchanged, anything else as indented JSON.
-
-    An object with a single field is replaced by that field's value.
-    """
-    if isinstance(document, dict) and len(document) == 1:
-        (document,) = document.values()
-    return document if isinstance(document, str) else json.dumps(document, ensure_ascii=False, indent=2)

@@ -15,6 +15,7 @@ from msgspec import structs
 from tessera.core.errors import InvalidState
 from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.calls import call_in
+from tessera.library.briefing.sections import bullets
 from tessera.library.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.dependencies import dropped, own_change
@@ -26,7 +27,6 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Work, output_of, split_brief, work_in
-from tessera.swarm.runners.prompts.task_prompt import bullets
 from tessera.worker import Context, Failed
 
 MERGE_SUBJECT: Final = "Begin with"

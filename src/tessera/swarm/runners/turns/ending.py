@@ -10,6 +10,7 @@ from typing import Final
 from tessera.core.purposes import FOR_PERSON
 from tessera.features.queue.models import Handover, Question
 from tessera.features.user_tasks.calls import call_in
+from tessera.library.briefing.sections import bullets
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.lifecycle.work import fitted
@@ -144,7 +145,7 @@ class Ending:
             self._before_reminder = self._before_reminder or message
         elif not (problem := _STALE if report.changes != self._changes() else self._doubt(report)):
             return Report(report.outcome, (report.changes and (report.message or message)) or everything)
-        details = f"{problem}\n{fitted(self._redact(task_prompt.bullets(running)), MESSAGE_BYTES_MAX // 2)}"
+        details = f"{problem}\n{fitted(self._redact(bullets(running)), MESSAGE_BYTES_MAX // 2)}"
         if problem in self._reminded or problem == _GIVEN_UP:
             return self._leave_to_person(details.strip(), everything)
         self._reminded.add(problem)
