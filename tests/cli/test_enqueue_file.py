@@ -117,3 +117,12 @@ def test_an_oversized_document_is_not_called_invalid(cli, monkeypatch, command, 
     assert "too large" in refused
     assert "invalid JSON" not in refused
     assert "invalid JSON" in cli(*command, "-", input="{oops" + text, code=2).stderr
+
+
+@pytest.mark.parametrize("flags", [(), ("--json",)])
+@pytest.mark.parametrize(
+    "line", ['{"priority": "n/a"}', '{"task_id": "a b"}', '{"brief": []}', '{"brief": {}, "colour": 1}', "7"]
+)
+def test_a_dry_run_rejects_what_the_real_run_rejects(cli, line, flags):
+    for dry_run in (["--dry-run"], []):
+        assert "line 2" in add(cli, "t.jsonl", f'{{"a": 1}}\n{line}\n', *dry_run, *flags, code=1).output

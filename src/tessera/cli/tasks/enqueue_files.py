@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import click
 
 from tessera.cli.tasks.task_files import FileTask
+from tessera.core.canonical_json import strict_json
 from tessera.core.errors import TesseraError
 from tessera.core.limits import BATCH_BYTES_MAX, TASKS_PER_BATCH_MAX
+from tessera.core.models import decode
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
@@ -33,8 +35,6 @@ class EncodedTask(NamedTuple):
 
 def encode_all(tasks: list[FileTask]) -> list[EncodedTask]:
     """Encode one batch of tasks. Errors identify a task by its index in the batch."""
-    from tessera.core.canonical_json import strict_json
-
     return [
         EncodedTask(entry.place, strict_json(entry.task, f"tasks[{index}]"))
         for index, entry in enumerate(tasks)
@@ -44,15 +44,26 @@ def encode_all(tasks: list[FileTask]) -> list[EncodedTask]:
 def describe(tasks: Iterable[FileTask], emit: Callable[[Any], None] | None) -> None:
     """Print the tasks for `--dry-run`, each with its line or row number, without storing them.
 
-    If `emit` is given, the tasks are passed to it as one JSON document instead.
+    If `emit` is given, the tasks are passed to it as one JSON document instead. An invalid task raises
+    `InvalidRequest`.
     """
-    from tessera.core.canonical_json import strict_json
-
+    tasks = map(_validated, tasks)
     if emit is not None:
         emit({"tasks": [entry.task for entry in tasks]})
         return
     for entry in tasks:
         click.echo(f"{entry.place}: {visible(strict_json(entry.task, entry.place).decode())}")
+
+
+def _validated(entry: FileTask) -> FileTask:
+    from tessera.features.queue.creating.enqueue import validate
+    from tessera.features.queue.models import TaskSpec
+
+    try:
+        validate(decode(strict_json(entry.task), TaskSpec))
+    except TesseraError as error:
+        raise type(error)(f"{entry.place}: {error.detail}", **error.extra) from error
+    return entry
 
 
 class Sender:
@@ -117,8 +128,6 @@ def _with_ids(tasks: Iterable[FileTask], run: str, skipped: int) -> Iterator[Enc
     A generated id is the `run` argument followed by the task's position. The first `skipped` tasks are left
     out, because they are already stored.
     """
-    from tessera.core.canonical_json import strict_json
-
     for number, entry in enumerate(tasks):
         if number < skipped:
             continue
