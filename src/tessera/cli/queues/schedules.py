@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera import models
-from tessera.cli.common import options
+from tessera.cli.common import options, queue_names
 from tessera.cli.common.model_options import SCHEDULE_HELP, TASK_HELP
+from tessera.core import text_tasks
 from tessera.core.limits import REAP_SECONDS_MAX, SECOND_US
 
 if TYPE_CHECKING:
@@ -33,6 +34,7 @@ def schedules() -> None:
 
 @schedules.command()
 @click.argument("name")
+@click.argument("words", required=False, type=options.TEXT)
 @click.option("--cron", help=SCHEDULE_HELP["cron"])
 @click.option("--timezone", metavar="ZONE", help=SCHEDULE_HELP["timezone"])
 @click.option(
@@ -43,8 +45,8 @@ def schedules() -> None:
     help="An interval instead of --cron: 15m.",
 )
 @click.option("--queue", shell_complete=options.complete_queues, help="The queue to add the tasks to.")
-@click.option("--kind", help="The tasks' kind.")
-@click.option("--brief", type=options.DOCUMENT, help="The tasks' brief (input): JSON, @FILE or -.")
+@click.option("--kind", help=f"The tasks' kind. Default: {text_tasks.DEFAULT_KIND}.")
+@click.option("--brief", type=options.DOCUMENT, help="The tasks' input, instead of words: JSON, @FILE or -.")
 @click.option("--effect", "effect_class", type=options.EFFECT, help=TASK_HELP["effect_class"])
 @click.option("--priority", type=options.Priority(), help=f"{options.Priority.HELP} Default: 0.")
 @click.option("--title", help=TASK_HELP["title"])
@@ -64,8 +66,10 @@ def schedules() -> None:
 )
 @options.prints
 @options.makes_store
-def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
+def define(store: Tessera, emit: Any, name: str, words: str | None, **given: Any) -> None:
     """Create a schedule or change its settings.
+
+    Describe the task in WORDS, which may be @FILE or -, or pass JSON with --brief.
 
     An existing schedule keeps the settings that you omit. Scheduled tasks are created only while `tessera
     serve` or `tessera work` is running. Without either, run `tessera reap` regularly to enqueue the tasks
@@ -75,13 +79,16 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
     Example:
       tessera schedules define nightly --cron "0 3 * * *" --queue builds \\
         --timezone Europe/Berlin --kind test --brief '{"target": "all"}'
+      tessera schedules define audit "Audit the dependencies" --every 1d --queue jobs
       tessera schedules define nightly --cron "30 4 * * *"
       tessera schedules define news --every 15m --queue feeds --kind poll --brief '{}'
     """
     given = options.given(**given)
-    task = {field: given.pop(field) for field in TASK_FIELDS if field in given}
-    if task:
-        given["task"] = task
+    task: dict[str, Any] = {field: given.pop(field) for field in TASK_FIELDS if field in given}
+    if words is not None and "brief" in task:
+        raise click.UsageError("a task's input is either words or --brief")
+    if task or words is not None:
+        given["task"] = _completed(store, name, task, words)
     defined = store.define_schedule(name, **given)
     emit(defined)
     if defined.every_seconds is not None and "timezone" in given:
@@ -94,6 +101,18 @@ def define(store: Tessera, emit: Any, name: str, **given: Any) -> None:
             "every minute.",
             err=True,
         )
+
+
+def _completed(store: Tessera, name: str, task: dict[str, Any], words: str | None) -> dict[str, Any]:
+    """Add the words and the default kind to the changes of a schedule's task. Tasks in words stay so."""
+    before: dict[str, Any] = next((each.task for each in store.schedules() if each.name == name), {})
+    if words is None and "brief" not in task:
+        words = text_tasks.words_of(before.get("brief"), before.get("labels"))
+    elif words is not None and "queue" in task:
+        queue_names.create_if_missing(store, task["queue"])
+    if words is not None:
+        task = task | text_tasks.fields(words, task.get("labels", before.get("labels")))
+    return task if before else {"kind": text_tasks.DEFAULT_KIND, **task}
 
 
 def _is_reaped(store: Tessera) -> bool:

@@ -16,6 +16,7 @@ from tessera.cli.common.task_ids import expand, is_unknown
 from tessera.cli.tasks import handled_failures, landing_hints
 from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options
+from tessera.core import text_tasks
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
 from tessera.core.operations.paging import all_pages
@@ -223,6 +224,7 @@ def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
 
 @click.command()
 @_selection
+@click.option("--words", type=options.TEXT, help="The new words of a task in words; may be @FILE or -.")
 @click.option("--brief", type=options.DOCUMENT, metavar="JSON", help="The new input: JSON, @FILE or -.")
 @click.option("--title", help="The new title.")
 @click.option("--priority", type=options.Priority(), help=options.Priority.HELP)
@@ -243,24 +245,51 @@ def dismiss(store: Tessera, emit: Any, **selection: Any) -> None:
 )
 @options.prints
 @options.takes_store
-def edit(store: Tessera, emit: Any, to_queue: str | None, **selection: Any) -> None:
+def edit(store: Tessera, emit: Any, to_queue: str | None, words: str | None, **selection: Any) -> None:
     """Edit queued tasks by id or by filter.
 
     Without --state, the filters match queued and waiting tasks. In a terminal, it asks for confirmation
-    unless you name tasks.
+    unless you name tasks. `tessera tasks edit TASK "several words"` is short for --words.
 
     \b
     Example:
+      tessera tasks edit t_0198c2 --words "Summarise the Q4 report"
       tessera tasks edit --queue builds --kind docs --priority -5
       tessera tasks edit t_0198c2 --delay 0 --brief '{"target": "docs"}'
     """
     fields = ("brief", "title", "priority", "delay_seconds", "cancel_after_seconds")
     edits = options.given(queue=to_queue, **{name: selection.pop(name) for name in fields})
+    arguments = selection["task_ids"]
+    if words is None and not edits and len(arguments) == 2 and " " in arguments[1]:  # no id has a space
+        words = arguments[1]
+        selection["task_ids"] = arguments[:1]
+    if words is not None:
+        if "brief" in edits:
+            raise click.UsageError("specify --words or --brief, not both")
+        edits["brief"] = text_tasks.fields(words)["brief"]
     if not edits:
         raise click.UsageError(
-            "specify what to change: --priority, --to-queue, --delay, --cancel-after, --title or --brief"
+            "specify what to change: --words, --priority, --to-queue, --delay, --cancel-after, --title "
+            "or --brief"
         )
-    _change(store, emit, "edit", partial(store.edit_tasks, **edits), ("waiting", "ready"), **selection)
+
+    def apply(task_ids: Sequence[str], change_id: str | None) -> Any:
+        json_tasks = [
+            each for each in task_ids if words and not (is_unknown(store, each) or _is_text(store, each))
+        ]
+        result = store.edit_tasks(
+            [each for each in task_ids if each not in json_tasks], change_id=change_id, **edits
+        )
+        result.passed_over.update(dict.fromkeys(json_tasks, "its input is JSON, not words: use --brief"))
+        if "title" in edits and "brief" not in edits and any(_is_text(store, each) for each in result.edited):
+            click.echo("warning: the worker still gets the old words. To change them, use --words.", err=True)
+        return result
+
+    _change(store, emit, "edit", apply, ("waiting", "ready"), **selection)
+
+
+def _is_text(store: Tessera, task_id: str) -> bool:
+    return text_tasks.is_text(store.task(task_id).labels)
 
 
 @click.command()

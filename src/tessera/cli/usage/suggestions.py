@@ -15,7 +15,6 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.queue_names import EXAMPLE_QUEUE, valid_name
 from tessera.cli.usage.parsing import TOKEN, CommandLine
-from tessera.core import text_tasks
 from tessera.core.names import NAME_PATTERN
 
 EXAMPLE_RECORD_STORE: Final = "notes"
@@ -57,7 +56,7 @@ def completed(line: CommandLine) -> list[str] | None:
     if not fits(line) or not _suffice(line, arguments):
         return None
     match line.name, arguments:
-        case "schedules define", _ if not line.has("--brief"):
+        case "schedules define", [] | [_] if not line.has("--brief"):
             return _schedule_in_words(line)
         case "verify", _ if has_task_id(line):  # receipts are verified for all tasks together
             arguments = []
@@ -102,16 +101,10 @@ def _schedule_in_words(line: CommandLine) -> list[str] | None:
     words = "".join(line.arguments)
     if " " not in words or not (line.has("--cron") or line.has("--every")):
         return None
-    defaults = {
-        "--queue": EXAMPLE_QUEUE,
-        "--kind": text_tasks.DEFAULT_KIND,
-        "--brief": json.dumps({text_tasks.WORDS: words}, ensure_ascii=False),
-        "--label": f"{text_tasks.LABEL}={text_tasks.TEXT}",
-    }
-    added = [word for flag, value in defaults.items() if not line.has(flag) for word in (flag, value)]
+    added = [] if line.has("--queue") else ["--queue", EXAMPLE_QUEUE]
     # Different words need different names, because a definition replaces the schedule of its name.
     name = f"{valid_name(words)[:24]}-{crc32(ascii(words).encode()):x}"
-    return [*line.path, name, *line.options, *added]
+    return [*line.path, name, words, *line.options, *added]
 
 
 def _missing_name(line: CommandLine) -> Sequence[str]:
