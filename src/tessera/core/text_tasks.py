@@ -17,6 +17,7 @@ from tessera.core.errors import InvalidRequest
 DEFAULT_KIND: Final = "task"
 LABEL: Final = "tessera.format"
 TEXT: Final = "text"
+ROW_LABEL: Final = "tessera.row"  # identifies the row of a sheet that a task came from
 WORDS: Final = "do"  # the field of the input, as in plans
 PLAN_ITEM: Final = "plan_item"  # the field that says where in a plan the words came from
 _BOOKKEEPING: Final = (PLAN_ITEM, "forge_issue", "not_landed", "tessera_call")  # fields that a swarm adds
@@ -51,7 +52,7 @@ def words_of(brief: object, labels: object) -> str | None:
 def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels that the user chose, which are the ones to display and to pass on to children."""
     marks = {LABEL: TEXT} | (needs.mark(count) if (count := needs.count(labels)) else {})
-    return {key: value for key, value in labels.items() if marks.get(key) != value}
+    return {key: value for key, value in labels.items() if marks.get(key) != value and key != ROW_LABEL}
 
 
 def own_words(brief: Any) -> tuple[str, str]:

@@ -32,10 +32,13 @@ def unescape(cell: str) -> str:
     return cell[1:] if cell.startswith("'") and _is_formula(cell) else cell
 
 
-def line(cells: Iterable[str]) -> str:
+def line(cells: Iterable[str], separator: str = ",") -> str:
     """Format a row of CSV, including its line ending."""
-    quoted = ('"' + cell.replace('"', '""') + '"' if _NEEDS_QUOTES.search(cell) else cell for cell in cells)
-    return ",".join(quoted) + "\n"
+    quoted = (
+        '"' + cell.replace('"', '""') + '"' if _NEEDS_QUOTES.search(cell) or separator in cell else cell
+        for cell in cells
+    )
+    return separator.join(quoted) + "\n"
 
 
 def _is_formula(cell: str) -> bool:

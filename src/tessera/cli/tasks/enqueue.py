@@ -70,6 +70,13 @@ def _refuse(names: Collection[str], problem: str) -> None:
     help="Add a task for each row, object, line or checklist item; - is stdin.",
 )
 @click.option(
+    "--column",
+    "words",
+    type=options.TEXT,
+    metavar="COLUMN",
+    help="With a CSV --file: the column with each task's words, or a template such as 'Translate {text}'.",
+)
+@click.option(
     "--to", "recipient", metavar="NAME", help="Only for this agent or program, such as codex-1 or claude."
 )
 @click.option("--wait", is_flag=True, help="Wait for the answer, and print it.")
@@ -135,6 +142,10 @@ def enqueue(
     Describe the task in WORDS, or on standard input. In a local store, a missing queue is created. The form
     KIND JSON is short for --kind and --input, and needs an existing queue.
 
+    With --column, a worker gets only that text of each row. `tessera results --sheet` then adds the answers
+    to the file's rows, and a repeated import adds only new and changed rows. For both with JSON inputs, use
+    --format sheet.
+
     With --wait, the exit code is 1 if a task fails or the time runs out. Ctrl-C leaves the task in its queue.
 
     \b
@@ -143,6 +154,7 @@ def enqueue(
       tessera enqueue jobs "What does this repository do?" --wait
       tessera enqueue jobs "Review the last commit" --to codex
       tessera enqueue jobs --file tickets.csv
+      tessera enqueue jobs --file prompts.csv --column prompt
       tessera enqueue builds --input '{"target": "docs"}' --priority high
     """
     reading = Reading.taken_from(spec)

@@ -56,7 +56,7 @@ class FileImport:
             self._add_plan(reading.read(Path(self._name), format, encoding))
             return
         with _opened(self._name) as stream:
-            with _as_usage_error():
+            with as_usage_error():
                 file = TaskFile(stream, self._name, encoding, self._defaults, raw=self._reading.raw)
                 plan = plan_files.read(file, format, encoding) if self._is_plan(file) else None
             if plan is None:
@@ -96,9 +96,10 @@ class FileImport:
     def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
         """Report how the beginning of the file was read, before anything is stored."""
         if not first:
+            self._warn(file)
             rows = "" if file.table is None else ": add one row per task below the header"
             raise InvalidRequest(f"the file contains no tasks{rows}")
-        if file.table is not None:
+        if file.table is not None and not self._reading.words:
             names = visible(", ".join(file.table.brief_names)) or "none"
             click.echo(f"Input fields, from the header in row {file.table.header_row}: {names}", err=True)
         self._warn(file)
@@ -143,17 +144,17 @@ def _opened(name: str) -> BinaryIO:
 
 
 def _with_usage_errors(tasks: Iterator[FileTask]) -> Iterator[FileTask]:
-    with _as_usage_error():
+    with as_usage_error():
         yield from tasks
 
 
 @contextmanager
-def _as_usage_error() -> Iterator[None]:
-    """Turn a decoding or parsing error in the `with` block into a usage error about FILE."""
+def as_usage_error(parameter: str = "FILE") -> Iterator[None]:
+    """Turn a decoding or parsing error in the `with` block into a usage error about `parameter`."""
     try:
         yield
     except NotText as error:
         message = f"{error}, or specify its encoding, such as --encoding cp1252"
-        raise click.BadParameter(message, param_hint="'FILE'") from error
+        raise click.BadParameter(message, param_hint=repr(parameter)) from error
     except ValueError as error:
-        raise click.BadParameter(str(error), param_hint="'FILE'") from error
+        raise click.BadParameter(str(error), param_hint=repr(parameter)) from error

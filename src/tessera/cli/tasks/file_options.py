@@ -13,22 +13,24 @@ from tessera.cli.common import options
 RECORDS: Final = "records"  # the format of a file whose objects or rows are the tasks
 TASK_FILES: Final = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".md", ".txt")  # only for hints
 LINES: Final = "lines"
+SHEET: Final = "sheet"  # records whose tasks remember their rows
 _RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
 
 
 class Reading(NamedTuple):
-    """The values of `file_options`."""
+    """The values of `file_options`, and of `--column`, which only `enqueue` has."""
 
     format: str | None
     encoding: str | None
     dry_run: bool
     raw: bool
     mark: tuple[str, int] | None
+    words: str | None
 
     @classmethod
     def taken_from(cls, params: dict[str, Any]) -> Reading:
         """Remove these options from a command's parameters, and return them."""
-        return cls(*map(params.pop, cls._fields))
+        return cls(*(params.pop(name, None) for name in cls._fields))
 
 
 class Mark(click.ParamType[tuple[str, int]]):
@@ -58,6 +60,12 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
         raise click.BadParameter(message) from error
 
 
+encoding_option = click.option(
+    "--encoding",
+    metavar="NAME",
+    callback=_known_encoding,
+    help="The file's encoding, such as cp1252. Default: UTF-8 or UTF-16.",
+)
 file_options = options.combined(
     click.option(
         "--format",
@@ -65,12 +73,7 @@ file_options = options.combined(
         help="`records` for a task per row or object, `lines` for a task per line, or a plan format such as "
         "checklist or jira. Default: detected.",
     ),
-    click.option(
-        "--encoding",
-        metavar="NAME",
-        callback=_known_encoding,
-        help="The file's encoding, such as cp1252. Default: UTF-8 or UTF-16.",
-    ),
+    encoding_option,
     click.option("--dry-run", is_flag=True, help="Print the file's tasks without storing them."),
     click.option(
         "--raw", is_flag=True, help="Read CSV that `tessera results --raw` wrote: keep every apostrophe."

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from tessera.cli.common import command_lines, options, queue_names
-from tessera.cli.tasks import plan_files
+from tessera.cli.tasks import plan_files, sheet_rows
 from tessera.cli.tasks.file_import import FileImport
-from tessera.cli.tasks.file_options import LINES, RECORDS, Reading
+from tessera.cli.tasks.file_options import LINES, RECORDS, SHEET, Reading
 from tessera.cli.tasks.task_files import TABLES, FileTask, TaskFile
 from tessera.core import text_tasks
 
@@ -36,18 +36,19 @@ class QueueImport(FileImport):
         self._queue = defaults["queue"]
         self._waits = waits
         self._count = reading.mark[1] if reading.mark else 0
+        self._is_sheet = reading.words is not None or reading.format == SHEET
         self.task_ids: list[str] = []
 
     def _is_lines(self, file: TaskFile) -> bool:
-        if self._reading.format:
-            return self._reading.format == LINES
+        if self._reading.format or self._is_sheet:
+            return self._reading.format == LINES and not self._is_sheet
         return plan_files.is_plan(file, self._defaults) and plan_files.is_plain_list(file)
 
     def _is_plan(self, file: TaskFile) -> bool:
-        return not self._is_lines(file) and super()._is_plan(file)
+        return not (self._is_sheet or self._is_lines(file)) and super()._is_plan(file)
 
     def _add_plan(self, plan: Plan, *, in_words: bool = True) -> None:
-        if flags := command_lines.flags_of(self._defaults.keys() - _PLAN_FIELDS):
+        if flags := command_lines.flags_of(self._defaults.keys() - _PLAN_FIELDS | {"words"}):
             raise click.UsageError(f"{self._name} is a plan ({plan.format}): omit {flags}")
         self._create_queue()
         super()._add_plan(plan, in_words=in_words)
@@ -70,6 +71,14 @@ class QueueImport(FileImport):
 
     def _records(self, file: TaskFile) -> Iterator[FileTask]:
         table = file.open_table()
+        if self._is_sheet:
+            if table is None or self._reading.format not in (None, RECORDS, SHEET):
+                raise ValueError("--column and --format sheet need a CSV file with a header row")
+            is_new = all(queue.name != self._queue for queue in self._store.queues())
+            imports = (
+                [] if is_new else sheet_rows.imports_of(self._store, self._queue, self._reading.words or "")
+            )
+            return sheet_rows.tasks(table, self._reading.words, imports[0] if imports else {})
         if table is not None and not self._reading.format and self._may_lack_header(table):
             raise click.UsageError(
                 f"row {table.header_row} of the file could be a header or a task.\n"
@@ -83,6 +92,8 @@ class QueueImport(FileImport):
 
     def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
         super()._prepare(file, first)
+        if file.table is not None and not self._is_sheet:
+            options.hint("Workers get these as JSON. To give a model only one column, use --column NAME.")
         self._create_queue()
 
     def _create_queue(self) -> None:
@@ -97,6 +108,18 @@ class QueueImport(FileImport):
         else:
             super()._report(counted)
         options.hint(f"Stored {self._count:,} task{'s' * (self._count != 1)} in the queue {self._queue}.")
+        if self._is_sheet:
+            self._hint_at_answers()
+
+    def _hint_at_answers(self) -> None:
+        program = ["claude", "-p"] if self._reading.words else ["COMMAND"]
+        encoding = ["--encoding", self._reading.encoding] if self._reading.encoding else []
+        sheet = ["--sheet", self._name, *encoding, "-o", f"{self._queue}-answers.csv"]
+        options.hint(
+            "Rows that the queue already had were not added again.\n"
+            f"Run the tasks: {command_lines.command('work', self._queue, '--drain', '--', *program)}\n"
+            f"Get the answers: {command_lines.command('results', self._queue, *sheet)}"
+        )
 
     def _counted(self, task_ids: list[str]) -> list[str]:
         self._count += len(task_ids)

@@ -113,11 +113,11 @@ def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
     key with no column, the fallback cell holds the whole document and `cells` are blank.
     """
     if isinstance(document, dict) and document.keys() <= fields.keys():
-        return "", [_cell(document.get(name)) for name in fields]
-    return _cell(document), ["" for _ in fields]
+        return "", [cell_of(document.get(name)) for name in fields]
+    return cell_of(document), ["" for _ in fields]
 
 
-def _cell(value: Any) -> str:
+def cell_of(value: Any) -> str:
     """Format a value for CSV: strings as they are, null as empty, anything else as JSON."""
     if value is None:
         return ""

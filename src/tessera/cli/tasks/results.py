@@ -8,14 +8,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from itertools import chain, islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, BinaryIO, Final, TypeAlias, cast
 
 import click
 
 from tessera.cli.common import byte_streams, options
-from tessera.cli.common.command_lines import command
+from tessera.cli.common.command_lines import command, flags_of
 from tessera.cli.common.task_ids import expand, is_unknown
-from tessera.cli.tasks import result_hints, retries
+from tessera.cli.tasks import file_options, result_hints, retries
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES, STATES
@@ -61,6 +61,20 @@ Summarized: TypeAlias = "tuple[TaskView, TaskLine | None]"
     type=click.Path(dir_okay=False),
     help="Write to this file. Its extension (.csv, .jsonl, .txt) selects the format.",
 )
+@click.option(
+    "--sheet",
+    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
+    metavar="FILE",
+    help="Output this CSV file, which `enqueue --column` added, with each row's answer.",
+)
+@click.option(
+    "--column",
+    "words",
+    type=options.TEXT,
+    metavar="COLUMN",
+    help="Choose between imports of the --sheet, by their --column.",
+)
+@file_options.encoding_option
 @options.takes_store
 def results(
     store: Tessera,
@@ -70,6 +84,9 @@ def results(
     form: str | None,
     raw: bool,
     target: str,
+    sheet: str | None,
+    words: str | None,
+    encoding: str | None,
 ) -> None:
     """Print or export the results of a queue, one task, or all queues.
 
@@ -79,6 +96,9 @@ def results(
     each output field has its own column, and each input field has a column named brief.NAME. An output that
     is not a JSON object goes into the column "output".
 
+    With --sheet, every row of that file is kept in its place, and gets the columns "answer", "error", "state"
+    and "task". The file itself does not change.
+
     CSV is safe to open in a spreadsheet: text that starts with =, +, - or @ gets a leading apostrophe.
 
     \b
@@ -86,11 +106,21 @@ def results(
       tessera results builds
       tessera results t_0198c2
       tessera results builds --state done --output builds.csv
+      tessera results jobs --sheet prompts.csv --output answers.csv
       tessera results builds --json | jq -r 'select(.state == "dead") | .error'
     """
     from tessera.cli.tasks import result_formats
 
     form = _format(form, target, raw=raw)
+    if sheet is not None:
+        if not name or states or kind or form == "json":
+            raise click.UsageError(
+                "--sheet needs a queue, and writes every row as CSV: omit filters and JSON"
+            )
+        _write_sheet(store, name, sheet, words, encoding, target, raw=raw)
+        return
+    if flags := flags_of(["words", "encoding"]):
+        raise click.UsageError(f"{flags} can be used only with --sheet")
     task = _named_task(store, name) if name else None
     if task is None:
         tasks = _tasks(store, name, states or sorted(ENDED_STATES, key=STATES.index), kind)
@@ -113,6 +143,26 @@ def results(
         result_hints.about_queue(store, name, is_empty=not first)
     elif not first:
         options.hint(f"No results match. See all: {command('results', *filter(None, [name]))}")
+
+
+def _write_sheet(
+    store: Tessera, queue: str, sheet: str, words: str | None, encoding: str | None, target: str, *, raw: bool
+) -> None:
+    from tessera.cli.tasks import file_import, sheet_results, sheet_rows
+    from tessera.core.text.text_decoding import TextReader
+
+    if target != byte_streams.STANDARD and Path(target).resolve() == Path(sheet).resolve():
+        raise click.UsageError(
+            "--output would replace the sheet, which later exports need: choose another file"
+        )
+    imports = sheet_rows.imports_of(store, queue, words)
+    with (
+        file_import.as_usage_error("--sheet"),
+        click.open_file(sheet, "rb") as source,
+        byte_streams.opened(target) as file,
+    ):
+        sheet_results.write(store, imports, TextReader(cast(BinaryIO, source), encoding), file, raw=raw)
+        file.flush()
 
 
 def _format(chosen: str | None, target: str, *, raw: bool) -> str:

@@ -86,8 +86,8 @@ class TaskFile:
     def tasks(self) -> Iterator[FileTask]:
         """Yield the tasks in order without loading the whole file."""
         if table := self.open_table():
-            for row, task in table.tasks():
-                yield FileTask(f"row {row}", task)
+            for row, cells in table.filled_rows():
+                yield FileTask(f"row {row}", table.task(row, cells))
             return
         try:
             for number, (line, document) in enumerate(documents(self.text.read)):

@@ -73,11 +73,12 @@ class Table:
         beginning = list(islice(lines, 2 * TITLE_ROWS_MAX))
         if not "".join(beginning).strip():
             raise ValueError("the file is empty")
-        separator, self.header_row, names = _header(beginning, defaults.keys())
-        self._rows = read_rows(chain(beginning, lines), separator)
+        self.separator, self.header_row, names = _header(beginning, defaults.keys())
+        self.rows = read_rows(chain(beginning, lines), self.separator)
         if csv_cells.RESULTS_COLUMN in names and not raw:
             names = [csv_cells.unescape(name) for name in names]
-            self._rows = ((number, [*map(csv_cells.unescape, cells)]) for number, cells in self._rows)
+            self.rows = ((number, [*map(csv_cells.unescape, cells)]) for number, cells in self.rows)
+        self.names = names
         self.columns = _columns(names, self.header_row)
         self.odd_name = None if any(column.field for column in self.columns) else table_doubts.data_in(names)
         if self.odd_name:
@@ -96,21 +97,26 @@ class Table:
         """The names of the columns that become fields of each task's `brief` (its input)."""
         return list(dict.fromkeys(column.name for column in self.columns if column.field is None))
 
-    def tasks(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        """Yield each task with its spreadsheet row number, skipping empty rows."""
-        rows = (row for row in islice(self._rows, self.header_row, None) if any(row[1]))
+    def filled_rows(self) -> Iterator[tuple[int, list[str]]]:
+        """Yield the number and cells of each row below the header, skipping empty rows."""
+        rows = (row for row in islice(self.rows, self.header_row, None) if any(row[1]))
         first = list(islice(rows, 2))
         if len(first) == 2 and table_doubts.are_units(first[0][1], below=first[1][1]):
             self._doubt(first[0][0], "units")
         for number, cells in chain(first, rows):
             if table_doubts.are_totals(cells):
                 self._doubt(number, "totals")
-            yield number, self._task(number, cells)
+            yield number, cells
+
+    def warn(self, topic: str, warning: str) -> None:
+        """Record a warning, unless there is already one about `topic`."""
+        self._warnings.setdefault(topic, warning)
 
     def _doubt(self, number: int, content: str) -> None:
-        self._warnings.setdefault(content, f"row {number} looks like a row of {content}, but becomes a task")
+        self.warn(content, f"row {number} looks like a row of {content}, but becomes a task")
 
-    def _task(self, number: int, cells: list[str]) -> dict[str, Any]:
+    def task(self, number: int, cells: list[str]) -> dict[str, Any]:
+        """Return the task of one row."""
         task: dict[str, Any] = dict(self._defaults)
         brief: dict[str, Any] = {}
         known = {column.index for column in self.columns}
@@ -137,7 +143,7 @@ class Table:
                         task["priority"] = priority
                     else:
                         brief[column.name] = cell
-                        self._warnings.setdefault(
+                        self.warn(
                             "priority",
                             f"row {number}: unknown priority {shortened(cell, 40)!r}. "
                             "Such words go into the brief and do not affect the order",

@@ -11,18 +11,18 @@ _SEARCH: Final = "--queue --state --error --since --count --json"
 _RETRY: Final = "--queue --error --dry-run --yes --from-step --message"
 # The options that most users need, for each command that has many.
 COMMON_OPTIONS: Final = {
-    "enqueue": "--file --input --to --wait --priority --delay --title --kind",
+    "enqueue": "--file --column --input --to --wait --priority --delay --title --kind",
     "work": "--parallel --drain --once --text --worker",
-    "results": "--state --output --csv --json",
+    "results": "--state --output --sheet --csv --json",
     "search": _SEARCH,
     "tasks find": _SEARCH,
     "retry": _RETRY,
     "tasks requeue": _RETRY,
     "tasks cancel": "--queue --state --reason --dry-run --yes",
     "tasks dismiss": "--queue --error --dry-run --yes",
-    "tasks edit": "--brief --title --priority --to-queue --delay --dry-run",
+    "tasks edit": "--words --brief --title --priority --to-queue --delay --dry-run",
     "queues define": "--max-attempts --lease-seconds --paused",
-    "schedules define": "--cron --every --timezone --queue --kind --brief",
+    "schedules define": "--cron --every --timezone --queue --brief",
     "message send": "--message --as --subject --wake",
     "wake attach": "--repo --name --harness --pane",
     "init": "--agent --count --check --model",

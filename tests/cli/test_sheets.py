@@ -1,0 +1,262 @@
+"""A sheet's way through `enqueue --file --column` and `results --sheet`."""
+
+import codecs
+import csv
+import io
+import json
+from pathlib import Path
+
+import pytest
+
+from tessera.core import text_tasks
+from tests.cli.hints import suggested
+
+SHEET = "n,prompt,expected\n1,one,SECRET\n2,two,SECRET\n3,three,SECRET\n"
+UPPER = ("tr", "a-z", "A-Z")
+
+
+def add(cli, text=SHEET, *flags, words="prompt", name="in.csv", code=0):
+    Path(name).write_bytes(text if isinstance(text, bytes) else text.encode())
+    return cli("enqueue", "q", "--file", name, "--column", words, *flags, code=code)
+
+
+def work(cli, *command):
+    cli("work", "q", "--drain", "--", *(command or UPPER))
+
+
+def parsed(text, separator=","):
+    return list(csv.reader(io.StringIO(text, newline=""), delimiter=separator))
+
+
+def exported(cli, *flags, name="in.csv", separator=","):
+    cli("results", "q", "--sheet", name, "-o", "out.csv", *flags)
+    return parsed(Path("out.csv").read_bytes().decode("utf-8-sig"), separator)
+
+
+def answers(cli, *flags, **options):
+    return [row[-4] for row in exported(cli, *flags, **options)[1:]]
+
+
+def finish(store, output=None, *, error=None):
+    lease = store.claim("q", worker="w")
+    store.submit(lease.task_id, lease.fencing_token, output, lease.task_id, ok=not error, error=error)
+    return lease.task_id
+
+
+def test_the_hints_lead_to_the_finished_sheet(cli, fake_claude):
+    for command in suggested(add(cli, "prompt\ncafé\n".encode("cp1252"), "--encoding", "cp1252").stderr):
+        with cli.process(*command) as process:
+            assert process.wait(60) == 0
+    assert (
+        Path("q-answers.csv")
+        .read_bytes()
+        .startswith("\ufeffprompt,answer,error,state,task\ncafé,CAFé,,done,".encode())
+    )
+
+
+@pytest.mark.parametrize(
+    ("words", "first"),
+    [("prompt", "one"), ('Say {prompt} {n} times as {"a": 1}', 'Say one 1 times as {"a": 1}')],
+)
+def test_a_command_gets_only_the_words(any_cli, store, words, first):
+    add(any_cli, words=words)
+    task = store.tasks("q").tasks[0]
+    assert task.brief == {"do": first}  # as every released worker expects of a task in words
+    assert "SECRET" not in repr(task)
+    assert text_tasks.without_mark(task.labels) == {}
+    work(any_cli, "cat")
+    assert answers(any_cli)[0] == first
+
+
+@pytest.mark.parametrize("words", ["", "Prompt", "Say {promt}", "{n} and {nothing}", "twice"])
+def test_words_must_name_columns(cli, store, words):
+    assert "'prompt'" in add(cli, "n,prompt,twice,twice\n1,a,b,c\n", words=words, code=2).stderr
+    assert not store.tasks("q").tasks
+
+
+def test_words_need_a_csv_file(cli):
+    assert "CSV" in add(cli, '{"prompt": "a"}', name="in.jsonl", code=2).stderr
+    assert "CSV" in add(cli, SHEET, "--format", "lines", code=2).stderr
+    assert "--file" in cli("enqueue", "q", "Say hello", "--column", "prompt", code=2).stderr
+
+
+@pytest.mark.parametrize("separator", ",;\t|")
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_every_cell_stays_as_it_was(cli, store, separator, encoding):
+    rows = [
+        ["Prompts for März", "", "", "", ""],
+        [],
+        ["Task ID", " prompt ", "Priority", "title", "answer"],
+        ["007", ' a;b,"c"|\r\nd ', "low", "-1,5", "'=kept"],
+        ["", "", "", "", ""],
+        ["", "日本語 مرحبا", "High", "+49 30", ""],
+        ["", "", "", "no prompt", ""],
+        ["", "short row"],
+    ]
+    text = io.StringIO()
+    csv.writer(text, delimiter=separator).writerows(rows)
+    assert "such as row 7" in add(cli, text.getvalue().encode(encoding)).stderr
+    assert store.task("007").priority < 0
+    work(cli)
+    out = exported(cli, separator=separator)
+    assert Path("out.csv").read_bytes().startswith(codecs.BOM_UTF8)
+    assert [row[:5] for row in out] == [*rows[:-1], ["", "short row", "", "", ""]]
+    assert [row[5:6] for row in out] == [
+        [], [], ["result.answer"], ['A;B,"C"|\nD'], [], ["日本語 مرحبا"], [""], ["SHORT ROW"],
+    ]  # fmt: skip
+
+
+def test_rows_start_in_order(cli, store):
+    add(cli, "prompt\n" + "".join(f"row {n}\n" for n in range(12)))
+    assert [store.claim("q", worker="w").brief["do"] for _ in range(12)] == [f"row {n}" for n in range(12)]
+
+
+def test_a_sheet_without_any_words_says_so(cli):
+    assert "no text for --column" in add(cli, "n,prompt\n1,\n", code=1).stderr
+
+
+def test_formulas_stay_text(cli):
+    add(cli, "prompt\n=cmd()\n")
+    work(cli)
+    assert exported(cli)[1][:2] == ["'=cmd()", "'=CMD()"]
+    assert exported(cli, "--raw")[1][:2] == ["=cmd()", "=CMD()"]
+
+
+def test_each_task_keeps_its_row_whatever_happens_to_it(cli, store):
+    store.define_queue("q", max_attempts=1)
+    ids = add(cli, "prompt\nretried\nfailed\ncancelled\nedited\nrunning\nqueued\n").stdout.split()
+    finish(store, error="first try")
+    finish(store, "partial", error="broken")
+    cli("tasks", "cancel", ids[2], "--reason", "not needed")
+    cli("tasks", "edit", ids[3], "--words", "changed")
+    finish(store, "for the change")
+    store.claim("q", worker="w")
+    cli("retry", ids[0])
+    cli("tasks", "edit", store.task(ids[0], follow=True).task_id, "--priority", "9")
+    finish(store, "second try")
+    assert [row[:4] for row in exported(cli)[1:]] == [
+        ["retried", "second try", "", "done"],
+        ["failed", "", "broken", "failed"],
+        ["cancelled", "", "not needed", "cancelled"],
+        ["edited", "for the change", "", "done"],
+        ["running", "", "", "running"],
+        ["queued", "", "", "queued"],
+    ]
+
+
+def test_a_repeated_import_adds_only_new_rows_and_duplicates_keep_their_own_answers(cli, store):
+    add(cli, "prompt\nsame\nsame\n")
+    finish(store, "first")
+    add(cli, "prompt\nnew\nsame\nsame\n")
+    finish(store, "second")
+    finish(store, "third")
+    assert len(store.tasks("q").tasks) == 3
+    assert answers(cli) == ["third", "first", "second"]
+
+
+def test_a_sorted_or_edited_sheet_never_gets_another_rows_answer(cli):
+    add(cli)
+    work(cli)
+    Path("in.csv").write_text("n;prompt;expected\n3;three;SECRET\n2;other;SECRET\n1;one;SECRET\n")
+    out = exported(cli, separator=";")
+    assert [(row[3], row[5]) for row in out[1:]] == [("THREE", "done"), ("", "no task"), ("ONE", "done")]
+
+
+def test_other_sheets_tasks_and_copies_are_ignored(cli, store):
+    store.enqueue("q", "one more")
+    first = add(cli, "task_id,prompt\na,one\nb,two\n").stdout.split()[0]
+    add(cli, "task_id,prompt\na,same id\nc,three\n", name="other.csv")
+    store.enqueue("q", "a follow-up", labels=store.task(first).labels)
+    work(cli)
+    cli("rerun", first)
+    assert answers(cli) == ["ONE", "TWO"]
+    assert answers(cli, name="other.csv") == ["", "THREE"]
+
+
+def test_the_user_chooses_between_imports_with_different_words(cli):
+    add(cli)
+    add(cli, words="say {prompt}")
+    work(cli)
+    assert "--column" in cli("results", "q", "--sheet", "in.csv", "-o", "out.csv", code=2).stderr
+    assert not Path("out.csv").exists()
+    assert answers(cli, "--column", "prompt")[0] == "ONE"
+    assert answers(cli, "--column", "say {prompt}")[0] == "SAY ONE"
+
+
+def test_json_rows_come_back_only_if_they_were_added_as_a_sheet(cli, store):
+    Path("in.csv").write_text("n\n1\n")
+    assert "--column" in cli("enqueue", "q", "--file", "in.csv").stderr
+    assert not store.tasks("q").tasks[0].labels
+    assert "--format sheet" in cli("results", "q", "--sheet", "in.csv", code=2).stderr
+    cli("enqueue", "q", "--file", "in.csv", "--format", "sheet")
+    work(cli, "cat")
+    assert [*map(json.loads, answers(cli))] == [{"n": "1"}]
+
+
+def test_an_erased_task_leaves_its_row_without_an_answer(cli):
+    first = add(cli).stdout.split()[0]
+    work(cli)
+    cli("tasks", "erase", first, "--yes")
+    assert answers(cli) == ["", "TWO", "THREE"]
+    add(cli)
+    work(cli, "cat")
+    assert answers(cli) == ["one", "TWO", "THREE"]
+
+
+def test_rows_outlast_retention(cli):
+    add(cli)
+    work(cli)
+    cli("retention", "set", "tasks", "q", "0", "--yes")
+    cli("retention", "run")
+    assert [(row[3], row[5]) for row in exported(cli)[1:]] == [
+        ("", "no task"),
+        ("", "no task"),
+        ("THREE", "done"),
+    ]
+
+
+def test_a_sheet_survives_export_and_import(cli, tmp_path):
+    add(cli)
+    work(cli)
+    cli("export", "-o", "store.jsonl")
+    cli.env["TESSERA_STORE"] = str(tmp_path / "new.db")
+    cli("import", "store.jsonl")
+    assert answers(cli) == ["ONE", "TWO", "THREE"]
+
+
+def test_an_answer_that_is_too_long_for_a_cell_is_shortened_visibly(cli, store):
+    add(cli, "prompt\nlong\n")
+    whole = "a" + "😀" * 20_000
+    task_id = finish(store, whole)
+    _, answer, error, state, _ = exported(cli)[1]
+    assert whole.startswith(answer)
+    assert 30_000 < len(answer.encode("utf-16-le")) // 2 <= 32_767
+    assert (suggested(error), state) == ([["results", task_id]], "done but shortened")
+    assert answers(cli, "--raw") == [whole]
+
+
+def test_a_sheet_of_several_batches_and_pages(cli, store):
+    add(cli, "prompt,priority\n" + "".join(f"row {n},{n // 2099}\n" for n in range(2_100)))
+    finish(store, "the last")
+    cli("enqueue", "q", "--file", "in.csv", "--column", "prompt")
+    assert store.count_tasks(queue="q") == 2_100
+    out = exported(cli)[1:]
+    assert [row[0] for row in out] == [f"row {n}" for n in range(2_100)]
+    assert [row[4] for row in out] == ["queued"] * 2_099 + ["done"]
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        "--sheet in.csv",
+        "q --sheet in.csv --state done",
+        "q --sheet in.csv --json",
+        "q --sheet in.csv -o ./in.csv",
+        "q --sheet in.csv -o out.xlsx",
+        "q --column prompt",
+    ],
+)
+def test_options_that_do_not_fit_are_refused(cli, arguments):
+    add(cli)
+    cli("results", *arguments.split(), code=2)
+    assert Path("in.csv").read_text() == SHEET
