@@ -70,6 +70,7 @@ class Settings(Struct, frozen=True):
     on_stuck: Callable[[str], None] | None = None  # gets the reason, in the watchdog's thread
     survives_pauses: bool = False  # see `pauses`
     checks_needs: bool = True  # see `needed_tasks`
+    handover: bool = False  # each lease includes its task's handover
 
 
 class WorkerRun:
@@ -108,6 +109,7 @@ class WorkerRun:
             "kinds": self._kinds,
             "effect_classes": settings.effect_classes,
             **({"addresses": settings.addresses} if settings.addresses else {}),  # unknown to older services
+            **({"handover": True} if settings.handover else {}),
         }
         self._listener = listener
         self._runtime = runtime
@@ -432,10 +434,18 @@ class WorkerRun:
                 effects,
                 idempotency_key=key,
                 wait_seconds=wait_seconds,
+                handover=self._settings.handover,
                 addresses=addresses,
             )
         response = await store.claim_or_wait(
-            queues, name, kinds, effects, idempotency_key=key, wait_seconds=wait_seconds, addresses=addresses
+            queues,
+            name,
+            kinds,
+            effects,
+            idempotency_key=key,
+            wait_seconds=wait_seconds,
+            handover=self._settings.handover,
+            addresses=addresses,
         )
         return Leases([response]) if isinstance(response, Lease) else response
 
