@@ -25,6 +25,7 @@ from tessera.library import Tessera
 from tessera.worker import error_text, reports
 from tessera.worker.agent_runs import AgentRun, record_job
 from tessera.worker.circuit_breaker import PAUSE_SECONDS, CircuitBreaker
+from tessera.worker.command_input import Briefing
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Release, Unfit
 from tessera.worker.program import CANNOT_RUN, NOT_JSON, SCRATCH_PREFIX, Program, Start, Verdict, start_here
@@ -54,6 +55,7 @@ class CommandHandler:
         warn: Callable[[str], object] = reports.log.warning,
         redact: Callable[[str], str] = str,
         text_advice: str | None = None,
+        briefing: Briefing | None = None,
     ) -> None:
         """Create the handler.
 
@@ -68,6 +70,7 @@ class CommandHandler:
             redact: Removes secrets from errors.
             text_advice: Shown when the command first prints text for a JSON task, unless it has completed
                 one before.
+            briefing: Adds notes and other context after the task's input.
         """
         self._command = command
         self._env = env
@@ -79,6 +82,7 @@ class CommandHandler:
         self.after_success: Callable[[int], None] | None = None  # gets the process group before it is killed
         self._redact = redact
         self._text_advice = text_advice
+        self._briefing = briefing
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """Run the command with the task's input (`brief`) on stdin, and return the command's output.
@@ -87,7 +91,8 @@ class CommandHandler:
         """
         words = text_tasks.words_of(lease.brief, lease.labels)
         stdin = msgspec.json.encode(lease.brief) if words is None else words.encode()
-        return await self.run(lease, context, stdin.removesuffix(b"\n") + b"\n")
+        added = await self._briefing.text(lease, context, has_words=bool(words)) if self._briefing else ""
+        return await self.run(lease, context, stdin.removesuffix(b"\n") + b"\n" + added.encode())
 
     async def run(
         self,

@@ -379,6 +379,11 @@ def _check_no_loop(method: str, alternative: str) -> None:
     raise RuntimeError(f"worker.{method}() cannot be called in a running event loop; use `{alternative}`")
 
 
+def claim_with_handover(worker: Worker) -> None:
+    """Make each of a worker's leases include the task's handover. Call this before it runs."""
+    worker._settings = replace(worker._settings, handover=True)
+
+
 def survive_pauses(worker: Worker) -> None:
     """Make a worker's running programs continue after a pause of the machine. Call this before it runs.
 

@@ -193,6 +193,7 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     help="Longest idle wait.",
 )
 @click.option("--text", is_flag=True, help="Keep stdout as text for JSON tasks too.")
+@click.option("--context", is_flag=True, help="Add instructions, notes and earlier results to stdin.")
 @click.option("--keep-going", is_flag=True, help="Do not stop after repeated setup failures.")
 @click.option("--quiet", is_flag=True, help="Report only failed tasks and lost leases.")
 @click.option(
@@ -282,6 +283,7 @@ def work(
     parallel: int,
     poll_seconds: float,
     text: bool,
+    context: bool,
     keep_going: bool,
     quiet: bool,
     once: bool,
@@ -309,13 +311,15 @@ def work(
       tessera work pipeline:app --processes 4
       tessera work fixes --agent claude --parallel 4 --land
     """
+    from tessera.agent_programs import program_of
     from tessera.cli.workers.reporter import TerminalReporter
     from tessera.worker import Worker
     from tessera.worker.circuit_breaker import CircuitBreaker
     from tessera.worker.command_handler import GRACE_SECONDS, CommandHandler, run_worker, store_environment
+    from tessera.worker.command_input import Briefing
     from tessera.worker.reports import log
     from tessera.worker.shutdown import Shutdown
-    from tessera.worker.worker import default_name
+    from tessera.worker.worker import claim_with_handover, default_name
 
     if agents["live"] and (agents["agent"] is None or parallel > 1):
         raise click.UsageError("--live needs --agent, and does not allow --parallel above 1")
@@ -347,8 +351,11 @@ def work(
             if not (quiet or once or drain or shutdown.is_supervised):
                 results = command_lines.command("results", queue)
                 click.echo(f"Taking tasks until you press Ctrl-C. For the answers: {results}", err=True)
+        briefing = Briefing(command, context, log.warning) if context or program_of(command) else None
+        if briefing:
+            claim_with_handover(runner)
         handler = CommandHandler(
-            command, env, text=text, breaker=breaker, warn=log.warning, text_advice=advice
+            command, env, text=text, breaker=breaker, warn=log.warning, text_advice=advice, briefing=briefing
         )
         runner.handles(*kinds)(handler)
         run_worker(runner, shutdown, once=once, drain=drain)
