@@ -252,6 +252,14 @@ def test_a_sender_corrects_and_cancels_only_its_own_tasks(cluster, store, machin
     assert lead.prompts == []
 
 
+def test_a_correction_is_not_called_sent_if_a_plain_worker_has_the_task(store, machine):
+    lead = machine.start(reads)
+    task_id = delegate(lead)
+    store.claim(store.task(task_id).queue, "box")
+    response = lead.call("tell", task_id=task_id, text="Only 2026.")
+    assert response.startswith("Added as a note. The task has already started")
+
+
 def test_a_holder_keeps_its_task_while_it_waits(coarse, cluster, store, machine):
     agent = holder(cluster, machine, finishes)
     machine.start(works(HOUR))

@@ -33,9 +33,10 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
 
     A Python task gets a message from `context.receive`. JSON is parsed, and other text is sent as a string.
 
-    Any other task gets a note, which a worker receives when it claims the task. An agent that is working on
-    it through MCP sees the note before it can submit, and is woken if it is idle. The task also gets the
-    message, because it may be a Python task that has not recorded a step yet.
+    Any other task gets a note, which comes with its next claim. `tessera work` adds it to the words that an
+    agent program reads, and with --context to any command's input. A command that is already running does not
+    get it. A joined agent that is working on the task sees the note before it can submit, and is woken if it
+    is idle. The task also gets the message, because it may be a Python task that has not recorded a step yet.
 
     TEXT may be @FILE, or - for standard input.
 
@@ -57,8 +58,12 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
         note = steering.checked(text)
         store.send_message(task_id, _value(text))
         store.note(note, task.task_id, worker=os.environ.get("TESSERA_WORKER") or user_name())
+        task = store.task(task.task_id)  # a worker may have claimed it before the note was stored
+        caveat = steering.unseen_note(store, task)
         click.echo(
-            "Sent as a note for the task's agent or next claim, and as a message for `context.receive`."
+            f"Saved as a message for a Python task's `context.receive`, and as a note.\n{caveat}"
+            if caveat
+            else f"Sent to {task.worker}."
         )
 
 

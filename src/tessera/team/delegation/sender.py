@@ -194,7 +194,8 @@ class Sender:
                 ) from None
         store.note(quote_note(text), task_id, worker=name)
         task = self._unfinished(task_id)
-        return f"Sent to {task.worker}." if task.worker else "Added. The agent that claims the task gets it."
+        caveat = steering.unseen_note(store, task)
+        return f"Added as a note. {caveat}" if caveat else f"Sent to {task.worker}."
 
     def _tell_started(self, task_id: str, text: str, to: str | None, held: Held) -> str:
         session = self._session
