@@ -117,7 +117,7 @@ def test_a_named_or_local_store_wins(root: Path) -> None:
 def test_a_repository_that_was_not_set_up_uses_the_current_directory(tmp_path: Path) -> None:
     root = new_repository(tmp_path / "api")
     run(root, "queues", "define", "first")
-    assert run(root / "src", "queues", "define", "second").stderr.endswith(f"{root}/src/tessera.db\n")
+    assert f"{root}/src/tessera.db\n" in run(root / "src", "queues", "define", "second").stderr
 
 
 def test_a_damaged_record_stops_only_commands_that_need_it(root: Path) -> None:
@@ -200,6 +200,14 @@ def test_a_new_store_is_announced_once_on_stderr(tmp_path: Path) -> None:
     assert first.stderr == f"created a new store: {tmp_path}/tessera.db\n"
     assert json.loads(first.stdout)
     assert run(tmp_path, "queues", "define", "jobs").stderr == ""
+
+
+def test_a_second_store_in_a_subdirectory_names_the_repositorys_own(tmp_path: Path) -> None:
+    root = new_repository(tmp_path / "api")
+    (root / "sub").mkdir()
+    assert "already has one" not in run(root, "enqueue", "jobs", "First").stderr
+    assert f"TESSERA_STORE to {root}/tessera.db\n" in run(root / "sub", "enqueue", "jobs", "Second").stderr
+    assert (root / "sub/tessera.db").exists()
 
 
 @pytest.mark.costly

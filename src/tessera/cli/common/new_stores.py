@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 from contextlib import AbstractContextManager, suppress
+from pathlib import Path
 
 import click
 
 from tessera.core.locations import store_creation
+from tessera.core.locations.repository_store import repository_of
+from tessera.core.locations.store_paths import DEFAULT_STORE
 
 
 def reported(*, in_log: bool = False) -> AbstractContextManager[None]:
@@ -26,7 +29,11 @@ def report(path: str) -> None:
 def _message(path: str) -> str:
     from tessera.core.text.safe_text import visible
 
-    return f"created a new store: {visible(path)}"
+    message = f"created a new store: {visible(path)}"
+    repository = repository_of(Path(path).parent) if Path(path).name == DEFAULT_STORE else None
+    if repository and (own := repository.root / DEFAULT_STORE).exists() and not own.samefile(path):
+        message += f"\nThis repository already has one. To use it, set TESSERA_STORE to {visible(str(own))}"
+    return message
 
 
 def _log(path: str) -> None:
