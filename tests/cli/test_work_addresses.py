@@ -136,3 +136,20 @@ def test_an_idle_worker_of_a_service_gets_a_new_task(cli, store, tmp_path):
 
     assert added.stdout.strip() == "Review it"
     assert "will wait" not in added.stderr
+
+
+def test_a_workers_name_is_not_an_address(cli, store):
+    store.announce_worker("box1", ["q"], 1)
+    assert "box1 was started without --address box1" in cli("enqueue", "q", "Go", "--to", "box1").stderr
+
+
+def test_draining_waits_for_another_kind_that_may_add_its_own(cli, store):
+    store.enqueue("q", "Prepare", kind="cpu", task_id="prepare")
+    with cli.process("work", "q", "--kind", "gpu", "--drain", "--", "cat") as worker:
+        until(lambda: store.agents_and_workers().workers)
+        assert worker.poll() is None
+        lease = store.claim("q", "other")
+        produced = store.enqueue("q", "Train", kind="gpu")
+        store.submit("prepare", lease.fencing_token, output=None, idempotency_key="k")
+        assert worker.wait(120) == 0
+    assert store.result(produced) == "Train"

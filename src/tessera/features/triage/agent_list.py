@@ -93,6 +93,8 @@ class AgentList:
             return f"no {other}{recipient} agent is running"
         if recipient == sender:
             return f"{sender} does not take the tasks that it sends"
+        if any(worker.name == recipient and recipient not in worker.addresses for worker in self.workers):
+            return f"the worker {recipient} was started without --address {recipient}"
         if any(recipient in _addresses(agent) for agent in self.known):
             return f"{recipient} is not running"
         return f"{recipient} is not running, and no agent or program of that name has joined so far"
