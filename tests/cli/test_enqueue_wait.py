@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from tessera.library import Tessera
 from tests.cli.hints import suggested
 
 WAIT = ("enqueue", "q", "hello", "--id", "t", "--wait")
@@ -88,6 +89,17 @@ def test_it_reports_other_tasks_and_limits(cli, store, enqueue):
     shown = reason(cli)
     assert "a limit holds back" in shown
     cli(*suggested(shown)[0])
+
+
+def test_a_task_that_has_just_started_does_not_wait_for_itself(cli, store, monkeypatch):
+    backlog = Tessera.backlog
+
+    def after_a_claim(*arguments):
+        store.claim("q", "ada")
+        return backlog(*arguments)
+
+    monkeypatch.setattr(Tessera, "backlog", after_a_claim)
+    assert "a worker has just taken it" in reason(cli)
 
 
 @pytest.mark.costly

@@ -87,7 +87,7 @@ def why_unfinished(store: Tessera, task: TaskView) -> str:
         return f"its {task.wait_reason} have not ended"
     reason = "no worker has taken it yet"
     with suppress(TesseraError):  # the caller may be allowed to read only this task
-        reason = _obstacle(store, task) or _why_unclaimed(store, task.queue)
+        reason = _obstacle(store, task) or _why_unclaimed(store, task)
     if task.failures and task.last_error:
         error = redact(task.last_error, json_text(task.brief))
         return f"an attempt failed ({shortened(error, _ERROR_CHARS)}), and {reason}"
@@ -134,15 +134,19 @@ def _current_sender(store: Tessera, task: TaskView) -> str | None:
     return next((each.sender for each in listed if each.task_id == task.task_id), None)
 
 
-def _why_unclaimed(store: Tessera, queue: str) -> str:
+def _why_unclaimed(store: Tessera, task: TaskView) -> str:
     from tessera.cli.tasks.swarm_queues import swarm_queues
 
-    backlog = store.backlog(queue)
+    backlog = store.backlog(task.queue)
+    if store.task(task.task_id).attempts > task.attempts:  # the backlog may count the task itself
+        return "a worker has just taken it"
     if backlog.held_back:
-        return f"a limit holds back tasks of its queue. See: {command('limits', 'show', queue)}"
+        return f"a limit holds back tasks of its queue. See: {command('limits', 'show', task.queue)}"
     if backlog.leased:
         return "other tasks of its queue are running"
-    if agents_of(store).listed.takers(queue):
+    if agents_of(store).listed.takers(task.queue):
         return "an agent is being woken for it"
-    start = "tessera up" if swarm_queues(store, queue) else command("work", queue, "--", "claude", "-p")
+    start = (
+        "tessera up" if swarm_queues(store, task.queue) else command("work", task.queue, "--", "claude", "-p")
+    )
     return f"no worker has taken it yet.\nIf none is running, start one: {start}"
