@@ -98,6 +98,20 @@ def test_a_supervisor_serves_metrics_and_leaves_no_orphans(cli, enqueue, tmp_pat
 
 
 @pytest.mark.costly
+def test_the_probe_fails_until_a_process_has_loaded_the_app(cli) -> None:
+    Path("jobs.py").write_text(f"{JOBS}\nheld()")
+    cli.env["TESSERA_METRICS_PORT"] = "0"
+    with cli.process(*WORK, "--processes", "2") as worker:
+        url = logged(worker, "serving /metrics").split()[-1]
+        until(Path("started").exists)
+        assert get(f"{url}/healthz").status_code == 503
+        Path("go").touch()
+        until(lambda: get(f"{url}/healthz").status_code == 200)
+        worker.terminate()
+        worker.communicate(timeout=60)
+
+
+@pytest.mark.costly
 def test_a_step_finishes_even_if_every_process_gets_sigterm(cli, store, enqueue) -> None:
     task_id = enqueue(kind="steps")
     with cli.process(*WORK, "--processes", "1", "--worker", "w") as worker:

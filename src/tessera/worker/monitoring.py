@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import logging
 import os
+import threading
 from contextlib import ExitStack
 
 from tessera.core import runtime, settings
 from tessera.service.telemetry.request_log import LogFormatter
 
+started = threading.Event()  # set once the worker's app, if it has one, is loaded
+
 
 def start() -> None:
     """Apply the variables that are set, for the rest of the process. Existing log handlers are kept."""
+    started.set()
     if os.environ.get("TESSERA_LOG") and not logging.getLogger("tessera.worker").hasHandlers():
         log_to_stderr()
     port = settings.for_worker(os.environ).metrics_port

@@ -19,7 +19,7 @@ from prometheus_client import REGISTRY, write_to_textfile
 from tessera.cli.main import main
 from tessera.core import settings
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.worker import metrics
+from tessera.worker import metrics, monitoring
 
 ENDED: Final = 110
 FAILED: Final = {111: 1, 112: 2}  # with the command's exit codes
@@ -29,7 +29,7 @@ FROZEN_SECONDS_MAX: Final = 120  # for which C code may keep every other thread 
 def _report(file: str, has_metrics: bool, runtime: Runtime) -> None:
     while True:
         faulthandler.dump_traceback_later(FROZEN_SECONDS_MAX, exit=True, file=2)  # works without the GIL
-        if has_metrics:
+        if has_metrics and monitoring.started.wait(1):
             with suppress(Exception):  # such as a full disk, or an error in the application's collector
                 write_to_textfile(file, REGISTRY)
         runtime.sleep(1)

@@ -30,6 +30,7 @@ class Supervisor:
         """Prepare `count` processes, which are killed if they outlast the `grace` period by too much."""
         self._runtime = runtime
         self._kill_at_us = 0.0
+        self._has_loaded = False  # a process writes no metrics until it has loaded the app
         self._stop_seconds = (shutdown.APP_GRACE_SECONDS if grace is None else grace) + shutdown.KILL_SECONDS
         self._directory = temporary_directories.TemporaryDirectory(program.SCRATCH_PREFIX)
         self._processes = {
@@ -62,6 +63,7 @@ class Supervisor:
                     self._forward(signals.pop(0))
                 for file, process in self._processes.items():
                     process.start_if_due()
+                    self._has_loaded = self._has_loaded or file.exists()
                     if process.has_exited(reports.log.warning, final_codes):
                         exits.inc()
                         file.unlink(missing_ok=True)
@@ -86,6 +88,8 @@ class Supervisor:
         return list(merged.values())
 
     def _problem(self) -> str | None:
+        if not (self._has_loaded or self.collect()):
+            return "no worker process has started yet"
         samples = (
             each for family in self.collect() if family.name == metrics.STUCK for each in family.samples
         )
