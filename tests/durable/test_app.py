@@ -300,6 +300,7 @@ async def with_sync_context(context: SyncTaskContext) -> None: ...
         ("name", {}, r"write @app.task\(name='name'\)"),
         (plain, {"name": "taken"}, "already has a task named taken"),
         (plain, {"retry": 1}, "did you mean no_retry or retries"),
+        (plain, {"timeout": 3}, r"limit a step with context.options\(timeout="),
         (plain, {"retries": 20}, "from 0 to 19"),
         (plain, {"no_retry": ValueError()}, "takes an exception class"),
         (plain, {"queue": "A Queue"}, "task plain: queue: "),

@@ -26,6 +26,7 @@ _DURATIONS: Final = {
     "cancel_after": "cancel_after_seconds",
     "unique_for": "unique_seconds",
 }
+_ADVICE: Final = {"timeout": "limit a step with context.options(timeout=...).step(...)"}
 _warn_once: Final = cache(get_logger("tessera").warning)
 BUDGET_NAMES: Final = ("budget_usd", "budget_tokens")
 _SAME_NAMES: Final = (
@@ -100,7 +101,7 @@ def check_names(options: Mapping[str, Any], known: Sequence[str] | frozenset[str
         advice = (
             f"did you mean {' or '.join(close)}?" if close else f"the options are {', '.join(sorted(known))}"
         )
-        raise TypeError(f"{where} has no option {name}; {advice}")
+        raise TypeError(f"{where} has no option {name}; {_ADVICE.get(name, advice)}")
 
 
 def check_request(model: type[models.Model], where: str, **fields: Any) -> None:
