@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 import tessera
@@ -137,3 +138,12 @@ def test_the_async_client_has_the_same_words(store: Tessera, tmp_path: Path) -> 
 
     with serving(tmp_path) as service:
         asyncio.run(use(f"http://127.0.0.1:{service.port}", service.admin))
+
+
+def test_a_page_can_be_iterated(store: Tessera) -> None:
+    assert store.tasks("q")  # an empty page is true
+    tasks = [store.enqueue("q", words) for words in ("one", "two", "three")]
+    assert [task.task_id for task in store.tasks("q", limit=2)] == tasks[:2]
+    assert [task.task_id for task in store.find_tasks(queue="q")] == tasks[::-1]
+    assert [result.task_id for result in store.queue_results("q", "ready")] == tasks
+    assert msgspec.json.encode(store.notes(tasks[0])) == b'{"notes":[],"next":null}'

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from functools import partial
 from operator import is_
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar
@@ -72,6 +72,14 @@ class Model(Struct, frozen=True, forbid_unknown_fields=True, gc=False):
 
 class Answer(Model, frozen=True, forbid_unknown_fields=False):
     """The base class of response models. Decoding ignores unknown fields, which a newer service may add."""
+
+
+class Listing(Answer, frozen=True):
+    """The base class of pages whose items are in one list. A page is true even if it is empty."""
+
+    def __iter__(self) -> Iterator[Any]:
+        """Iterate over the items of this page only. For further items, pass its `next` as `after`."""
+        return iter(next(value for value in structs.astuple(self) if isinstance(value, list)))
 
 
 AnyModel = TypeVar("AnyModel", bound=Model)

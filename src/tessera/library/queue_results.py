@@ -7,6 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from tessera.core.models import Listing
 from tessera.features.handover.models import TaskLine
 from tessera.features.queue.models import Result, TaskView
 
@@ -29,7 +30,7 @@ class TaskResult(Struct, frozen=True):
     brief: Any
 
 
-class QueueResults(Struct, frozen=True):
+class QueueResults(Listing, frozen=True):
     """One page of task results. `next` is the cursor of the following page, or None on the last page."""
 
     results: list[TaskResult]

@@ -7,7 +7,7 @@ from typing import Annotated, Final
 from msgspec import Meta, field
 
 from tessera.core import limits, names
-from tessera.core.models import Answer, EffectClass, KnownId, Model, NameOrAll, Scope, WorkspaceId
+from tessera.core.models import Answer, EffectClass, KnownId, Listing, Model, NameOrAll, Scope, WorkspaceId
 
 NAMES_PER_GRANT_MAX: Final = 1_000  # queue names or task kinds
 KEY_DAYS_MAX: Final = 14
@@ -92,7 +92,7 @@ class Approval(Answer, frozen=True):
     expires_at: str
 
 
-class Keys(Answer, frozen=True):
+class Keys(Listing, frozen=True):
     """A page of API keys, oldest first. `next` is the cursor for the next page, or null on the last page."""
 
     keys: list[KeyGrant]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tessera.core import limits
-from tessera.core.models import AfterId, Answer, KnownId, Limit, Model
+from tessera.core.models import AfterId, Answer, KnownId, Limit, Listing, Model
 
 
 class ListAlerts(Model, frozen=True):
@@ -51,7 +51,7 @@ class Alert(Answer, frozen=True):
     outcome: str | None
 
 
-class Alerts(Answer, frozen=True):
+class Alerts(Listing, frozen=True):
     """A page of open alerts, oldest first.
 
     `is_watched` is true if `tessera serve` is currently detecting and sending alerts. `next` is the cursor of

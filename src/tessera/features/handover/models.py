@@ -16,6 +16,7 @@ from tessera.core.models import (
     KnownId,
     LabelValue,
     Limit,
+    Listing,
     Model,
     Name,
     Reason,
@@ -53,7 +54,7 @@ class ListNotes(Model, frozen=True):
     """Return only this note, instead of a page."""
 
 
-class Notes(Answer, frozen=True):
+class Notes(Listing, frozen=True):
     """A page of notes. `next` is the cursor of the next page, or null on the last page."""
 
     notes: list[Note]
@@ -90,7 +91,7 @@ class ListQuestions(Model, frozen=True):
     after: AfterId | None = None
 
 
-class Questions(Answer, frozen=True):
+class Questions(Listing, frozen=True):
     """A page of questions. `next` is the cursor of the next page, or null on the last page."""
 
     questions: list[Question]
@@ -162,7 +163,7 @@ class TaskLine(Answer, frozen=True):
     requeued_as: str | None = None
 
 
-class Overview(Answer, frozen=True):
+class Overview(Listing, frozen=True):
     """A page of task summaries. `next` is the cursor of the next page, or null on the last page."""
 
     tasks: list[TaskLine]
@@ -201,7 +202,7 @@ class SentTask(Answer, frozen=True):
     """Why the task was cancelled, or else its last error. Null once it is done."""
 
 
-class SentTasks(Answer, frozen=True):
+class SentTasks(Listing, frozen=True):
     """A page of sent tasks. `next` is the cursor of the next page, or null on the last page."""
 
     tasks: list[SentTask]

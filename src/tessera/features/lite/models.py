@@ -17,6 +17,7 @@ from tessera.core.models import (
     IdempotencyKey,
     KnownId,
     Limit,
+    Listing,
     Model,
     Name,
     Priority,
@@ -65,7 +66,7 @@ class Workspace(Answer, frozen=True):
     created_at: str
 
 
-class Workspaces(Answer, frozen=True):
+class Workspaces(Listing, frozen=True):
     """A page of the workspaces (tenants) that the caller can see, sorted by id.
 
     `next` is the cursor for the next page, or null on the last page.
@@ -329,7 +330,7 @@ class ClaimView(Answer, frozen=True):
     """The claim's position in the ordered log."""
 
 
-class Claims(Answer, frozen=True):
+class Claims(Listing, frozen=True):
     """A page of claims. `next` is the cursor for the next page, or null on the last page."""
 
     claims: list[ClaimView]
@@ -442,7 +443,7 @@ class MadeTopic(Answer, frozen=True):
     topic_id: str
 
 
-class TopicMessages(Answer, frozen=True):
+class TopicMessages(Listing, frozen=True):
     """A page of a topic's messages. `next` is the cursor for the next request, even if the page is empty."""
 
     topic_id: str

@@ -27,6 +27,7 @@ from tessera.core.models import (
     Labels,
     LabelValue,
     Limit,
+    Listing,
     Model,
     Name,
     Priority,
@@ -329,7 +330,7 @@ class SharedLimits(Answer, frozen=True):
     """The 100 resources that steps use and wait for most."""
 
 
-class Queues(Answer, frozen=True):
+class Queues(Listing, frozen=True):
     """A page of queues, sorted by name. `next` is the cursor of the next page, or null on the last page."""
 
     queues: list[QueueConfig]
@@ -513,7 +514,7 @@ class TaskView(Answer, frozen=True):
     """The task's labels, if it has any."""
 
 
-class Tasks(Answer, frozen=True):
+class Tasks(Listing, frozen=True):
     """A page of tasks. `next` is the cursor of the next page, or null on the last page."""
 
     tasks: list[TaskView]
@@ -1147,7 +1148,7 @@ class KnownJob(Job, frozen=True):
     """The response when an LLM call with this `job_id` is already registered. Nothing was changed."""
 
 
-class Jobs(Answer, frozen=True):
+class Jobs(Listing, frozen=True):
     """A page of model jobs (LLM calls). `next` is the next page's cursor, or null on the last page."""
 
     jobs: list[Job]

@@ -8,7 +8,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from tessera.core.initial_values import Initial
 from tessera.core.limits import DAY_SECONDS
-from tessera.core.models import NULL, Answer, Document, Model, Name
+from tessera.core.models import NULL, Answer, Document, Listing, Model, Name
 
 CRON_CHARS_MAX: Final = 200
 ZONE_CHARS_MAX: Final = 64
@@ -69,7 +69,7 @@ class Schedule(Answer, frozen=True):
     last_task_id: str | None
 
 
-class Schedules(Answer, frozen=True):
+class Schedules(Listing, frozen=True):
     """A page of schedules, sorted by name.
 
     `next` is the cursor of the next page, or null on the last page.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar, Literal
 
-from tessera.core.models import Answer, Model
+from tessera.core.models import Answer, Listing, Model
 from tessera.features.data.recall.models import SCENTS_DEFAULT, Scents
 
 HitKind = Literal["result", "record", "file", "reflex", "dead_end", "note", "feed_item"]
@@ -43,7 +43,7 @@ class SearchHit(Answer, frozen=True):
     """The queue of a result, note or dead end."""
 
 
-class SearchHits(Answer, frozen=True):
+class SearchHits(Listing, frozen=True):
     """The best matches of a search. A strong one of each kind comes first, and Tessera's own data last."""
 
     hits: list[SearchHit]

@@ -16,6 +16,7 @@ from tessera.core.models import (
     Document,
     KnownId,
     Limit,
+    Listing,
     Model,
     Resources,
     TaskId,
@@ -239,7 +240,7 @@ class DoubtedTask(Answer, frozen=True):
     """Their texts, oldest first."""
 
 
-class DoubtedTasks(Answer, frozen=True):
+class DoubtedTasks(Listing, frozen=True):
     """A page of the tasks with open doubts, newest first."""
 
     tasks: list[DoubtedTask]

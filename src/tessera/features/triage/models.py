@@ -19,6 +19,7 @@ from tessera.core.models import (
     LabelKey,
     Labels,
     Limit,
+    Listing,
     Model,
     Name,
     Priority,
@@ -143,7 +144,7 @@ class FoundTask(Answer, frozen=True):
     """If a requeue created the task, the id that its work was first enqueued with."""
 
 
-class FoundTasks(Answer, frozen=True):
+class FoundTasks(Listing, frozen=True):
     """A page of search results.
 
     `looked` is the number of tasks scanned. `next` is the cursor of the next page, or null at the end. A page
@@ -430,7 +431,7 @@ class WorkerView(Answer, frozen=True):
     """True if the worker has reported that it is running since its last lease expired."""
 
 
-class Workers(Answer, frozen=True):
+class Workers(Listing, frozen=True):
     """A page of workers, sorted by name, with the tasks that each worker holds.
 
     `next` is the cursor of the next page, or null at the end. `whole` is false if there were too many leases
@@ -608,7 +609,7 @@ class WorkflowWait(Answer, frozen=True):
     """The question to answer. That of a label's budget may belong to another workflow."""
 
 
-class WorkflowWaits(Answer, frozen=True):
+class WorkflowWaits(Listing, frozen=True):
     """A page of waits. `next` is the cursor of the next page, or null on the last page."""
 
     waits: list[WorkflowWait]

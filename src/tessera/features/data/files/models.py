@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from tessera.core import limits, names
-from tessera.core.models import After, Answer, Key, Limit, Model, Name, Prefix, Version
+from tessera.core.models import After, Answer, Key, Limit, Listing, Model, Name, Prefix, Version
 
 Sha256 = Annotated[str, Meta(pattern=names.SHA256_PATTERN)]
 MediaType = Annotated[str, Meta(pattern=names.MEDIA_TYPE_PATTERN)]
@@ -84,7 +84,7 @@ class BucketInfo(Answer, frozen=True):
     created_at: str
 
 
-class Buckets(Answer, frozen=True):
+class Buckets(Listing, frozen=True):
     """A page of buckets, sorted by name. `next` is the cursor for the next page, or null on the last page."""
 
     buckets: list[BucketInfo]
@@ -150,7 +150,7 @@ class ObjectMeta(Answer, frozen=True):
     created_at: str
 
 
-class Objects(Answer, frozen=True):
+class Objects(Listing, frozen=True):
     """A page of objects (versioned files in a bucket), with the latest version of each.
 
     `next` is the cursor for the next page, or null.
@@ -160,7 +160,7 @@ class Objects(Answer, frozen=True):
     next: str | None
 
 
-class Versions(Answer, frozen=True):
+class Versions(Listing, frozen=True):
     """A page of an object's versions. `next` is the cursor for the next page, or null on the last page."""
 
     versions: list[ObjectMeta]

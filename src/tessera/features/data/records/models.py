@@ -7,7 +7,19 @@ from typing import Annotated
 from msgspec import Meta
 
 from tessera.core import limits
-from tessera.core.models import After, Answer, Document, Key, Limit, Model, Name, Prefix, Version, Wait
+from tessera.core.models import (
+    After,
+    Answer,
+    Document,
+    Key,
+    Limit,
+    Listing,
+    Model,
+    Name,
+    Prefix,
+    Version,
+    Wait,
+)
 
 
 class PutRecord(Model, frozen=True):
@@ -73,21 +85,21 @@ class Written(Answer, frozen=True):
     records: list[RecordVersion]
 
 
-class Records(Answer, frozen=True):
+class Records(Listing, frozen=True):
     """A page of records at their latest versions. `next` is the cursor for the next page, or null."""
 
     records: list[RecordVersion]
     next: str | None
 
 
-class History(Answer, frozen=True):
+class History(Listing, frozen=True):
     """A page of a record's versions. `next` is the cursor for the next page, or null on the last page."""
 
     versions: list[RecordVersion]
     next: int | None
 
 
-class Stores(Answer, frozen=True):
+class Stores(Listing, frozen=True):
     """A sorted page of record store names. `next` is the cursor for the next page, or null."""
 
     stores: list[str]
@@ -126,7 +138,7 @@ class FeedItem(Answer, frozen=True):
     published_at: str
 
 
-class FeedPage(Answer, frozen=True):
+class FeedPage(Listing, frozen=True):
     """A page of feed items, in order.
 
     `next` is the cursor for the next request, even if the page is empty.
@@ -147,7 +159,7 @@ class FeedHead(Answer, frozen=True):
     updated_at: str
 
 
-class Feeds(Answer, frozen=True):
+class Feeds(Listing, frozen=True):
     """A page of feeds, sorted by name. `next` is the cursor for the next page, or null on the last page."""
 
     feeds: list[FeedHead]
