@@ -7,12 +7,12 @@ from datetime import UTC
 
 import pytest
 
+from tessera.core.failures.usage_limits import is_limit, limited_until
 from tessera.core.times.timestamps import instant_us
 from tessera.library import Tessera
 from tessera.swarm.config import Agents, Fallback
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.launching.choices import choices_of, pick
-from tessera.swarm.runners.turns.usage_limits import is_limit, limited_until
 from tessera.swarm.spec import WorkerSpec
 from tessera.testing import World
 

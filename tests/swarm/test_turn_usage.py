@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from tessera.core.failures.usage_limits import paused_until
 from tessera.features.queue.limits.models import Budget
 from tessera.swarm.runners.acp_client.acp_sdk import acp
 from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.costs.turn_usage import TurnUsage
 from tessera.swarm.runners.launching.programs import Program
-from tessera.swarm.runners.turns.usage_limits import paused_until
 
 NOW = 1_800_000_000
 REJECTED = {"status": "rejected", "resetsAt": NOW + 7_200}

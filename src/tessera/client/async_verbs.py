@@ -709,7 +709,7 @@ class AsyncVerbs:
         )
 
     async def reclaim(
-        self, task_id: str, fencing_token: int, *, after_deadline: bool = False
+        self, task_id: str, fencing_token: int, *, after_deadline: bool = False, after_pause: bool = False
     ) -> models.Lease:
         """Continue a task after its lease expired for missed heartbeats, for example during an outage.
 
@@ -720,6 +720,7 @@ class AsyncVerbs:
             task_id: The task's id.
             fencing_token: The token of the caller's last lease.
             after_deadline: Also continue if the lease reached its hard deadline, to save finished work.
+            after_pause: The caller was paused, so the expiry counts as no failure, at any deadline.
 
         Returns:
             The live lease. Use its fencing token from now on.
@@ -729,7 +730,8 @@ class AsyncVerbs:
             StaleLease: The task was claimed, edited or ended in the meantime, a limit or lock blocks it, or
                 the lease reached its hard deadline. Stop working on the task.
         """
-        newer = {"after_deadline": True} if after_deadline else {}
+        flags = {"after_deadline": after_deadline, "after_pause": after_pause}
+        newer = {name: True for name, is_set in flags.items() if is_set}
         return await self._call("reclaim", task_id=task_id, fencing_token=fencing_token, **newer)
 
     async def claimable(

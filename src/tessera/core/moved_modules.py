@@ -95,6 +95,7 @@ _MOVES: Final = (
     (".swarm.runners", ".swarm.runners.prompts", "feedback lessons mailbox task_context task_prompt"),
     (".swarm.runners", ".swarm.runners.starting", "attempts dependency_gate earlier_work fallback"),
     (".swarm.runners", ".swarm.runners.turns", "background ending outages reports usage_limits watchdog"),
+    (".swarm.runners.turns", ".core.failures", "usage_limits"),
     (".wake", ".wake.endpoints", "typing_attempt"),
     (".wake", ".wake.gita", "gita_registry"),
     (".wake", ".wake.reporting", "ack_files bridge_problems hooks install_hooks mcp_server"),

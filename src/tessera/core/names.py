@@ -121,6 +121,7 @@ CALL_KIND: Final = "tessera.call"  # of a coding agent's task that a workflow ha
 LANDING_KIND: Final = "land"  # of the task that merges an agent's work
 DEFAULT_MAILBOX: Final = "default"
 STOP_MAILBOX: Final = "tessera.stop"  # an unread message in it stops a workflow's stoppable steps
+WORKER_RESOURCE_PREFIX: Final = "worker:"  # of the resource whose pause shows that a worker waits
 LAPSED: Final = "lease lapsed"  # the error of an attempt whose lease expired
 
 # The module that starts a Landlock sandbox. The wake service recognizes it in a supervisor's arguments.

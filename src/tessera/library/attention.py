@@ -9,7 +9,7 @@ import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, Final
 
 from msgspec import Struct, structs
@@ -18,10 +18,12 @@ from tessera import models
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.names import WORKER_RESOURCE_PREFIX
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.durations import format_duration
 from tessera.core.times.timestamps import instant_us, moment, rfc3339
 from tessera.features.queue.parking.input_schema import template
+from tessera.features.triage.agent_list import AgentList
 from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.problems import Kind, description_in, idle_since, kind_of
 from tessera.features.user_tasks.reviews import questions as review_questions
@@ -122,7 +124,7 @@ def read(
         *islice(_set_up(agents, reasons) if team.stuck else (), limit),
         *islice(_stalled(queues, reasons, now_us), limit),
         *islice(_unresponsive(workers, agents), limit),
-        *_paused(store, queues, paused, {queue for each in agents.listed.known for queue in each.queues}),
+        *_paused(store, queues, paused, agents.listed),
         *(_doubt(group, doubts.more) for group in doubts.groups[:limit]),
     ]
     return Report(problems, doubts, team)
@@ -340,12 +342,22 @@ def _unresponsive(workers: models.Workers, agents: AgentReasons) -> Iterator[Fin
 
 
 def _paused(
-    store: Tessera, queues: Mapping[str, models.QueueHealth], paused: Collection[str], joined: set[str]
+    store: Tessera, queues: Mapping[str, models.QueueHealth], paused: Collection[str], agents: AgentList
 ) -> Iterator[Finding]:
-    """Yield the paused queues, those that a timed pause keeps idle, and every pause in the `joined` ones."""
+    """Yield the paused queues and workers, and the timed pauses of idle queues and of those of agents."""
     yield from map(paused_queue, sorted(paused))
-    idle = (name for name, queue in queues.items() if queue.ready and not queue.leased and name not in joined)
-    for name in chain(sorted(joined & queues.keys())[:TIMED_PAUSES_MAX], islice(idle, TIMED_PAUSES_MAX)):
-        pauses = timed_pauses(store, name, PAGE_MAX if name in joined else 1)
-        shown = (each for each in pauses if name in joined or not (each.kind or each.resource))
-        yield from (pause_finding(name, each) for each in shown)
+    joined = {queue for each in agents.known for queue in each.queues}
+    workers = {WORKER_RESOURCE_PREFIX + each.name: each for each in agents.workers}
+    served = {queue for each in agents.workers for queue in each.queues}
+    waiting = [name for name, each in queues.items() if each.ready and (name in served or not each.leased)]
+    waiting.sort(key=lambda name: queues[name].leased)
+    checked = [*sorted(joined & queues.keys())[:TIMED_PAUSES_MAX], *waiting[:TIMED_PAUSES_MAX]]
+    for name in dict.fromkeys(checked):
+        for pause in timed_pauses(store, name, PAGE_MAX if name in joined | served else 1):
+            if worker := workers.get(pause.resource or ""):
+                text = f"{worker.name} waits for its usage limit, until {moment(pause.paused_until or '')}"
+                yield Finding("paused", text, "", name)
+            elif (pause.resource or "").startswith(WORKER_RESOURCE_PREFIX):
+                continue  # that worker has exited
+            elif name in joined or not (pause.kind or pause.resource or queues[name].leased):
+                yield pause_finding(name, pause)

@@ -832,7 +832,9 @@ class Tessera(
             **_only_set(renew=renew),
         )
 
-    def reclaim(self, task_id: str, fencing_token: int, *, after_deadline: bool = False) -> models.Lease:
+    def reclaim(
+        self, task_id: str, fencing_token: int, *, after_deadline: bool = False, after_pause: bool = False
+    ) -> models.Lease:
         """Continue a task after its lease expired for missed heartbeats, for example during an outage.
 
         If the lease is still live, this acts as a heartbeat. It is safe to repeat. It also moves a lease from
@@ -842,6 +844,7 @@ class Tessera(
             task_id: The task's id.
             fencing_token: The token of the caller's last lease.
             after_deadline: Also continue if the lease reached its hard deadline, to save finished work.
+            after_pause: The caller was paused, so the expiry counts as no failure, at any deadline.
 
         Returns:
             The live lease. Use its fencing token from now on.
@@ -851,7 +854,8 @@ class Tessera(
             StaleLease: The task was claimed, edited or ended in the meantime, a limit or lock blocks it, or
                 the lease reached its hard deadline. Stop working on the task.
         """
-        newer = {"after_deadline": True} if after_deadline else {}  # an older service rejects the field
+        flags = {"after_deadline": after_deadline, "after_pause": after_pause}
+        newer = {name: True for name, is_set in flags.items() if is_set}  # an older service rejects them
         return self._call("reclaim", task_id=task_id, fencing_token=fencing_token, **newer)
 
     def claimable(

@@ -11,34 +11,49 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from copy import copy
 from pathlib import Path
-from typing import IO, Any, Final
+from typing import IO, Any, Final, NamedTuple
 
 import msgspec
 
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
+from tessera.core.failures.provider_outages import is_outage
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.temporary_directories import sweep
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.worker import error_text, reports
+from tessera.worker.agent_accounts import AgentAccount
 from tessera.worker.agent_runs import AgentRun, record_job
 from tessera.worker.circuit_breaker import PAUSE_SECONDS, CircuitBreaker
 from tessera.worker.command_input import Briefing
+from tessera.worker.command_limits import CommandLimits, Stop
 from tessera.worker.context import Context
-from tessera.worker.outcomes import Release, Unfit
+from tessera.worker.outcomes import Failed, Release, Unfit
 from tessera.worker.program import CANNOT_RUN, NOT_JSON, SCRATCH_PREFIX, Program, Start, Verdict, start_here
 from tessera.worker.shutdown import Shutdown
 from tessera.worker.worker import Worker
 
 GRACE_SECONDS: Final = 5  # between SIGTERM and SIGKILL
+SIGNAL_SECONDS: Final = 0.5  # by which a signal to every process may reach the worker later
+_SIGNAL_CODES: Final = {
+    code for each in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM) for code in (-each, 128 + each)
+}
 LINE_CHARS: Final = 160  # longest excerpt of a command's error in a progress line
 HINTS: Final = {
     errno.ENOEXEC: "; if it is a script, check that it starts with a #! line such as #!/bin/sh",
     errno.ENOENT: "; if it is a script, check that the interpreter in its #! line is installed",
 }
 Watch = Callable[[ChildProcess, tuple[IO[bytes], IO[bytes]]], AbstractContextManager[object]]
+
+
+class Unattended(NamedTuple):
+    """What lets a worker's commands run without anybody watching."""
+
+    limits: CommandLimits
+    account: AgentAccount
+    shutdown: Shutdown
 
 
 class CommandHandler:
@@ -56,6 +71,7 @@ class CommandHandler:
         redact: Callable[[str], str] = str,
         text_advice: str | None = None,
         briefing: Briefing | None = None,
+        unattended: Unattended | None = None,
     ) -> None:
         """Create the handler.
 
@@ -71,6 +87,7 @@ class CommandHandler:
             text_advice: Shown when the command first prints text for a JSON task, unless it has completed
                 one before.
             briefing: Adds notes and other context after the task's input.
+            unattended: The protections of `tessera work`. A swarm has its own.
         """
         self._command = command
         self._env = env
@@ -83,6 +100,7 @@ class CommandHandler:
         self._redact = redact
         self._text_advice = text_advice
         self._briefing = briefing
+        self._unattended = unattended
 
     async def __call__(self, lease: Lease, context: Context) -> Any:
         """Run the command with the task's input (`brief`) on stdin, and return the command's output.
@@ -106,6 +124,9 @@ class CommandHandler:
 
         `start` creates the process. `watch` returns a context manager that is active while the process runs.
         """
+        unattended = self._unattended
+        if unattended and (unattended.account.pause_seconds() or unattended.account.problem):
+            return Release(reason="the worker is paused")  # its claim was already under way
         env = self._env | lease_environment(lease)
         is_text = self._text or text_tasks.is_text(lease.labels)
         with Program(self._command, stdin, msgspec.json.encode(lease), env, start) as program:
@@ -117,7 +138,10 @@ class CommandHandler:
             context.shows_life(program.has_printed)
             context.when_renewed(lambda renewed: program.update_lease_file(msgspec.json.encode(renewed)))
             with watch(process, program.output_files):
-                if not await self._wait_for_exit(process, context):
+                stopped = await self._wait_for_exit(program, process, context)
+                if isinstance(stopped, Failed):
+                    raise _with_last_output(stopped, program)
+                if stopped or await self._was_shut_down(process):
                     return Release()
                 if self.after_success is not None and process.exit_code() == 0:
                     await asyncio.to_thread(self.after_success, process.pid)
@@ -137,10 +161,17 @@ class CommandHandler:
                 self._text_advice = None
             if breaker is not None:
                 breaker.succeeded()
+            if unattended:
+                unattended.account.succeeded()
             return verdict.output
+        if unattended and (release := await unattended.account.excuse(verdict.last_lines, context)):
+            return release
+        if unattended and is_outage(verdict.error or "") and context._held.has_slept:
+            return Release(PAUSE_SECONDS, reason="its connection was lost while the machine slept")
+        context._rejected_output = verdict.rejected
         if breaker is not None and await self._is_spared(breaker, lease, context, verdict):
             return Release(PAUSE_SECONDS)
-        raise error_text.quoting(verdict.error or "")
+        raise error_text.quoting(verdict.error or "", retry=verdict.retry)
 
     async def _is_spared(
         self, breaker: CircuitBreaker, lease: Lease, context: Context, verdict: Verdict
@@ -175,28 +206,50 @@ class CommandHandler:
         except TesseraError as error:
             self._warn(f"{lease.task_id}: could not record the cost of the run: {error.code}: {error}")
 
-    @staticmethod
-    async def _wait_for_exit(process: ChildProcess, context: Context) -> bool:
-        """Wait for the command to exit. Return False if it had to be terminated.
+    async def _wait_for_exit(
+        self, program: Program, process: ChildProcess, context: Context
+    ) -> Failed | Release | None:
+        """Wait for the command to exit. Return the attempt's outcome if it had to be terminated.
 
-        If the lease is lost or the worker starts shutting down, the command gets SIGTERM, and SIGKILL after
-        `GRACE_SECONDS`. The worker can cut that wait short during shutdown by cancelling this coroutine.
+        If it exceeds a limit, the lease is lost or the worker starts shutting down, the command gets SIGTERM,
+        and SIGKILL after `GRACE_SECONDS`. The worker can cut that wait short during shutdown by cancelling
+        this coroutine.
         """
         ended = asyncio.ensure_future(process.wait_async())
-        interrupted = asyncio.ensure_future(context.told())
+        stop: Stop = asyncio.get_running_loop().create_future()
+        futures: list[asyncio.Future[Any]] = [ended, stop, asyncio.ensure_future(context.told())]
+        if self._unattended:
+            futures.append(
+                asyncio.ensure_future(self._unattended.limits.enforce(program, context._held, stop))
+            )
         try:
-            await asyncio.wait({ended, interrupted}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
             if ended.done():
-                return True
+                return None
             await process.stop_async(GRACE_SECONDS)
-            return False
+            program.may_be_cut_off()  # its files may have cut off another command's
+            return stop.result() if stop.done() else Release()
         except asyncio.CancelledError:
             if not context.stopping:
                 await process.stop_async(GRACE_SECONDS)
             raise
         finally:
-            ended.cancel()
-            interrupted.cancel()
+            for future in futures:
+                future.cancel()
+
+    async def _was_shut_down(self, process: ChildProcess) -> bool:
+        """Return True if the signal that is stopping the worker has also ended the command."""
+        if self._unattended is None or process.exit_code() not in _SIGNAL_CODES:
+            return False
+        if not self._unattended.shutdown.signals:
+            await asyncio.sleep(SIGNAL_SECONDS)
+        return bool(self._unattended.shutdown.signals)
+
+
+def _with_last_output(failure: Failed, program: Program) -> Failed:
+    output = program.last_output()
+    text = f"{failure}. Its last output:\n{output}" if output else str(failure)
+    return error_text.quoting(text, retry=failure.retry)
 
 
 def run_worker(worker: Worker, shutdown: Shutdown | None = None, *, once: bool, drain: bool) -> None:

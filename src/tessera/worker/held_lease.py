@@ -36,6 +36,7 @@ HEARTBEAT_TIMEOUT_SECONDS_MIN: Final = 0.5
 RETRY_SECONDS: Final = 1.0  # between retries while the store is unavailable
 LATE_HEARTBEAT_SECONDS_MAX: Final = 5.0  # timeout for a heartbeat after the lease may have expired
 QUERY_SECONDS: Final = 2.0  # timeout for queries about the state of a lease
+PAUSE_US_MIN: Final = SECOND_US  # by which the wall clock has gained on the worker's own
 SLOW_REQUEST_US: Final = SECOND_US
 _REJECTIONS: Final = (errors.StaleLease, errors.ScopeDenied)  # the second follows a change of the API key
 _NOT_REPLACED: Final = (*_REJECTIONS, *UNKNOWN_OPERATION, errors.InvalidRequest, errors.Forbidden)
@@ -77,6 +78,7 @@ class Link(Struct, frozen=True):
     upload_turn: asyncio.Lock = field(default_factory=asyncio.Lock)
     find_unreceived: Callable[[AsyncTessera], Awaitable[list[models.Lease]]] | None = None
     survives_pauses: bool = False
+    excuses_pauses: bool = False
 
 
 def is_verdict(error: errors.TesseraError) -> bool:
@@ -101,6 +103,7 @@ class HeldLease:
     """
 
     __slots__ = (
+        "_lead_us",
         "_lock",
         "_now_us",
         "_on_progress",
@@ -108,6 +111,7 @@ class HeldLease:
         "_shows_life",
         "_state",
         "_will_retry",
+        "has_slept",
         "link",
         "received_us",
     )
@@ -120,6 +124,8 @@ class HeldLease:
         self._state = lease_state.claimed(
             lease, deadline_us(link.clock, lease), self.received_us, is_patient, link.survives_pauses
         )
+        self._lead_us = self._wall_lead_us() if link.excuses_pauses else 0
+        self.has_slept = False
         self._lock = threading.RLock()  # handlers' threads and the watchdog also cause transitions
         self._on_progress: Callable[[], None] | None = None
         self._on_renewal: Callable[[models.Lease], object] | None = None
@@ -247,6 +253,12 @@ class HeldLease:
         If the store does not respond before the lease expires, the status is `EXPIRED`.
         """
         link = link or self.link
+        if link.excuses_pauses:
+            try:
+                async with asyncio.timeout(LATE_HEARTBEAT_SECONDS_MAX):
+                    await self.resume_after_pause(link)
+            except (errors.TesseraError, TimeoutError):
+                return self._estimated_status()
         progress = self.apply(lease_state.heartbeat_sent, self._now_us()).unsent_progress
         token = self.lease.fencing_token
         renew = await self._needs_renewal(link)
@@ -273,6 +285,31 @@ class HeldLease:
         )
         return LeaseStatus.LIVE, min(pause, self.seconds_left / 2) if renew else pause
 
+    async def request_renewal(self) -> bool:
+        """Have the lease renewed now, even if its program is silent. Return True if that has been active."""
+        token = self.lease.fencing_token
+        is_active = await self._is_active(self.link, self.hard_seconds_left)
+        if self.may_have_changed(token):  # a heartbeat has found the activity first
+            return True
+        self.report_progress({})
+        return is_active
+
+    async def resume_after_pause(self, link: Link) -> None:
+        """Get the lease back without a failure, if the machine has slept or the process was stopped."""
+        lead_us = self._wall_lead_us()
+        if lead_us - self._lead_us < PAUSE_US_MIN:
+            return
+        sent_us = self._now_us()
+        link.clock.observe(sent_us, (await link.store.health()).time, self._now_us())
+        token = self.lease.fencing_token
+        if not await self._replace(token, partial(link.store.reclaim, after_pause=True)):
+            await self._replace(token, partial(link.store.reclaim, after_deadline=True))  # version 0.7
+        self._lead_us = lead_us
+        self.has_slept = True
+
+    def _wall_lead_us(self) -> int:
+        return self.link.runtime.now_us() - self._now_us()
+
     async def _extend(self, link: Link, token: int, fields: Mapping[str, Any]) -> None:
         request = {"task_id": self.lease.task_id, "fencing_token": token, **fields}
         left = self.seconds_left + link.clock.uncertainty_seconds
@@ -281,6 +318,10 @@ class HeldLease:
             try:
                 self._confirm(await link.heartbeats.call(request))
             except _REJECTIONS as error:
+                if link.excuses_pauses:  # the pause may have begun during this request
+                    await self.resume_after_pause(link)
+                    if self.lease.fencing_token != token:
+                        return
                 may_continue = lease_state.may_survive_lapse(self._state) or isinstance(
                     error, errors.ScopeDenied
                 )
@@ -296,13 +337,18 @@ class HeldLease:
         renewal = lease_state.renewal(self._state, self._now_us(), self.hard_seconds_left)
         if renewal is Renewal.NO:
             return False
-        is_active = self._shows_life is not None and self._shows_life()  # always called, which resets it
-        return renewal is Renewal.YES or is_active or await self._has_outside_progress(link)
+        if renewal is Renewal.IF_ACTIVE:
+            return await self._is_active(link, self.seconds_left)
+        if self._shows_life is not None:
+            self._shows_life()  # which resets it
+        return True
 
-    async def _has_outside_progress(self, link: Link) -> bool:
-        """Return True if the store has a new progress report, as from a program's `tessera heartbeat`."""
+    async def _is_active(self, link: Link, seconds_left: float) -> bool:
+        """Return True if the work shows life, or has reported progress, as with `tessera heartbeat`."""
+        if self._shows_life is not None and self._shows_life():
+            return True
         try:
-            async with asyncio.timeout(min(QUERY_SECONDS, max(0.0, self.seconds_left / 2))):
+            async with asyncio.timeout(min(QUERY_SECONDS, max(0.0, seconds_left / 2))):
                 progress = (await link.store.handover(self.lease.task_id)).progress
         except (errors.TesseraError, TimeoutError):
             return False
@@ -413,6 +459,9 @@ class HeldLease:
             sent_us = self._now_us()
             try:
                 try:
+                    if self.link.excuses_pauses:
+                        await self.resume_after_pause(self.link)
+                        token = self.lease.fencing_token
                     if not takes_turns:
                         return await action(token)
                     async with self.link.upload_turn:

@@ -9,7 +9,11 @@ from typing import Any, Final, TypeVar
 
 from tessera import models
 from tessera.core import errors
-from tessera.core.limits import CHILDREN_PER_SPLIT_MAX
+from tessera.core.limits import (
+    CHILDREN_PER_SPLIT_MAX,
+    TRANSCRIPT_ENTRIES_PER_APPEND_MAX,
+    TRANSCRIPT_ENTRY_BYTES_MAX,
+)
 from tessera.core.names import LAPSED
 from tessera.worker import lease_state
 from tessera.worker.free_slots import Slot
@@ -22,6 +26,8 @@ END_SECONDS_MIN: Final = 5.0  # minimum time allowed for ending a lease, even on
 WARN_AFTER_SECONDS: Final = 1.0  # delay before warning that the store has not accepted a result
 CHECKS_BEFORE_WARNING: Final = 10  # spread over that delay; a blocked event loop uses up only one
 T = TypeVar("T")
+
+ENTRY_CHARS: Final = TRANSCRIPT_ENTRY_BYTES_MAX // 4
 
 
 class LeaseEnding:
@@ -73,17 +79,20 @@ class LeaseEnding:
         receipt: models.Receipt = await self._held.link.results.call(request)
         return receipt
 
-    async def store_traceback(self, text: str) -> None:
-        """Append a traceback to the attempt's transcript, unless the store is too slow or rejects it."""
+    async def store_output(self, label: str, text: str) -> None:
+        """Append text to the attempt's transcript, unless the store is too slow or rejects it."""
         append = partial(self._store.append_transcript, self._held.lease.task_id)
-        entry = {"kind": "output", "label": "traceback", "text": text}
+        starts = range(0, len(text), ENTRY_CHARS)[:TRANSCRIPT_ENTRIES_PER_APPEND_MAX]
+        entries = [
+            {"kind": "output", "label": label, "text": text[each : each + ENTRY_CHARS]} for each in starts
+        ]
         try:
             async with asyncio.timeout(QUERY_SECONDS):
                 # The handler may have written entries. An empty append returns the number of the last one.
                 end = await self._held.request(lambda token: append(token, 1, []))
-                await self._held.request(lambda token: append(token, end.number + 1, [entry]))
+                await self._held.request(lambda token: append(token, end.number + 1, entries))
         except (errors.TesseraError, TimeoutError) as error:
-            log.debug("%s: could not store the traceback: %r", self._held.lease.task_id, error)
+            log.debug("%s: could not store the %s: %r", self._held.lease.task_id, label, error)
 
     async def retry_at(self, receipt: models.Receipt) -> str | None:
         """Return the time (RFC 3339, UTC) at which a failed task will be retried.

@@ -10,7 +10,7 @@ from typing import Any, BinaryIO
 import msgspec
 
 from tessera.core.errors import StaleLease
-from tessera.core.limits import RECLAIM_SECONDS_MAX, SECOND_US
+from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Door, Tessera
 from tessera.worker.held_lease import HeldLease
@@ -23,8 +23,10 @@ class ClaimDelay:
     `awake_time.without_pauses`.
     """
 
-    def __init__(self, runtime: Runtime) -> None:
+    def __init__(self, runtime: Runtime, seconds: int) -> None:
+        """Delay claims for `seconds` after a pause that was longer than that."""
         self._runtime = runtime
+        self._delay_us = seconds * SECOND_US
         self._until_us = runtime.elapsed_us()
         self._lead_us = runtime.now_us() - self._until_us
 
@@ -32,8 +34,8 @@ class ClaimDelay:
         """Return the seconds to wait before the next claim."""
         elapsed_us = self._runtime.elapsed_us()
         lead_us = self._runtime.now_us() - elapsed_us
-        if lead_us - self._lead_us > RECLAIM_SECONDS_MAX * SECOND_US:
-            self._until_us = elapsed_us + RECLAIM_SECONDS_MAX * SECOND_US
+        if lead_us - self._lead_us > self._delay_us:
+            self._until_us = elapsed_us + self._delay_us
         self._lead_us = lead_us
         return max(0, self._until_us - elapsed_us) / SECOND_US
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
@@ -26,6 +27,8 @@ STDOUT_BYTES_MAX: Final = 4 * OUTPUT_BYTES_MAX  # leaves room for whitespace and
 TRUNCATE_ABOVE_BYTES: Final = OUTPUT_BYTES_MAX // 2  # as JSON; leaves room for what a caller adds
 KEPT_BYTES: Final = OUTPUT_BYTES_MAX // 16  # JSON escapes can make text six times as long
 NOT_JSON: Final = "stdout is not a single JSON document (for plain text, use `tessera work --text`)"
+LAST_OUTPUT_BYTES: Final = 2_000  # of each stream, for the error of a command that was stopped
+DISK_FULL: Final = "the output may be incomplete, because the disk for temporary files (TMPDIR) is full"
 # Exit codes with which shells, `env`, `nice` and similar tools report that they could not run a program.
 CANNOT_RUN: Final = {
     126: "exit code 126, a program is not executable (check its permissions, or run `chmod +x`)",
@@ -59,6 +62,9 @@ class Verdict:
     run: AgentRun | None = None  # the program's own report, if it is an agent
     warning: str | None = None
     setup: str | None = None  # the suspected problem with the worker's setup, if any
+    retry: bool = True
+    rejected: str = ""  # an answer that is not JSON
+    last_lines: tuple[str, ...] = ()  # of a failed command's report, stdout and stderr
 
 
 def judge(
@@ -84,11 +90,15 @@ def judge(
             error=_error_message(code, stdout, stderr, run, redact),
             run=run,
             setup=_setup_problem(code, run),
+            last_lines=_last_lines((run and run.error) or "", _text(stdout), _text(stderr)),
         )
     if text and run is not None:
         return Verdict(ok=True, output=run.answer, run=run)
     if len(stdout) > STDOUT_BYTES_MAX:
-        return Verdict(ok=False, error=f"stdout exceeds the limit of {OUTPUT_BYTES_MAX} bytes", run=run)
+        may_fit = run is not None  # a worker with `text` keeps only the agent's answer
+        return Verdict(
+            ok=False, error=f"stdout exceeds the limit of {OUTPUT_BYTES_MAX} bytes", run=run, retry=may_fit
+        )
     if text:
         return _as_text(stdout)
     if not stdout.strip():
@@ -96,7 +106,21 @@ def judge(
     try:
         return Verdict(ok=True, output=json_value(decoded(stdout)), run=run)
     except (ValueError, RecursionError) as error:
-        return Verdict(ok=False, error=f"{NOT_JSON}: {error}", run=run, setup=NOT_JSON)
+        return Verdict(
+            ok=False,
+            error=f"{NOT_JSON}: {error}",
+            run=run,
+            setup=NOT_JSON,
+            rejected=_text(stdout[: TRUNCATE_ABOVE_BYTES // 4]),
+        )
+
+
+def _text(printed: bytes) -> str:
+    return printed.decode(encoding_of(printed), errors="replace")
+
+
+def _last_lines(*texts: str) -> tuple[str, ...]:
+    return tuple(text.strip().rpartition("\n")[2] for text in texts if text.strip())
 
 
 def _setup_problem(code: int, run: AgentRun | None) -> str | None:
@@ -132,9 +156,7 @@ def _error_message(
         return run.error
     for printed in (stderr, stdout):
         if printed.strip():
-            return truncate_error(
-                redact(printed.decode(encoding_of(printed), errors="replace")), keep_end=True
-            )
+            return truncate_error(redact(_text(printed)), keep_end=True)
     if code > 0:
         return f"the command exited with code {code} and printed nothing"
     return f"the command was killed by {signal.Signals(-code).name} and printed nothing"
@@ -150,6 +172,8 @@ class Program:
     when the worker's process exits, even on SIGKILL.
     """
 
+    _full_disks = 0  # how often any command has found the disk full, before it freed its own files
+
     def __init__(
         self,
         command: Sequence[str],
@@ -163,6 +187,7 @@ class Program:
         self._input_files = {"stdin": stdin, "lease.json": lease}
         self._env = env
         self._files = ExitStack()
+        self._full_disks_at_start = Program._full_disks
         self._printed = 0  # bytes of output at the last check
         self._is_closed = False  # heartbeats continue while the result is submitted
 
@@ -193,6 +218,24 @@ class Program:
         """The started command's stdout and stderr."""
         return self._stdout, self._stderr
 
+    @property
+    def stdout_bytes(self) -> int:
+        """How much the started command has printed on stdout."""
+        return os.fstat(self._stdout.fileno()).st_size
+
+    def last_output(self) -> str:
+        """Return the end of the command's stdout and of its stderr."""
+        ends = (_text(_tail(file, LAST_OUTPUT_BYTES)).strip() for file in self.output_files)
+        return "\n".join(filter(None, ends))
+
+    def may_be_cut_off(self) -> bool:
+        """Return True if the disk has been full while the command ran. Many programs ignore write errors."""
+        try:
+            (self._directory / "probe").write_bytes(b"\n")
+        except OSError as error:
+            Program._full_disks += error.errno in (errno.ENOSPC, errno.EDQUOT)
+        return Program._full_disks != self._full_disks_at_start
+
     def has_printed(self) -> bool:
         """Return True if the command has printed anything since the previous call."""
         if self._is_closed:
@@ -217,6 +260,8 @@ class Program:
             redact: Removes secrets from a failed command's output, before the output is shortened.
         """
         code = self._process.reap()
+        if self.may_be_cut_off() and code == 0:
+            return Verdict(ok=False, error=f"{DISK_FULL}: {self._directory.parent}", setup=DISK_FULL)
         self._stdout.seek(0)
         run = parse_run(iter(partial(self._stdout.readline, STDOUT_BYTES_MAX), b""))
         self._stdout.seek(0)

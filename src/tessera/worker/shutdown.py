@@ -19,6 +19,11 @@ EXIT_SECONDS: Final = 20.0  # it is abandoned
 KILL_SECONDS: Final = 25.0  # a supervised process is killed
 
 
+def hang_up() -> tuple[signal.Signals, ...]:
+    """Return the signal of a closed terminal, unless `nohup` ignores it or the application handles it."""
+    return (signal.SIGHUP,) if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL else ()
+
+
 class Shutdown(Struct, frozen=True):
     """How a worker stops, apart from its grace period.
 
@@ -28,27 +33,31 @@ class Shutdown(Struct, frozen=True):
         is_supervised: Whether to ignore a repeated SIGTERM. Some platforms signal every process, and the
             supervisor forwards its own signal too.
         on_stuck: Ends the process, if it belongs to the worker. Called in another thread, with the reason.
+        signals: The signals that have arrived.
     """
 
     finish_seconds: float = 0
     is_bounded: bool = False
     is_supervised: bool = False
     on_stuck: Callable[[str], None] | None = None
+    signals: list[int] = []
 
     @contextmanager
     def handling_signals(self, stop: Callable[..., None], grace_seconds: float) -> Iterator[None]:
-        """Context manager that calls `stop` on SIGTERM or Ctrl-C, even while the event loop is blocked."""
+        """Context manager that calls `stop` on a signal to stop, even while the event loop is blocked."""
         loop = asyncio.get_running_loop()
-        received = 0
-        previous = {number: signal.getsignal(number) for number in SIGNALS}
+        received = self.signals
+        received.clear()
+        numbers = (*SIGNALS, *hang_up())
+        previous = {number: signal.getsignal(number) for number in numbers}
 
         def on_signal(arrived: int, _: object) -> None:
-            nonlocal received
-            if received and self.is_supervised and arrived == signal.SIGTERM:
+            may_repeat = arrived == signal.SIGHUP or (self.is_supervised and arrived == signal.SIGTERM)
+            if received and may_repeat:
                 return
-            received += 1
-            stop(at_once=received > 1)
-            if received > 1:  # a further signal gets the default behaviour
+            received.append(arrived)
+            stop(at_once=len(received) > 1)
+            if len(received) > 1:  # a further signal gets the default behaviour
                 for number in SIGNALS:
                     signal.signal(number, signal.SIG_DFL)
             elif self.on_stuck:  # never cancelled, because Python's exit waits for the application's threads
@@ -58,12 +67,12 @@ class Shutdown(Struct, frozen=True):
                 timer.daemon = True
                 timer.start()
 
-        for number in SIGNALS:
+        for number in numbers:
             loop.add_signal_handler(number, lambda: None)  # wakes the loop if another thread gets the signal
             signal.signal(number, on_signal)
         try:
             yield
         finally:
-            for number in SIGNALS:
+            for number in numbers:
                 loop.remove_signal_handler(number)
                 signal.signal(number, previous[number])

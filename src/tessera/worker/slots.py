@@ -19,7 +19,13 @@ from msgspec import Struct
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.limits import ANNOUNCE_SECONDS, CLAIMS_PER_BATCH_MAX, KEY_REMINDER_SECONDS, SECOND_US
+from tessera.core.limits import (
+    ANNOUNCE_SECONDS,
+    CLAIMS_PER_BATCH_MAX,
+    KEY_REMINDER_SECONDS,
+    RECLAIM_SECONDS_MAX,
+    SECOND_US,
+)
 from tessera.core.network.trace_context import carrying, current
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import RECIPIENT
@@ -47,6 +53,7 @@ _NO_ADDRESSES: Final = (
     "cannot take addressed tasks, because the service is older than version 0.7. "
     "Upgrade the service, or start the worker without addresses"
 )
+RESUME_SECONDS: Final = 2  # within which the running commands get their leases back after a pause
 T = TypeVar("T")
 MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the queues to claim from
 # For the metrics of this process:
@@ -69,6 +76,8 @@ class Settings(Struct, frozen=True):
     claim_once: bool = False  # claim once without waiting, process the task if there is one, and exit
     on_stuck: Callable[[str], None] | None = None  # gets the reason, in the watchdog's thread
     survives_pauses: bool = False  # see `pauses`
+    # For commands: seconds to wait before a claim. Their leases are also reclaimed after a pause.
+    pause_seconds: Callable[[], float] | None = None
     checks_needs: bool = True  # see `needed_tasks`
     handover: bool = False  # each lease includes its task's handover
 
@@ -114,7 +123,9 @@ class WorkerRun:
         self._listener = listener
         self._runtime = runtime
         self._clock = StoreClock()
-        self._claim_delay = ClaimDelay(runtime)
+        self._claim_delay = ClaimDelay(
+            runtime, RECLAIM_SECONDS_MAX if settings.survives_pauses else RESUME_SECONDS
+        )
         self._unanswered_since_us: dict[str, int] = {}  # by the claim's idempotency key
         self._stopping = asyncio.Event()  # set when no more tasks may be claimed
         self._attempts: dict[Attempt, None] = {}  # ordered, so that a simulation repeats exactly
@@ -145,6 +156,7 @@ class WorkerRun:
             on_delay,
             find_unreceived=self._find_unreceived,
             survives_pauses=settings.survives_pauses,
+            excuses_pauses=settings.pause_seconds is not None,
         )
         self.watchdog = Watchdog(store, self._link, self._attempts, self._leases_under, settings.on_stuck)
         self.problem = self.watchdog.problem
@@ -384,6 +396,8 @@ class WorkerRun:
                 return decision
         if self._settings.survives_pauses and (seconds := self._claim_delay.seconds()):
             return seconds
+        if self._link.excuses_pauses and (seconds := self._pause_seconds()):
+            return None if await self._has_drained(slots) else min(seconds, self._settings.poll_seconds)
         sent_us = self._runtime.elapsed_us()
         limit = slots.claim_limit
         self._unanswered_since_us.setdefault(key, sent_us)
@@ -411,6 +425,10 @@ class WorkerRun:
             return min(response.retry_after_seconds, self._settings.poll_seconds)
         waited = (self._runtime.elapsed_us() - sent_us) / SECOND_US
         return max(0.0, response.retry_after_seconds - waited)
+
+    def _pause_seconds(self) -> float:
+        assert self._settings.pause_seconds is not None
+        return self._settings.pause_seconds() or self._claim_delay.seconds()
 
     def _wanted_kinds(self) -> list[str] | None:
         """Return the kinds of task to claim now, or None for all."""
@@ -464,6 +482,7 @@ class WorkerRun:
             or self._may_claim is not None
             or self._stopping.is_set()
             or has_too_many_threads()
+            or (self._link.excuses_pauses and self._pause_seconds())
         ):
             return None
         limit = sum(map(Slot.pass_on, finished))
@@ -616,6 +635,8 @@ class WorkerRun:
             slot.free()
             return
         held = HeldLease(self._link, lease, is_patient=True)
+        if self._link.excuses_pauses:  # or a very short lease would time out before its command has started
+            held.supervise(lambda: False)
         kind = lease.kind if lease.kind in self._handlers else ANY
         store = self._store
         if self._settings.survives_pauses:

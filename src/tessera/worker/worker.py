@@ -391,3 +391,11 @@ def survive_pauses(worker: Worker) -> None:
     leaves the check of a task's dependencies to their own gate.
     """
     worker._settings = replace(worker._settings, survives_pauses=True, checks_needs=False)
+
+
+def run_unattended(worker: Worker, pause_seconds: Callable[[], float]) -> None:
+    """Make a worker claim nothing while `pause_seconds` is positive, and keep its tasks through a sleep.
+
+    Unlike `survive_pauses`, this leaves the heartbeats, and so a command's first token, as they are.
+    """
+    worker._settings = replace(worker._settings, pause_seconds=pause_seconds)

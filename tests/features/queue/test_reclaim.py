@@ -116,3 +116,35 @@ def test_another_key_replaces_only_a_revoked_one(harness: StoreHarness, world: W
     assert [new.reclaim("t", 1).fencing_token for _ in range(2)] == [2, 2]
     new.submit("t", 2, None, "done")
     assert harness.store.verify().ok
+
+
+@pytest.mark.parametrize("max_crashes", [0, 2])
+@pytest.mark.parametrize("lease_seconds", [10, 600])
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_a_pause_counts_no_failure(
+    harness: StoreHarness, world: World, max_crashes: int, lease_seconds: int, is_noticed: bool
+) -> None:
+    store = harness.store
+    attempts = 2 if is_noticed else 1
+    store.define_queue("q", max_crashes=max_crashes, lease_seconds=lease_seconds, max_attempts=attempts)
+    lease = first = harness.leased(task_id="t")
+    assert store.reclaim("t", 1, after_pause=True).fencing_token == 1
+    for _ in range(3):
+        world.pass_seconds(8 * 3_600)
+        if is_noticed:
+            store.reap()
+        token = lease.fencing_token
+        lease = store.reclaim("t", token, after_pause=True)
+        assert lease == store.reclaim("t", token, after_pause=True)
+
+    assert (lease.fencing_token, lease.failures) == (4, 0)
+    refused(harness, "stale_lease", harness.ok, first)
+    harness.ok(lease)
+    assert store.verify().ok
+
+
+def test_a_pause_does_not_outlast_the_tasks_deadline(harness: StoreHarness, world: World) -> None:
+    harness.leased(task_id="t", cancel_after_seconds=100)
+    world.pass_seconds(200)
+
+    refused(harness, "stale_lease", harness.store.reclaim, "t", 1, after_pause=True)

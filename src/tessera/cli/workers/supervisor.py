@@ -54,7 +54,7 @@ class Supervisor:
         port = settings.for_worker(os.environ).metrics_port
         if port is not None:
             metrics.serve(port, registry, self._problem)
-        for number in (signal.SIGTERM, signal.SIGINT, FINISH):
+        for number in (signal.SIGTERM, signal.SIGINT, FINISH, *shutdown.hang_up()):
             signal.signal(number, lambda number, _: signals.append(number))
         final_codes = (*supervised.FAILED, supervised.ENDED) if drain else supervised.FAILED
         with self._directory:
@@ -98,6 +98,8 @@ class Supervisor:
         )
 
     def _forward(self, number: int) -> None:
+        if number == signal.SIGHUP and self._kill_at_us:  # closing a terminal may send two
+            return
         if number != FINISH:
             number = signal.SIGINT if self._kill_at_us else signal.SIGTERM  # they ignore a second SIGTERM
             self._kill_at_us = self._kill_at_us or self._runtime.elapsed_us() + self._stop_seconds * SECOND_US

@@ -181,6 +181,8 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     metavar="SECONDS",
     help="Wait after SIGTERM.  [default: 0; app: 60]",
 )
+@click.option("--timeout", type=options.Seconds(min=0.1), metavar="TIME", help="Time limit for each command.")
+@click.option("--wait", is_flag=True, help="Wait for a usage limit, even with --drain in a script.")
 @click.option("--once", is_flag=True, help="Wait for one task, run it and exit.")
 @click.option("--drain", is_flag=True, help="Exit when all tasks have ended, even delayed ones.")
 @click.option(
@@ -289,6 +291,8 @@ def work(
     once: bool,
     drain: bool,
     grace: float | None,
+    timeout: float | None,
+    wait: bool,
     **agents: Any,
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
@@ -300,9 +304,12 @@ def work(
 
     MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
 
-    SIGTERM or Ctrl-C releases running tasks after --grace; SIGUSR1 lets them finish. The exit code is 1 if a
-    result could not be submitted, or after repeated setup failures such as a missing program. When an agent
-    reaches a cost or token limit, a person is asked whether to continue.
+    A silent command is stopped after the queue's lease time, or by default an hour for an agent program.
+    An agent program's usage limit pauses the worker until the reset.
+
+    SIGTERM, Ctrl-C or a closed terminal releases running tasks after --grace; SIGUSR1 lets them finish. The
+    exit code is 1 if a result could not be submitted, or after a setup failure such as a missing program or
+    login. When an agent reaches a cost or token limit, a person is asked whether to continue.
 
     \b
     Example:
@@ -311,26 +318,25 @@ def work(
       tessera work pipeline:app --processes 4
       tessera work fixes --agent claude --parallel 4 --land
     """
-    from tessera.agent_programs import program_of
+    from tessera.cli.workers import command_worker
     from tessera.cli.workers.reporter import TerminalReporter
     from tessera.worker import Worker
     from tessera.worker.circuit_breaker import CircuitBreaker
-    from tessera.worker.command_handler import GRACE_SECONDS, CommandHandler, run_worker, store_environment
-    from tessera.worker.command_input import Briefing
+    from tessera.worker.command_handler import GRACE_SECONDS, run_worker, store_environment
     from tessera.worker.reports import log
     from tessera.worker.shutdown import Shutdown
-    from tessera.worker.worker import claim_with_handover, default_name
+    from tessera.worker.worker import default_name
 
     if agents["live"] and (agents["agent"] is None or parallel > 1):
         raise click.UsageError("--live needs --agent, and does not allow --parallel above 1")
     params = click.get_current_context().params
     reporter = TerminalReporter(quiet, log.log)
     queues = (queue, *also)
-    env = store_environment(str(params["url"]), params["key_file"])
     if drain and not quiet:
         _mention_pauses(store, queues)
     shutdown = Shutdown(finish_seconds=grace or 0, is_supervised=bool(click.get_current_context().obj))
     breaker = None if keep_going or once else CircuitBreaker()
+    runtime = options.awake_runtime()
     if agents["agent"] is None and not agents["worktree"]:
         if agents["sandbox"]:
             raise click.UsageError("--sandbox works only in a git worktree: add --worktree or --agent")
@@ -344,21 +350,13 @@ def work(
             listener=reporter,
             effect_classes=effect_classes or None,
             addresses=addresses,
+            runtime=runtime,
         )
-        advice = None
-        if _is_watched():
-            advice = f"To keep what it prints: {command_lines.repeated('--text')}"
-            if not (quiet or once or drain or shutdown.is_supervised):
-                results = command_lines.command("results", queue)
-                click.echo(f"Taking tasks until you press Ctrl-C. For the answers: {results}", err=True)
-        briefing = Briefing(command, context, log.warning) if context or program_of(command) else None
-        if briefing:
-            claim_with_handover(runner)
-        handler = CommandHandler(
-            command, env, text=text, breaker=breaker, warn=log.warning, text_advice=advice, briefing=briefing
+        command_worker.run(runner, params, shutdown, breaker, runtime, is_watched=_is_watched())
+    elif timeout:
+        raise click.UsageError(
+            "--timeout applies only to a plain command. For agents, set timeout_seconds in swarm.toml"
         )
-        runner.handles(*kinds)(handler)
-        run_worker(runner, shutdown, once=once, drain=drain)
     else:
         from tessera.cli.workers import worker_spec
         from tessera.swarm.supervisor.workers import agent_worker
@@ -373,7 +371,7 @@ def work(
             addresses=addresses,
             poll_seconds=poll_seconds,
         )
-        runtime = options.awake_runtime()
+        env = store_environment(str(params["url"]), params["key_file"])
         with agent_worker(
             spec, store, env, log.warning, runtime, reporter, kinds=kinds, breaker=breaker, drain=drain
         ) as runner:

@@ -786,6 +786,8 @@ class Reclaim(TaskRef, frozen=True):
     fencing_token: Token
     after_deadline: bool = False
     """Also continue if the lease reached its hard deadline, to save finished work."""
+    after_pause: bool = False
+    """The caller was paused, as by a laptop's sleep, so the expiry counts as no failure, at any deadline."""
 
 
 class AnnounceWorker(Model, frozen=True):

@@ -7,12 +7,12 @@ import tempfile
 from collections.abc import Mapping
 from typing import Final, Protocol
 
+from tessera.core.failures.usage_limits import LimitSignal, quotes_limit
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import strays
 from tessera.swarm.runners.launching import named_programs
 from tessera.swarm.runners.launching.choices import Choice
 from tessera.swarm.runners.launching.program_access import program_access
-from tessera.swarm.runners.turns.usage_limits import LimitSignal, quotes_limit
 from tessera.swarm.sandbox.choice import hint_for
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import ERROR_CHARS_MAX, Workspaces

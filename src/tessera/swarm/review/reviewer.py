@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from tessera.core.failures.usage_limits import is_limit, paused_until
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
@@ -31,7 +32,6 @@ from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX
 from tessera.swarm.runners.launching.choices import choices_of
 from tessera.swarm.runners.prompts import issue_messages, task_prompt
 from tessera.swarm.runners.turns import outages
-from tessera.swarm.runners.turns.usage_limits import is_limit, paused_until
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.failures.usage_limits import ProgramError
 from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.times import awake_time
@@ -48,7 +49,6 @@ from tessera.swarm.runners.prompts import feedback, task_prompt
 from tessera.swarm.runners.prompts.mailbox import Mailbox
 from tessera.swarm.runners.turns.ending import Ending
 from tessera.swarm.runners.turns.reports import Report
-from tessera.swarm.runners.turns.usage_limits import ProgramError
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX
 from tessera.worker import Context, Failed, Park, Unfit

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO, cast
 
 from tessera.core.failures.provider_outages import is_outage
+from tessera.core.failures.usage_limits import ProgramError, quotes_limit
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.features.queue.limits.models import Budget
@@ -27,7 +28,6 @@ from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.swarm.runners.prompts import task_prompt
 from tessera.swarm.runners.turns.ending import Ending
 from tessera.swarm.runners.turns.reports import Report
-from tessera.swarm.runners.turns.usage_limits import ProgramError, quotes_limit
 from tessera.swarm.sandbox.policy import Access
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX

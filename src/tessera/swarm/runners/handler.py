@@ -13,6 +13,12 @@ from typing import Any, ClassVar, Final
 import msgspec
 
 from tessera.core.errors import NotFound, StaleLease, TesseraError
+from tessera.core.failures.usage_limits import (
+    MESSAGE_CHARS_MAX,
+    LimitSignal,
+    ProgramError,
+    paused_until,
+)
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
@@ -48,12 +54,6 @@ from tessera.swarm.runners.starting.attempts import Attempts
 from tessera.swarm.runners.starting.fallback import Chooser
 from tessera.swarm.runners.turns import outages
 from tessera.swarm.runners.turns.reports import Report
-from tessera.swarm.runners.turns.usage_limits import (
-    MESSAGE_CHARS_MAX,
-    LimitSignal,
-    ProgramError,
-    paused_until,
-)
 from tessera.swarm.runners.turns.watchdog import Watchdog
 from tessera.swarm.sandbox.choice import hint_for
 from tessera.swarm.spec import WorkerSpec

@@ -20,6 +20,7 @@ from tessera.core.system.file_lock import locked, try_lock
 from tessera.core.system.supervised_process import FINISH, SupervisedProcess
 from tessera.swarm.spec import WorkerSpec
 from tessera.wake.system.processes import started
+from tessera.worker.shutdown import hang_up
 
 LOCK: Final = "up.lock"
 STOP_SECONDS: Final = 30.0  # for a worker to release its tasks
@@ -59,9 +60,7 @@ class Signals:
         self._interrupts = self._has_arrived = False
 
     def __enter__(self) -> Signals:
-        numbers = [signal.SIGTERM, signal.SIGINT, FINISH]
-        if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # under nohup it stays ignored
-            numbers.append(signal.SIGHUP)
+        numbers = [signal.SIGTERM, signal.SIGINT, FINISH, *hang_up()]
         self._previous = {number: signal.signal(number, self._handle) for number in numbers}
         return self
 

@@ -41,20 +41,26 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     key = None if caller.key_id in (None, lease.key_id) else tx.one("key_standing", key_id=lease.key_id)
     if key is None or (key.revoked_at is None and tx.now < key.expires_at):
         grants.owns_lease(caller, lease.key_id)
+    is_due = task.cancel_at is not None and task.cancel_at <= tx.now
     if task.state == LEASED:
         held = task if key is None else replace(task, key_id=caller.key_id, claim_key=claim_key)
-        beat = Heartbeat(task.task_id, task.fencing_token, renew=key is not None)
+        if request.after_pause and not is_due and (task.expires_at or 0) <= tx.now:  # nobody has noticed
+            held = replace(held, expires_at=tx.now + 1, claim_key=claim_key)
+        beat = Heartbeat(task.task_id, task.fencing_token, renew=held is not task)
         return heartbeat.extend(tx, runtime, caller, beat, held)
-    if task.cancel_at is not None and task.cancel_at <= tx.now:
+    if is_due:
         raise Overdue(partial(overdue.settle_task, task.serial))
     capacity = LimitCapacity(tx)
     may_start = not (queue.limited or task.uses) or capacity.try_take(queue, task)
     if may_start is None:
         raise Unavailable("another request is using the task's resources: try again", definite=True)
-    if not may_start or (lapse.expires_at == lapse.hard_expires_at and not request.after_deadline):
+    has_timed_out = lapse.expires_at == lapse.hard_expires_at
+    if not may_start or (has_timed_out and not (request.after_deadline or request.after_pause)):
         raise StaleLease
     after = transitions.leased(replace(task, due=None), queue, tx.now, lapse.worker, caller.key_id, claim_key)
     after = lapses.noted(after, lapse, crashes=lapse.crashes - 1)
+    if request.after_pause and (has_timed_out or not queue.max_crashes):
+        after = replace(after, failures=max(0, after.failures - 1))
     contents = leases.heartbeat_contents(tx, task)
     runtime.reach("reclaim.read")
 

@@ -18,9 +18,9 @@ from msgspec import Meta, Struct, structs
 
 from tessera.agent_programs import opencode
 from tessera.core.documents import lenient
+from tessera.core.failures.usage_limits import MESSAGE_CHARS_MAX, LimitSignal
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners.launching.programs import Program
-from tessera.swarm.runners.turns.usage_limits import MESSAGE_CHARS_MAX, LimitSignal
 from tessera.worker.agent_runs import AgentRun
 
 # The fields of an error's data in which the adapters classify it, and the values that mean a limit.

@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager, suppress
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.failures.usage_limits import ProgramError
 from tessera.core.limits import SECOND_US
 from tessera.features.queue.limits.models import Budget
 from tessera.library import Tessera
@@ -27,7 +28,6 @@ from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.swarm.runners.prompts import task_prompt
 from tessera.swarm.runners.turns.ending import Ending
 from tessera.swarm.runners.turns.reports import Report
-from tessera.swarm.runners.turns.usage_limits import ProgramError
 from tessera.worker import Context
 
 EXPIRY_SECONDS: Final = 60  # between empty claims, which make the store process expired leases and timers

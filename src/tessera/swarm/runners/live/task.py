@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
+from tessera.core.failures.usage_limits import ProgramError, limited_until
 from tessera.core.old_markers import SESSION_ENDING
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -19,7 +20,6 @@ from tessera.swarm.runners.prompts import task_prompt
 from tessera.swarm.runners.prompts.mailbox import Mailbox
 from tessera.swarm.runners.turns.ending import Ending
 from tessera.swarm.runners.turns.reports import Report
-from tessera.swarm.runners.turns.usage_limits import ProgramError, limited_until
 from tessera.swarm.transcript import recording
 from tessera.wake.message_text import mentioned
 from tessera.worker import Context

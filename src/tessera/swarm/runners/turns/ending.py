@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tessera.core.failures.usage_limits import ProgramError, is_limit
 from tessera.core.purposes import FOR_PERSON
 from tessera.features.queue.models import Handover, Question
 from tessera.features.user_tasks.calls import call_in
@@ -18,7 +19,6 @@ from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.prompts import task_prompt
 from tessera.swarm.runners.turns.background import Background
 from tessera.swarm.runners.turns.reports import ACCEPT, Report, marked_in
-from tessera.swarm.runners.turns.usage_limits import ProgramError, is_limit
 from tessera.swarm.transcript import recording
 from tessera.worker import Context, Park
 

@@ -1,4 +1,4 @@
-"""Recognize an agent program's message about a usage limit or rate limit, and parse when the limit resets."""
+"""Recognize an agent program's message about a usage limit or a login, and parse when a limit resets."""
 
 from __future__ import annotations
 
@@ -31,6 +31,15 @@ _PROGRAM_ERROR: Final = re.compile(
     r"|api error: .{0,20}(429|rate.?limit)|exceeded retry limit, last status: 429)",
     re.IGNORECASE,
 )
+# Only Claude Code and Codex print the first kind. The second could come from any program.
+_LOGIN: Final = re.compile(
+    r".{0,40}\bPlease run /login|Invalid API key \u00b7 |Failed to authenticate\. API Error: 401"
+    r"|Your access token could not be refreshed"
+)
+_AGENT_LOGIN: Final = re.compile(
+    r"unexpected status 401|Missing environment variable|API Error: 401|Credit balance is too low"
+)
+_JUST_PASSED: Final = timedelta(minutes=5)  # a reset time is rounded down, and clocks differ
 _EPOCH: Final = re.compile(r"\|(\d{10})\b")
 _AFTER: Final = re.compile(
     r"(?:try again|retry|resets?) (?:in|after) ((?:\d+ ?[a-z]+[ ,]*(?:and )?)+)", re.IGNORECASE
@@ -71,6 +80,17 @@ def is_limit(answer: str) -> bool:
     return len(answer) <= MESSAGE_CHARS_MAX and _PROGRAM_ERROR.match(answer) is not None
 
 
+def names_reset(message: str) -> bool:
+    """Return True if a message is worded as an agent program's limit, with a time for its reset."""
+    is_typical = re.match(rf"{_BEGINNINGS}|claude (ai )?usage limit", message, re.IGNORECASE)
+    return bool(is_typical) and any(pattern.search(message) for pattern in (_EPOCH, _AFTER, _AT))
+
+
+def lacks_login(line: str, *, is_agent: bool) -> bool:
+    """Return True if a line says that an agent program has no usable login. Its source may be unknown."""
+    return bool(_LOGIN.match(line) or (is_agent and _AGENT_LOGIN.match(line)))
+
+
 def quotes_limit(output: str) -> bool:
     """Return True if a command's output contains an agent program's usage limit error."""
     return _PROGRAM_ERROR.search(output) is not None
@@ -96,10 +116,15 @@ def limited_until(message: str, now_us: int, local_zone: tzinfo | None = None) -
     """
     if len(message) > MESSAGE_CHARS_MAX or not _LIMITED.search(message):
         return None
+    return reset_of(message, now_us, local_zone) or now_us + round(UNKNOWN_SECONDS * SECOND_US)
+
+
+def reset_of(message: str, now_us: int, local_zone: tzinfo | None = None) -> int | None:
+    """Return the time that a usage limit error gives for its reset, or None if it has no usable one."""
     now = (_UNIX_EPOCH + timedelta(microseconds=now_us)).astimezone(local_zone)
     reset = _epoch(message) or _after(message, now) or _at(message, now)
     if reset is None or not now < reset <= now + LONGEST:
-        reset = now + timedelta(seconds=UNKNOWN_SECONDS)
+        return None
     return (reset - _UNIX_EPOCH) // timedelta(microseconds=1)
 
 
@@ -133,7 +158,7 @@ def _at(message: str, now: datetime) -> datetime | None:
             return reset if found["year"] or reset > local else reset.replace(year=local.year + 1)
     except ValueError:
         return None
-    return reset if reset > local else reset + timedelta(days=1)
+    return reset if reset > local - _JUST_PASSED else reset + timedelta(days=1)
 
 
 def _zone(name: str | None) -> tzinfo | None:

@@ -1,0 +1,66 @@
+"""The part of `tessera work` that runs a plain command for each task."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import click
+
+from tessera.agent_programs import program_of
+from tessera.cli.common import command_lines
+from tessera.core.runtime import Runtime
+from tessera.worker import Worker
+from tessera.worker.agent_accounts import AgentAccount
+from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.command_handler import CommandHandler, Unattended, run_worker, store_environment
+from tessera.worker.command_input import Briefing
+from tessera.worker.command_limits import CommandLimits
+from tessera.worker.reports import log
+from tessera.worker.shutdown import Shutdown
+from tessera.worker.worker import claim_with_handover, run_unattended
+
+
+def run(
+    worker: Worker,
+    params: Mapping[str, Any],
+    shutdown: Shutdown,
+    breaker: CircuitBreaker | None,
+    runtime: Runtime,
+    *,
+    is_watched: bool,
+) -> None:
+    """Run the command until the worker stops. `params` are the options of `tessera work`."""
+    command = params["command"]
+    once = params["once"]
+    drain = params["drain"]
+    if is_watched and not (params["quiet"] or once or drain or shutdown.is_supervised):
+        results = command_lines.command("results", params["queue"])
+        click.echo(f"Taking tasks until you press Ctrl-C. For the answers: {results}", err=True)
+    is_agent = program_of(command) is not None
+    account = AgentAccount(
+        worker.finish,
+        log.warning,
+        runtime,
+        is_agent=is_agent,
+        may_wait=not once and (params["wait"] or is_watched or not drain),
+        may_stop=not params["keep_going"],
+    )
+    briefing = Briefing(command, params["context"], log.warning) if params["context"] or is_agent else None
+    handler = CommandHandler(
+        command,
+        store_environment(str(params["url"]), params["key_file"]),
+        text=params["text"],
+        breaker=breaker,
+        warn=log.warning,
+        text_advice=f"To keep what it prints: {command_lines.repeated('--text')}" if is_watched else None,
+        briefing=briefing,
+        unattended=Unattended(CommandLimits(params["timeout"], is_agent=is_agent), account, shutdown),
+    )
+    worker.handles(*params["kinds"])(handler)
+    if briefing:
+        claim_with_handover(worker)
+    run_unattended(worker, account.pause_seconds)
+    run_worker(worker, shutdown, once=once, drain=drain)
+    if account.problem:
+        raise account.problem

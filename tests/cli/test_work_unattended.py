@@ -1,0 +1,286 @@
+"""`tessera work` left alone: limits, logins, sleep, a closed terminal and whole answers."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import signal
+import sys
+import time
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tessera.client import AsyncTessera
+from tessera.worker import agent_accounts, command_limits, program
+from tests.wake.conftest import until
+
+WORK = ("work", "q", "--worker", "w1", "--poll", "0.05")
+TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"
+# What Claude Code 2.1.357 prints on stdout, and Codex 0.177.3 on stderr after its prompt.
+LIMITS = {
+    "claude": 'echo "You\'ve hit your 5-hour limit \u00b7 resets $(date -u -d 3hours +%-I:%M%P) (UTC)"',
+    "codex": 'cat >&2; echo "ERROR: You\u2019ve hit your usage limit. Try again in 3 hours." >&2',
+}
+SHORT_LIMIT = 'echo "You\'ve hit your usage limit. Try again in 2 seconds."'
+LOGINS = [
+    ("claude", "echo 'Not logged in \u00b7 Please run /login'"),
+    ("llm.sh", "echo 'Failed to authenticate. API Error: 401 OAuth token has expired'"),
+    ("codex", "echo 'ERROR: unexpected status 401 Unauthorized: Token expired' >&2"),
+]
+
+
+def script(name: str, text: str) -> str:
+    path = Path(name).absolute()
+    path.write_text(f"#!/bin/sh\n{text}\n")
+    path.chmod(0o755)
+    return str(path)
+
+
+def outcomes(store) -> list[tuple[str, int]]:
+    return [(task.state, task.failures) for task in store.tasks("q").tasks]
+
+
+def finish(process, code: int = 0) -> str:
+    _, stderr = process.communicate(timeout=120)
+    assert process.returncode == code, stderr
+    return stderr
+
+
+@pytest.mark.parametrize(("name", "state"), [("claude", "done"), ("other", "dead")])
+def test_only_an_agent_program_may_be_silent_for_longer(cli, store, monkeypatch, name, state) -> None:
+    monkeypatch.setattr(command_limits, "DEFAULT_LEASE_SECONDS", 3)
+    store.define_queue("q", lease_seconds=3, max_attempts=1)
+    store.enqueue("q", "Think")
+
+    cli(*WORK, "--drain", "--", script(name, "sleep 7; echo Answer"))
+
+    assert [each for each, _ in outcomes(store)] == [state]
+
+
+def test_a_silent_command_is_stopped_before_its_retry_and_its_output_is_kept(any_cli, store) -> None:
+    store.define_queue("q", lease_seconds=3, max_attempts=2)
+    task_id = store.enqueue("q", "Ask")
+    hangs = "echo start >> runs; trap 'sleep 3; echo end >> runs; exit' TERM; "
+    hangs += "echo 'Go on? [y/N]'; sleep 60 & wait"
+
+    any_cli(*WORK, "--parallel", "2", "--drain", "--", script("claude", hangs))
+
+    assert Path("runs").read_text().split() == ["start", "end", "start", "end"]
+    assert store.task(task_id).last_error == (
+        "the command printed nothing for 3 s, and was stopped. To allow more, use --timeout. "
+        "Its last output:\nGo on? [y/N]"
+    )
+
+
+def test_only_a_timeout_limits_the_total_time(cli, store) -> None:
+    store.define_queue("q", lease_seconds=3, max_attempts=1)
+    silent, endless = (
+        store.enqueue("q", words) for words in ("sleep 5", "while sleep 0.5; do echo on; done")
+    )
+
+    cli(*WORK, "--parallel", "2", "--timeout", "12", "--drain", "--", "sh")
+
+    assert store.task(silent).state == "done"
+    assert "ran for 12 s, and was stopped. To allow more, raise --timeout" in store.task(endless).last_error
+
+
+def test_output_renews_a_lease_that_is_shorter_than_a_heartbeat(cli, store) -> None:
+    store.define_queue("q", lease_seconds=4, heartbeat_seconds=60, max_attempts=1)
+    store.enqueue("q", "sleep 1; for each in 1 2 3 4 5 6 7 8; do echo on; sleep 1; done")
+    store.define_queue("short", lease_seconds=1, max_attempts=1)
+    short = store.enqueue("short", "echo ok")
+
+    cli(*WORK, "--also", "short", "--drain", "--", "sh")
+
+    assert (outcomes(store), store.task(short).state) == ([("done", 0)], "done")
+
+
+def test_a_command_can_use_its_first_token_late_and_clean_up_after_parking(cli, store) -> None:
+    store.define_queue("q", lease_seconds=12, heartbeat_seconds=60)
+    park = f'{TESSERA} park "$TESSERA_TASK_ID" "$TESSERA_FENCING_TOKEN" "May I?"'
+    task_id = store.enqueue("q", f"sleep 5; {park}; sleep 9; touch cleaned")
+
+    cli(*WORK, "--once", "--", "sh")
+
+    assert (store.task(task_id).park_reason, Path("cleaned").exists()) == ("May I?", True)
+
+
+def test_cancelled_commands_are_found_with_one_request_and_without_a_heartbeat(
+    cli, store, monkeypatch
+) -> None:
+    requests = Counter()
+    find_tasks = AsyncTessera.find_tasks
+
+    async def cancel_all_later(self, **fields):
+        requests["find"] += 1
+        page = await find_tasks(self, **fields)
+        if requests["find"] == 2:
+            store.cancel_tasks([each.task_id for each in store.tasks("q").tasks], "Wrong.")
+        return page
+
+    monkeypatch.setattr(AsyncTessera, "find_tasks", cancel_all_later)
+    store.define_queue("q", heartbeat_seconds=600)
+    store.enqueue("q", "true")
+    cli(*WORK, "--drain", "--", "sh")
+    assert not requests
+
+    for _ in range(20):
+        store.enqueue("q", "sleep 100; touch finished")
+    result = cli(*WORK, "--parallel", "20", "--drain", "--", "sh")
+
+    assert (requests["find"], Path("finished").exists()) == (3, False)
+    assert result.stderr.count("the task was cancelled") == 20
+
+
+@pytest.mark.parametrize("name", ["claude", "codex", "llm.sh"])
+def test_an_unwatched_drain_exits_at_a_usage_limit(cli, store, name) -> None:
+    for words in "abc":
+        store.enqueue("q", words)
+
+    result = cli(
+        *WORK, "--drain", "--", script(name, f"{LIMITS.get(name, LIMITS['claude'])}; exit 1"), code=1
+    )
+
+    assert "the account is limited until" in result.stderr
+    assert "--wait" in result.stderr
+    assert outcomes(store) == [("ready", 0)] * 3
+    assert store.claim("q", "another")
+
+
+def test_a_usage_limit_pauses_only_its_worker_and_status_shows_it(cli, store) -> None:
+    for words in "ab":
+        store.enqueue("q", words)
+    command = script("claude", f"echo run >> runs; {LIMITS['claude']}; exit 1")
+
+    with cli.process(*WORK, "--drain", "--wait", "--", command) as worker:
+        until(lambda: "w1 waits for its usage limit, until " in cli("status").stdout, "the pause")
+        cli("work", "q", "--drain", "--", "cat")
+        finish(worker)
+
+    assert (outcomes(store), Path("runs").read_text()) == ([("done", 0)] * 2, "run\n")
+
+
+def test_a_rate_limit_without_a_reset_is_waited_out(cli, store, monkeypatch) -> None:
+    monkeypatch.setattr(agent_accounts, "FIRST_PAUSE_SECONDS", 1)
+    store.enqueue("q", "a")
+    limited = "test -e seen && exit; touch seen; echo 'API Error: Request rejected (429)'; exit 1"
+
+    cli(*WORK, "--drain", "--", script("claude", limited))
+
+    assert outcomes(store) == [("done", 0)]
+
+
+@pytest.mark.parametrize(("name", "message"), LOGINS)
+def test_a_missing_login_stops_the_worker_after_its_running_tasks(cli, store, name, message) -> None:
+    for words in ("slow", "b", "c"):
+        store.enqueue("q", words)
+    command = script(name, f'test "$(cat)" = slow && sleep 2 && exit; {message}; exit 1')
+
+    result = cli(*WORK, "--parallel", "2", "--", command, code=1)
+
+    assert "No attempt was used. Log in" in result.stderr
+    assert outcomes(store) == [("done", 0), ("ready", 0), ("ready", 0)]
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("claude", "echo 'Prompt is too long'"),
+        ("codex", "cat >&2; echo 'ERROR: invalid request' >&2"),
+        ("other", "echo 'API Error: 429 Too Many Requests'"),
+        ("other", "echo 'You have reached your quota limit for this customer'"),
+        ("other", "echo 'Missing environment variable: REGION'"),
+    ],
+)
+def test_bad_inputs_still_fail(cli, store, name, text) -> None:
+    store.enqueue("q", "Translate:\nYou've hit your usage limit. Try again in 3 hours.")
+
+    cli(*WORK, "--drain", "--", script(name, f"{text}; exit 1"))
+
+    assert outcomes(store) == [("dead", 3)]
+
+
+@pytest.mark.parametrize("lease_seconds", [5, 600])
+def test_a_sleep_costs_nothing(any_cli, store, pipe, lease_seconds) -> None:
+    store.define_queue("q", lease_seconds=lease_seconds, miss_limit=3, backoff_base_seconds=30)
+    task_id = store.enqueue(
+        "q", f"exec 3>{pipe.path}; echo $$ >&3; until test -e go; do echo on; sleep 1; done"
+    )
+
+    with any_cli.process(*WORK, "--parallel", "2", "--drain", "--", "sh") as worker:
+        command = int(pipe.line())
+        for pid in (worker.pid, command):
+            os.kill(pid, signal.SIGSTOP)
+        until(lambda: _has_expired(store, task_id), "the expiry")
+        time.sleep(3)  # the first two seconds of a stop could be a busy machine's delay
+        for pid in (command, worker.pid):
+            os.kill(pid, signal.SIGCONT)
+        until(lambda: store.task(task_id).fencing_token > 1, "a new lease")
+        Path("go").touch()
+        stderr = finish(worker)
+
+    assert outcomes(store) == [("done", 0)]
+    assert "lost" not in stderr
+
+
+def _has_expired(store, task_id: str) -> bool:
+    return (store.task(task_id).expires_at or "") < store.health().time
+
+
+@pytest.mark.parametrize("options", [(), ("--processes", "2")])
+def test_a_closed_terminal_releases_the_task(cli, store, pipe, options) -> None:
+    store.enqueue("q", f"exec 3>{pipe.path}; trap 'touch asked; exit' TERM; echo on >&3; sleep 60 & wait")
+
+    with cli.process(*WORK, *options, "--", "sh") as worker:
+        assert pipe.line() == "on"
+        worker.stderr.close()
+        worker.send_signal(signal.SIGHUP)
+        worker.send_signal(signal.SIGHUP)
+        worker.wait(120)
+
+    assert (outcomes(store), Path("asked").exists()) == ([("ready", 0)], True)
+
+
+def test_a_signal_to_every_process_is_not_the_tasks_failure(cli, store, pipe) -> None:
+    store.enqueue("q", f"exec 3>{pipe.path}; echo $$ >&3; exec sleep 60")
+
+    with cli.process(*WORK, "--grace", "60", "--", "sh") as worker:
+        command = int(pipe.line())
+        worker.terminate()
+        os.kill(command, signal.SIGTERM)
+        finish(worker)
+
+    assert outcomes(store) == [("ready", 0)]
+
+
+def test_an_answer_that_a_full_disk_may_have_cut_off_is_no_result(cli, store) -> None:
+    task_id = store.enqueue("q", 'echo Half; ln -s /dev/full "$(dirname "$TESSERA_LEASE_FILE")/probe"')
+
+    result = cli(*WORK, "--drain", "--", "sh", code=1)
+
+    assert program.DISK_FULL in result.stderr
+    assert (store.task(task_id).state, store.results(task_id)) == ("ready", [])
+
+
+@pytest.mark.parametrize("text", ["head -c 50000000 /dev/zero", "head -c 70000000 /dev/zero; sleep 60"])
+def test_an_oversized_answer_is_not_paid_for_again(cli, store, monkeypatch, text) -> None:
+    monkeypatch.setattr(command_limits, "STDOUT_FILE_BYTES_MAX", 60_000_000)
+    store.enqueue("q", text)
+
+    cli(*WORK, "--drain", "--", "sh")
+
+    assert outcomes(store) == [("dead", 1)]
+
+
+@pytest.mark.parametrize("options", [(), ("--keep-going",)])
+def test_an_answer_that_is_not_json_is_kept(cli, store, enqueue, options) -> None:
+    task_id = enqueue()
+
+    cli(*WORK, *options, "--drain", "--", "echo", "A costly answer", code=0 if options else 1)
+
+    assert "A costly answer" in cli("logs", task_id).stdout
+    assert [each.output for each in store.results(task_id)] == [{"stdout": "A costly answer\n"}] * 3 * len(
+        options
+    )
