@@ -181,7 +181,12 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     metavar="SECONDS",
     help="Wait after SIGTERM.  [default: 0; app: 60]",
 )
-@click.option("--timeout", type=options.Seconds(min=0.1), metavar="TIME", help="Time limit for each command.")
+@click.option(
+    "--timeout",
+    type=options.Seconds(min=0.1),
+    metavar="TIME",
+    help="Limit a command's time instead of its silence.",
+)
 @click.option("--wait", is_flag=True, help="Wait for a usage limit, even with --drain in a script.")
 @click.option("--once", is_flag=True, help="Wait for one task, run it and exit.")
 @click.option("--drain", is_flag=True, help="Exit when all tasks have ended, even delayed ones.")
@@ -304,12 +309,9 @@ def work(
 
     MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
 
-    A silent command is stopped after the queue's lease time, or by default an hour for an agent program.
-    An agent program's usage limit pauses the worker until the reset.
-
-    SIGTERM, Ctrl-C or a closed terminal releases running tasks after --grace; SIGUSR1 lets them finish. The
-    exit code is 1 if a result could not be submitted, or after a setup failure such as a missing program or
-    login. When an agent reaches a cost or token limit, a person is asked whether to continue.
+    SIGTERM or Ctrl-C releases running tasks after --grace; SIGUSR1 lets them finish. The exit code is 1 if a
+    result could not be submitted, or after a setup failure such as a missing program or login. A usage limit
+    pauses the worker, and at a cost or token limit, a person is asked whether to continue.
 
     \b
     Example:
