@@ -16,6 +16,8 @@ from tessera.client import AsyncTessera
 from tessera.worker import agent_accounts, command_limits, program
 from tests.wake.conftest import until
 
+pytestmark = pytest.mark.costly
+
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.05")
 TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"
 # What Claude Code 2.1.357 prints on stdout, and Codex 0.177.3 on stderr after its prompt.
