@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.test_work_unattended import SHORT_LIMIT, script
+from tests.cli.scripts import script
 from tests.support import long_runs
 from tests.wake.conftest import until
 
 # It reaches its limit at two rows, hangs once at a third, and is still thinking about a fourth at the sleep.
-CLAUDE = f"""
+CLAUDE = """
 read -r words
-first() {{ test "$words" = "Qu\u00e9 es $1?" && mkdir "seen-$1" 2>/dev/null; }}
-if first 20 || first 60; then {SHORT_LIMIT}; exit 1; fi
+first() { test "$words" = "Qu\u00e9 es $1?" && mkdir "seen-$1" 2>/dev/null; }
+if first 20 || first 60; then echo "You've hit your usage limit. Try again in 2 seconds."; exit 1; fi
 if first 40; then echo Thinking >&2; sleep 600; fi
 if first 80; then until test -e morning; do sleep 0.1; done; fi
 echo "$words" >> paid

@@ -115,6 +115,15 @@ def test_a_sheet_without_any_words_says_so(cli):
     assert "no text for --column" in add(cli, "n,prompt\n1,\n", code=1).stderr
 
 
+def test_the_finished_sheet_is_not_paid_for_again(cli, store):
+    add(cli)
+    work(cli)
+    exported(cli)
+    refused = cli("enqueue", "q", "--file", "out.csv", "--column", "prompt", code=2)
+    assert "every row would run again" in refused.stderr
+    assert len(store.tasks("q").tasks) == 3
+
+
 def test_formulas_stay_text(cli):
     add(cli, "prompt\n=cmd()\n")
     work(cli)

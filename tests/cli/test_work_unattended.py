@@ -14,6 +14,7 @@ import pytest
 
 from tessera.client import AsyncTessera
 from tessera.worker import agent_accounts, command_limits, program
+from tests.cli.scripts import script
 from tests.wake.conftest import until
 
 pytestmark = pytest.mark.costly
@@ -25,19 +26,11 @@ LIMITS = {
     "claude": 'echo "You\'ve hit your 5-hour limit \u00b7 resets $(date -u -d 3hours +%-I:%M%P) (UTC)"',
     "codex": 'cat >&2; echo "ERROR: You\u2019ve hit your usage limit. Try again in 3 hours." >&2',
 }
-SHORT_LIMIT = 'echo "You\'ve hit your usage limit. Try again in 2 seconds."'
 LOGINS = [
     ("claude", "echo 'Not logged in \u00b7 Please run /login'"),
-    ("llm.sh", "echo 'Failed to authenticate. API Error: 401 OAuth token has expired'"),
+    ("claude", "echo 'Failed to authenticate. API Error: 401 OAuth token has expired'"),
     ("codex", "echo 'ERROR: unexpected status 401 Unauthorized: Token expired' >&2"),
 ]
-
-
-def script(name: str, text: str) -> str:
-    path = Path(name).absolute()
-    path.write_text(f"#!/bin/sh\n{text}\n")
-    path.chmod(0o755)
-    return str(path)
 
 
 def outcomes(store) -> list[tuple[str, int]]:
@@ -192,7 +185,7 @@ def test_a_missing_login_stops_the_worker_after_its_running_tasks(cli, store, na
         ("claude", "echo 'Prompt is too long'"),
         ("codex", "cat >&2; echo 'ERROR: invalid request' >&2"),
         ("other", "echo 'API Error: 429 Too Many Requests'"),
-        ("other", "echo 'You have reached your quota limit for this customer'"),
+        ("other", "echo 'You have reached your daily export limit. Try again in 6 hours.'"),
         ("other", "echo 'Missing environment variable: REGION'"),
     ],
 )
@@ -280,9 +273,53 @@ def test_an_oversized_answer_is_not_paid_for_again(cli, store, monkeypatch, text
 def test_an_answer_that_is_not_json_is_kept(cli, store, enqueue, options) -> None:
     task_id = enqueue()
 
-    cli(*WORK, *options, "--drain", "--", "echo", "A costly answer", code=0 if options else 1)
+    cli.env["API_TOKEN"] = secret = "ghp_" + "a1B2" * 9
+
+    cli(*WORK, *options, "--drain", "--", "echo", f"A costly answer {secret}", code=0 if options else 1)
 
     assert "A costly answer" in cli("logs", task_id).stdout
-    assert [each.output for each in store.results(task_id)] == [{"stdout": "A costly answer\n"}] * 3 * len(
-        options
-    )
+    assert secret not in str(store.transcript(task_id))
+
+
+def test_a_task_that_alone_meets_a_rate_limit_fails(cli, store, monkeypatch) -> None:
+    monkeypatch.setattr(agent_accounts, "FIRST_PAUSE_SECONDS", 1)
+    for words in ("huge", "b"):
+        store.enqueue("q", words)
+    command = script("claude", "test $(cat) = b || { echo 'API Error: Request rejected (429)'; exit 1; }")
+
+    cli(*WORK, "--drain", "--", command)
+
+    assert outcomes(store) == [("dead", 3), ("done", 0)]
+
+
+@pytest.mark.parametrize(("works_for", "expected"), [("b", ["dead", "done"]), ("none", ["ready", "ready"])])
+def test_a_scripts_login_error_stops_its_worker_only_if_it_repeats(cli, store, works_for, expected) -> None:
+    for words in "ab":
+        store.enqueue("q", words)
+    command = script("llm.sh", f"test $(cat) = {works_for} || {{ {LOGINS[0][1]}; exit 1; }}")
+
+    cli(*WORK, "--drain", "--", command, code=int(works_for == "none"))
+
+    assert [state for state, _ in outcomes(store)] == expected
+
+
+def test_a_command_that_renews_its_own_lease_is_not_silent(cli, store) -> None:
+    store.define_queue("q", lease_seconds=9, heartbeat_seconds=60)
+    renew = f'{TESSERA} heartbeat "$TESSERA_TASK_ID" 1 --renew > /dev/null'
+    store.enqueue("q", f'sleep 4.7; {renew}; sleep 4.5; {TESSERA} submit "$TESSERA_TASK_ID" 2 --output 1')
+
+    cli(*WORK, "--once", "--", "sh")
+
+    assert outcomes(store) == [("done", 0)]
+
+
+def test_waking_from_sleep_is_not_taken_for_silence(cli, store, monkeypatch) -> None:
+    time_ns = time.time_ns
+    monkeypatch.setattr(time, "time_ns", lambda: time_ns() + Path("asleep").exists() * 3_600 * 10**9)
+    store.define_queue("q", heartbeat_seconds=60)
+    for number in range(4):
+        store.enqueue("q", "sleep 2; touch asleep; sleep 5", delay_seconds=0.3 * number)
+
+    cli(*WORK, "--parallel", "4", "--drain", "--", "sh")
+
+    assert outcomes(store) == [("done", 0)] * 4

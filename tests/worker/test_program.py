@@ -68,7 +68,7 @@ def test_endless_output_fails() -> None:
     """Output far over the limit is not even parsed."""
     for text in (False, True):
         verdict = judge(0, b" " * (STDOUT_BYTES_MAX + 1), b"", text=text)
-        assert verdict == Verdict(ok=False, error="stdout exceeds the limit of 1048576 bytes")
+        assert verdict == Verdict(ok=False, error="stdout exceeds the limit of 1048576 bytes", retry=False)
 
 
 def test_other_exit_codes_fail_with_stderr() -> None:

@@ -77,6 +77,8 @@ class Answer(Model, frozen=True, forbid_unknown_fields=False):
 class Listing(Answer, frozen=True):
     """The base class of pages whose items are in one list. A page is true even if it is empty."""
 
+    __contains__ = None  # `task_id in page` would always be false
+
     def __iter__(self) -> Iterator[Any]:
         """Iterate over the items of this page only. For further items, pass its `next` as `after`."""
         return iter(next(value for value in structs.astuple(self) if isinstance(value, list)))

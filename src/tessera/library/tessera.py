@@ -844,7 +844,8 @@ class Tessera(
             task_id: The task's id.
             fencing_token: The token of the caller's last lease.
             after_deadline: Also continue if the lease reached its hard deadline, to save finished work.
-            after_pause: The caller was paused, so the expiry counts as no failure, at any deadline.
+            after_pause: The caller was paused. The expiry is no failure, unless it is already recorded as a
+                second one.
 
         Returns:
             The live lease. Use its fencing token from now on.

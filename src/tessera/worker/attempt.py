@@ -391,14 +391,12 @@ class Attempt:
 
             text = tracebacks.formatted(traced, self.held.lease.brief)
             why += tracebacks.advice(text)
-            await self._ending.store_output("traceback", text)
+            await self._ending.store_output("traceback", [text])
             cause = await error_causes.identify(traced, self.held.link.store, self.context._replayed_errors)
         is_explicit = error_text.is_explicit(error)
         if is_explicit and not cause:
             cause = error_text.cause_without_secrets(why, self.held.lease.brief)
         output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
-        if self.context._rejected_output:
-            output = {**output, "stdout": self.context._rejected_output}
         if children.caused(error, self.held.lease):
             output = children.blame(output, self.context._handled_children)
         report = await self._submit_failure(why, retry=retry, output=output or None, is_explicit=is_explicit)

@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from copy import copy
+from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
@@ -18,6 +19,7 @@ import msgspec
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
 from tessera.core.failures.provider_outages import is_outage
+from tessera.core.limits import TRANSCRIPT_ENTRY_BYTES_MAX
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.temporary_directories import sweep
 from tessera.core.text.safe_text import shortened
@@ -166,9 +168,14 @@ class CommandHandler:
             return verdict.output
         if unattended and (release := await unattended.account.excuse(verdict.last_lines, context)):
             return release
+        if unattended and (login := unattended.account.suspected_login(verdict.last_lines)):
+            verdict = replace(verdict, setup=login)
         if unattended and is_outage(verdict.error or "") and context._held.has_slept:
             return Release(PAUSE_SECONDS, reason="its connection was lost while the machine slept")
-        context._rejected_output = verdict.rejected
+        if verdict.rejected:
+            context._rejected_output = _in_parts(
+                error_text.redactor_for(lease.brief).redact(verdict.rejected)
+            )
         if breaker is not None and await self._is_spared(breaker, lease, context, verdict):
             return Release(PAUSE_SECONDS)
         raise error_text.quoting(verdict.error or "", retry=verdict.retry)
@@ -244,6 +251,11 @@ class CommandHandler:
         if not self._unattended.shutdown.signals:
             await asyncio.sleep(SIGNAL_SECONDS)
         return bool(self._unattended.shutdown.signals)
+
+
+def _in_parts(text: str) -> tuple[str, ...]:
+    size = TRANSCRIPT_ENTRY_BYTES_MAX // 4
+    return tuple(text[start : start + size] for start in range(0, len(text), size))
 
 
 def _with_last_output(failure: Failed, program: Program) -> Failed:

@@ -43,20 +43,27 @@ class CommandLimits:
     async def _keep_lease(self, held: HeldLease, stop: Stop) -> None:
         """Renew each lease at its end, even while the command stops, so that no retry starts beside it."""
         term = (instant_us(held.lease.hard_expires_at) - instant_us(held.lease.claimed_at)) / SECOND_US
-        margin = min(RENEWAL_SECONDS_MAX, term / 3)
         allowed = AGENT_SILENCE_SECONDS if self._is_agent and term == DEFAULT_LEASE_SECONDS else term
         silent_seconds = 0.0
         silent_token = None  # of the last renewal without a sign of life
         tried = None  # the last deadline that this has tried to move
         while True:
+            lease = held.lease
+            # An earlier renewal outlasts a short outage, but shortens the life of the first token.
+            is_early = self._timeout is not None or lease.fencing_token == silent_token
+            margin = min(lease.heartbeat_seconds if is_early else RENEWAL_SECONDS_MAX, term / 3)
             seconds_left = held.hard_seconds_left
-            if seconds_left > margin or tried == held.lease.hard_expires_at:
+            if seconds_left > margin or tried == lease.hard_expires_at:
                 await asyncio.sleep(min(CHECK_SECONDS, abs(seconds_left - margin)))
                 continue
-            tried = held.lease.hard_expires_at
-            silent_seconds = term + (silent_seconds if held.lease.fencing_token == silent_token else 0)
+            tried = lease.hard_expires_at
+            awake_seconds = (held.link.runtime.elapsed_us() - held.state.granted_us) / SECOND_US
+            silent_seconds = silent_seconds if lease.fencing_token == silent_token else 0
+            silent_seconds += (
+                term if awake_seconds >= term - 2 * margin else 0
+            )  # not one that it slept through
             is_active = await held.request_renewal()
-            await asyncio.sleep(max(seconds_left, margin))
+            await asyncio.sleep(margin)
             if is_active or tried == held.lease.hard_expires_at:  # the command may have ended the lease
                 continue
             silent_token = held.lease.fencing_token

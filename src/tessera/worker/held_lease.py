@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from enum import Enum
 from functools import partial
 from typing import Any, Final, TypeVar, TypeVarTuple
@@ -287,10 +287,14 @@ class HeldLease:
 
     async def request_renewal(self) -> bool:
         """Have the lease renewed now, even if its program is silent. Return True if that has been active."""
-        token = self.lease.fencing_token
-        is_active = await self._is_active(self.link, self.hard_seconds_left)
-        if self.may_have_changed(token):  # a heartbeat has found the activity first
-            return True
+        lease = self.lease
+        is_active = await self._is_active(self.link, self.hard_seconds_left / 2)
+        token = lease.fencing_token
+        with suppress(errors.TesseraError, TimeoutError):
+            async with asyncio.timeout(min(QUERY_SECONDS, max(0.0, self.hard_seconds_left / 3))):
+                token = (await self.link.store.task(lease.task_id)).fencing_token
+        if token != lease.fencing_token or self.may_have_changed(token):
+            return True  # the program, or a heartbeat that has found it active, has renewed the lease
         self.report_progress({})
         return is_active
 
@@ -306,6 +310,10 @@ class HeldLease:
             await self._replace(token, partial(link.store.reclaim, after_deadline=True))  # version 0.7
         self._lead_us = lead_us
         self.has_slept = True
+
+    def follows_pause(self) -> None:
+        """Note that the lease may have been granted before a pause that has just ended."""
+        self._lead_us -= PAUSE_US_MIN * 2
 
     def _wall_lead_us(self) -> int:
         return self.link.runtime.now_us() - self._now_us()
@@ -468,6 +476,8 @@ class HeldLease:
                         token = self.lease.fencing_token
                         return await action(token)
                 except _REJECTIONS as rejection:
+                    if self.link.excuses_pauses:  # the pause may have begun during the request
+                        await self.resume_after_pause(self.link)
                     was_slow = self._now_us() - sent_us > SLOW_REQUEST_US
                     takes_turns = was_slow and (self._state.renewing_token or 0) >= token
                     if not await self._recover(self.link, token, rejection):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -11,8 +11,6 @@ from tessera import models
 from tessera.core import errors
 from tessera.core.limits import (
     CHILDREN_PER_SPLIT_MAX,
-    TRANSCRIPT_ENTRIES_PER_APPEND_MAX,
-    TRANSCRIPT_ENTRY_BYTES_MAX,
 )
 from tessera.core.names import LAPSED
 from tessera.worker import lease_state
@@ -26,8 +24,6 @@ END_SECONDS_MIN: Final = 5.0  # minimum time allowed for ending a lease, even on
 WARN_AFTER_SECONDS: Final = 1.0  # delay before warning that the store has not accepted a result
 CHECKS_BEFORE_WARNING: Final = 10  # spread over that delay; a blocked event loop uses up only one
 T = TypeVar("T")
-
-ENTRY_CHARS: Final = TRANSCRIPT_ENTRY_BYTES_MAX // 4
 
 
 class LeaseEnding:
@@ -79,13 +75,10 @@ class LeaseEnding:
         receipt: models.Receipt = await self._held.link.results.call(request)
         return receipt
 
-    async def store_output(self, label: str, text: str) -> None:
+    async def store_output(self, label: str, parts: Sequence[str]) -> None:
         """Append text to the attempt's transcript, unless the store is too slow or rejects it."""
         append = partial(self._store.append_transcript, self._held.lease.task_id)
-        starts = range(0, len(text), ENTRY_CHARS)[:TRANSCRIPT_ENTRIES_PER_APPEND_MAX]
-        entries = [
-            {"kind": "output", "label": label, "text": text[each : each + ENTRY_CHARS]} for each in starts
-        ]
+        entries = [{"kind": "output", "label": label, "text": text} for text in parts]
         try:
             async with asyncio.timeout(QUERY_SECONDS):
                 # The handler may have written entries. An empty append returns the number of the last one.

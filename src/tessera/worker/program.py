@@ -7,7 +7,7 @@ import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import IO, Any, Final, Protocol
 
@@ -64,7 +64,8 @@ class Verdict:
     setup: str | None = None  # the suspected problem with the worker's setup, if any
     retry: bool = True
     rejected: str = ""  # an answer that is not JSON
-    last_lines: tuple[str, ...] = ()  # of a failed command's report, stdout and stderr
+    # Of a failed command's report, stdout and stderr.
+    last_lines: tuple[str, ...] = field(default=(), compare=False)
 
 
 def judge(

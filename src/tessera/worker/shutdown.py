@@ -33,6 +33,7 @@ class Shutdown(Struct, frozen=True):
         is_supervised: Whether to ignore a repeated SIGTERM. Some platforms signal every process, and the
             supervisor forwards its own signal too.
         on_stuck: Ends the process, if it belongs to the worker. Called in another thread, with the reason.
+        ends_with_terminal: Whether SIGHUP stops the worker too. An application may use it for other things.
         signals: The signals that have arrived.
     """
 
@@ -40,6 +41,7 @@ class Shutdown(Struct, frozen=True):
     is_bounded: bool = False
     is_supervised: bool = False
     on_stuck: Callable[[str], None] | None = None
+    ends_with_terminal: bool = False
     signals: list[int] = []
 
     @contextmanager
@@ -48,7 +50,7 @@ class Shutdown(Struct, frozen=True):
         loop = asyncio.get_running_loop()
         received = self.signals
         received.clear()
-        numbers = (*SIGNALS, *hang_up())
+        numbers = (*SIGNALS, *(hang_up() if self.ends_with_terminal else ()))
         previous = {number: signal.getsignal(number) for number in numbers}
 
         def on_signal(arrived: int, _: object) -> None:

@@ -635,8 +635,10 @@ class WorkerRun:
             slot.free()
             return
         held = HeldLease(self._link, lease, is_patient=True)
-        if self._link.excuses_pauses:  # or a very short lease would time out before its command has started
-            held.supervise(lambda: False)
+        if self._link.excuses_pauses:
+            held.supervise(lambda: False)  # or a very short lease would time out before its command starts
+            if self._claim_delay.seconds():
+                held.follows_pause()
         kind = lease.kind if lease.kind in self._handlers else ANY
         store = self._store
         if self._settings.survives_pauses:

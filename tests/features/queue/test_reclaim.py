@@ -147,4 +147,5 @@ def test_a_pause_does_not_outlast_the_tasks_deadline(harness: StoreHarness, worl
     harness.leased(task_id="t", cancel_after_seconds=100)
     world.pass_seconds(200)
 
-    refused(harness, "stale_lease", harness.store.reclaim, "t", 1, after_pause=True)
+    with pytest.raises(StaleLease):
+        harness.store.reclaim("t", 1, after_pause=True)

@@ -43,7 +43,7 @@ BANNED = {
         "alerts/quiet_hours.py",
         "schedules/slots.py",
         "core/times/cron_syntax.py",
-        "runners/turns/usage_limits.py",
+        "core/failures/usage_limits.py",
         "core/times/time_parsing.py",
         "pages/questions/form_answers.py",
         "stored/custom.py",

@@ -78,6 +78,11 @@ class QueueImport(FileImport):
             imports = (
                 [] if is_new else sheet_rows.imports_of(self._store, self._queue, self._reading.words or "")
             )
+            if imports and {*sheet_rows.RESULT_COLUMNS} <= {*table.names}:
+                raise ValueError(
+                    "this sheet has the columns of `results --sheet`, so every row would run again. "
+                    "Add the new rows to the original file, or use another queue"
+                )
             return sheet_rows.tasks(table, self._reading.words, imports[0] if imports else {})
         if table is not None and not self._reading.format and self._may_lack_header(table):
             raise click.UsageError(
@@ -116,7 +121,7 @@ class QueueImport(FileImport):
         encoding = ["--encoding", self._reading.encoding] if self._reading.encoding else []
         sheet = ["--sheet", self._name, *encoding, "-o", f"{self._queue}-answers.csv"]
         options.hint(
-            "Rows that the queue already had were not added again.\n"
+            "Unchanged rows of an earlier import are not added again.\n"
             f"Run the tasks: {command_lines.command('work', self._queue, '--drain', '--', *program)}\n"
             f"Get the answers: {command_lines.command('results', self._queue, *sheet)}"
         )

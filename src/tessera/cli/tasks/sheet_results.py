@@ -15,7 +15,6 @@ from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.text import terminal_text, text_decoding
 from tessera.library import Tessera, queue_results
 
-COLUMNS: Final = ("answer", "error", "state", "task")
 CELL_BYTES_MAX: Final = 64_000  # in UTF-16, of which Excel's cells hold 65,534
 _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
 
@@ -42,7 +41,10 @@ def write(
     ):
         added = []
         if number == table.header_row:
-            added = [f"result.{name}" if name in map(str.lower, table.names) else name for name in COLUMNS]
+            added = [
+                f"result.{name}" if name in map(str.lower, table.names) else name
+                for name in sheet_rows.RESULT_COLUMNS
+            ]
         elif number > table.header_row and any(cells):
             added = _outcome(store, imports, sheet_rows.row_key(table, cells, seen), raw=raw)
             states[added[2]] += 1
@@ -59,7 +61,7 @@ def write(
 
 
 def _outcome(store: Tessera, imports: list[dict[str, str]], key: str, *, raw: bool) -> list[str]:
-    """Return the cells of `COLUMNS` for one row."""
+    """Return the cells of `RESULT_COLUMNS` for one row."""
     task_ids = [rows[key] for rows in imports if key in rows]
     if len(task_ids) > 1:
         raise ValueError(

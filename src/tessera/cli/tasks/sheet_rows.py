@@ -21,6 +21,7 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
 from tessera.library import Tessera
 
+RESULT_COLUMNS: Final = ("answer", "error", "state", "task")
 _FIELD: Final = re.compile(r'\{([^{}"\n]+)\}')  # not a JSON object
 
 

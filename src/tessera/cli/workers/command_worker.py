@@ -43,7 +43,7 @@ def run(
         log.warning,
         runtime,
         is_agent=is_agent,
-        may_wait=not once and (params["wait"] or is_watched or not drain),
+        may_wait=params["wait"] or (not once and (params["keep_going"] or is_watched or not drain)),
         may_stop=not params["keep_going"],
     )
     briefing = Briefing(command, params["context"], log.warning) if params["context"] or is_agent else None

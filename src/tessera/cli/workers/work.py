@@ -185,9 +185,9 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     "--timeout",
     type=options.Seconds(min=0.1),
     metavar="TIME",
-    help="Limit a command's time instead of its silence.",
+    help="Time limit per command.",
 )
-@click.option("--wait", is_flag=True, help="Wait for a usage limit, even with --drain in a script.")
+@click.option("--wait", is_flag=True, help="Never exit at a usage limit.")
 @click.option("--once", is_flag=True, help="Wait for one task, run it and exit.")
 @click.option("--drain", is_flag=True, help="Exit when all tasks have ended, even delayed ones.")
 @click.option(
@@ -302,21 +302,20 @@ def work(
 ) -> None:
     """Run a Python app, a command or an agent for each task in a queue.
 
-    A command reads a task's words on stdin, and what it prints is the result. For a task with JSON input,
-    such as a row of a file, it reads and prints JSON. A non-zero exit code fails the attempt, with the end of
-    stderr as the error. The command also gets TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN,
-    TESSERA_QUEUE, TESSERA_KIND, TESSERA_WORKER, TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
+    A command reads a task on stdin and prints the result: words for words, and JSON for JSON input. A
+    non-zero exit code fails the attempt, with the end of stderr as the error. The command also gets
+    TESSERA_STORE, TESSERA_TASK_ID, TESSERA_FENCING_TOKEN, TESSERA_QUEUE, TESSERA_KIND, TESSERA_WORKER,
+    TESSERA_ATTEMPT and TESSERA_LEASE_FILE (the lease as JSON).
 
     MODULE:APP or FILE.py:APP runs a `tessera.App`, by default on its own store.
 
-    SIGTERM or Ctrl-C releases running tasks after --grace; SIGUSR1 lets them finish. The exit code is 1 if a
-    result could not be submitted, or after a setup failure such as a missing program or login. A usage limit
-    pauses the worker, and at a cost or token limit, a person is asked whether to continue.
+    SIGTERM or Ctrl-C releases running tasks after --grace; SIGUSR1 lets them finish. A setup failure or an
+    unsubmitted result gives exit code 1. A usage limit pauses the worker, and a cost or token limit asks a
+    person.
 
     \b
     Example:
       tessera work jobs -- claude -p
-      tessera work builds --parallel 4 -- ./compile.sh --fast
       tessera work pipeline:app --processes 4
       tessera work fixes --agent claude --parallel 4 --land
     """
@@ -336,7 +335,11 @@ def work(
     queues = (queue, *also)
     if drain and not quiet:
         _mention_pauses(store, queues)
-    shutdown = Shutdown(finish_seconds=grace or 0, is_supervised=bool(click.get_current_context().obj))
+    shutdown = Shutdown(
+        finish_seconds=grace or 0,
+        is_supervised=bool(click.get_current_context().obj),
+        ends_with_terminal=True,
+    )
     breaker = None if keep_going or once else CircuitBreaker()
     runtime = options.awake_runtime()
     if agents["agent"] is None and not agents["worktree"]:

@@ -31,6 +31,9 @@ _PROGRAM_ERROR: Final = re.compile(
     r"|api error: .{0,20}(429|rate.?limit)|exceeded retry limit, last status: 429)",
     re.IGNORECASE,
 )
+_SUBSCRIPTION: Final = re.compile(
+    r"You['\u2019]ve hit your (usage limit|.{0,20}limit \u00b7 resets)|Claude (AI )?usage limit reached"
+)
 # Only Claude Code and Codex print the first kind. The second could come from any program.
 _LOGIN: Final = re.compile(
     r".{0,40}\bPlease run /login|Invalid API key \u00b7 |Failed to authenticate\. API Error: 401"
@@ -80,10 +83,9 @@ def is_limit(answer: str) -> bool:
     return len(answer) <= MESSAGE_CHARS_MAX and _PROGRAM_ERROR.match(answer) is not None
 
 
-def names_reset(message: str) -> bool:
-    """Return True if a message is worded as an agent program's limit, with a time for its reset."""
-    is_typical = re.match(rf"{_BEGINNINGS}|claude (ai )?usage limit", message, re.IGNORECASE)
-    return bool(is_typical) and any(pattern.search(message) for pattern in (_EPOCH, _AFTER, _AT))
+def is_subscription_limit(message: str) -> bool:
+    """Return True if a message has the very words of a plan of Claude Code or Codex, and a reset time."""
+    return bool(_SUBSCRIPTION.match(message)) and any(each.search(message) for each in (_EPOCH, _AFTER, _AT))
 
 
 def lacks_login(line: str, *, is_agent: bool) -> bool:
@@ -164,5 +166,5 @@ def _at(message: str, now: datetime) -> datetime | None:
 def _zone(name: str | None) -> tzinfo | None:
     try:
         return ZoneInfo(name) if name else None
-    except (ValueError, OSError):  # the time zone database lacks it
+    except (ValueError, KeyError, OSError):  # the time zone database lacks it
         return None

@@ -787,7 +787,7 @@ class Reclaim(TaskRef, frozen=True):
     after_deadline: bool = False
     """Also continue if the lease reached its hard deadline, to save finished work."""
     after_pause: bool = False
-    """The caller was paused, as by a laptop's sleep, so the expiry counts as no failure, at any deadline."""
+    """The caller was paused, as by a laptop's sleep, so ignore the deadline, and excuse the expiry."""
 
 
 class AnnounceWorker(Model, frozen=True):

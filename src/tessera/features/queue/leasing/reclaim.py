@@ -14,7 +14,7 @@ from tessera.features.access.grants import Caller
 from tessera.features.queue.claiming.candidates import LimitCapacity
 from tessera.features.queue.leasing import heartbeat, lapses, leases, overdue
 from tessera.features.queue.models import Heartbeat, Lease, Reclaim
-from tessera.features.queue.state import removed_tasks, tasks, transitions
+from tessera.features.queue.state import event_log, removed_tasks, tasks, transitions
 from tessera.storage.port import Overdue, Transaction
 
 
@@ -59,12 +59,15 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
         raise StaleLease
     after = transitions.leased(replace(task, due=None), queue, tx.now, lapse.worker, caller.key_id, claim_key)
     after = lapses.noted(after, lapse, crashes=lapse.crashes - 1)
-    if request.after_pause and (has_timed_out or not queue.max_crashes):
-        after = replace(after, failures=max(0, after.failures - 1))
+    # The event log can only reset the count, so an expiry is excused only if it is the first failure.
+    is_excused = request.after_pause and after.failures == 1 and (has_timed_out or not queue.max_crashes)
+    after = replace(after, failures=0) if is_excused else after
     contents = leases.heartbeat_contents(tx, task)
     runtime.reach("reclaim.read")
 
     tasks.move(tx, replace(task, not_before=None), after, "claimed", caller.key_id)
+    if is_excused:
+        event_log.note(tx, "failures_reset", after, caller.key_id)
     capacity.write()
     runtime.reach("reclaim.written")
     return leases.shown(queue, after, contents)
