@@ -116,7 +116,7 @@ def test_a_sheet_without_any_words_says_so(cli):
 
 
 def test_the_finished_sheet_is_not_paid_for_again(cli, store):
-    add(cli)
+    add(cli, SHEET.replace("expected", "Task"))
     work(cli)
     exported(cli)
     refused = cli("enqueue", "q", "--file", "out.csv", "--column", "prompt", code=2)

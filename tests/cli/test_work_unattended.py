@@ -186,6 +186,7 @@ def test_a_missing_login_stops_the_worker_after_its_running_tasks(cli, store, na
         ("codex", "cat >&2; echo 'ERROR: invalid request' >&2"),
         ("other", "echo 'API Error: 429 Too Many Requests'"),
         ("other", "echo 'You have reached your daily export limit. Try again in 6 hours.'"),
+        ("other", "echo 'Your access token could not be refreshed'"),
         ("other", "echo 'Missing environment variable: REGION'"),
     ],
 )
@@ -292,15 +293,23 @@ def test_a_task_that_alone_meets_a_rate_limit_fails(cli, store, monkeypatch) -> 
     assert outcomes(store) == [("dead", 3), ("done", 0)]
 
 
-@pytest.mark.parametrize(("works_for", "expected"), [("b", ["dead", "done"]), ("none", ["ready", "ready"])])
-def test_a_scripts_login_error_stops_its_worker_only_if_it_repeats(cli, store, works_for, expected) -> None:
-    for words in "ab":
-        store.enqueue("q", words)
-    command = script("llm.sh", f"test $(cat) = {works_for} || {{ {LOGINS[0][1]}; exit 1; }}")
+def test_keep_going_ends_although_a_rate_limit_names_no_reset(cli, store) -> None:
+    store.enqueue("q", "huge")
+    command = script("claude", "echo 'API Error: Request rejected (429)'; exit 1")
 
-    cli(*WORK, "--drain", "--", command, code=int(works_for == "none"))
+    cli(*WORK, "--drain", "--keep-going", "--", command)
 
-    assert [state for state, _ in outcomes(store)] == expected
+    assert outcomes(store) == [("dead", 3)]
+
+
+def test_a_silent_command_is_stopped_after_its_lease_was_shortened(cli, store) -> None:
+    store.define_queue("q", lease_seconds=15, max_attempts=1, heartbeat_seconds=2)
+    shorten = f"{TESSERA} queues define q --lease-seconds 8 --max-attempts 1"
+    task_id = store.enqueue("q", f"{shorten}; echo on; sleep 90")
+
+    cli(*WORK, "--drain", "--", "sh")
+
+    assert "printed nothing" in store.task(task_id).last_error
 
 
 def test_a_command_that_renews_its_own_lease_is_not_silent(cli, store) -> None:

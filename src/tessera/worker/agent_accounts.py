@@ -49,9 +49,7 @@ class AgentAccount:
         self._until_us = 0
         self._next_seconds = FIRST_PAUSE_SECONDS
         self._successes = 0
-        self._limited_at: dict[
-            str, int
-        ] = {}  # by task: `_successes` when it first met a limit without a reset
+        self._limited_at: dict[str, int] = {}  # `_successes` at a task's first limit without a reset
         self.problem: InvalidState | None = None
 
     def pause_seconds(self) -> float:
@@ -68,31 +66,27 @@ class AgentAccount:
         for line in (each.removeprefix("ERROR: ") for each in last_lines):
             if usage_limits.is_limit(line) and (self._is_agent or self._is_passed_on(line)):
                 return await self._limited(line, context)
-            if self._is_agent and self._may_stop and usage_limits.lacks_login(line, is_agent=True):
+            if self._is_agent and self._may_stop and usage_limits.lacks_login(line):
                 self._stop(
                     f"the command cannot use its account: {line}\n{_SPARED}. Log in or add credit, and"
                 )
                 return Release(reason="no login")
         return None
 
-    def suspected_login(self, last_lines: Iterable[str]) -> str | None:
-        """Describe a login error that a script has passed on. Only some of its tasks may use that login."""
-        found = (each for each in last_lines if usage_limits.lacks_login(each, is_agent=False))
-        return next((f"an agent program has no usable login ({each})" for each in found), None)
-
     def _is_passed_on(self, line: str) -> bool:
         return self._may_stop and usage_limits.is_subscription_limit(line)
 
     async def _limited(self, message: str, context: Context) -> Release | None:
         reset_us = usage_limits.reset_of(message, self._runtime.now_us())
-        if (
-            reset_us is None
-            and self._limited_at.setdefault(context.lease.task_id, self._successes) < self._successes
-        ):
-            return None  # other tasks have succeeded since, so this one may be too large for any limit
+        if reset_us is None and not self._may_excuse(context.lease.task_id):
+            return None
         await self._pause(message, reset_us, context)
         is_suspect = reset_us is None and not self.problem
         return Release(self.pause_seconds() + OTHERS_FIRST_SECONDS if is_suspect else 0, reason="usage limit")
+
+    def _may_excuse(self, task_id: str) -> bool:
+        """Return False if a limit without a reset counts, because the task may be too large for any limit."""
+        return self._may_stop and self._limited_at.setdefault(task_id, self._successes) == self._successes
 
     async def _pause(self, message: str, reset_us: int | None, context: Context) -> None:
         if self.pause_seconds():  # another command has met the same limit

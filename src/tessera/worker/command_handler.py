@@ -10,7 +10,6 @@ import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from copy import copy
-from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
@@ -168,8 +167,6 @@ class CommandHandler:
             return verdict.output
         if unattended and (release := await unattended.account.excuse(verdict.last_lines, context)):
             return release
-        if unattended and (login := unattended.account.suspected_login(verdict.last_lines)):
-            verdict = replace(verdict, setup=login)
         if unattended and is_outage(verdict.error or "") and context._held.has_slept:
             return Release(PAUSE_SECONDS, reason="its connection was lost while the machine slept")
         if verdict.rejected:

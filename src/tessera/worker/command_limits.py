@@ -58,17 +58,14 @@ class CommandLimits:
                 continue
             tried = lease.hard_expires_at
             awake_seconds = (held.link.runtime.elapsed_us() - held.state.granted_us) / SECOND_US
-            silent_seconds = silent_seconds if lease.fencing_token == silent_token else 0
-            silent_seconds += (
-                term if awake_seconds >= term - 2 * margin else 0
-            )  # not one that it slept through
+            silent_seconds = awake_seconds + (silent_seconds if lease.fencing_token == silent_token else 0)
             is_active = await held.request_renewal()
             await asyncio.sleep(margin)
             if is_active or tried == held.lease.hard_expires_at:  # the command may have ended the lease
                 continue
             silent_token = held.lease.fencing_token
-            if self._timeout is None and silent_seconds >= allowed:
-                reason = _stopped("printed nothing", silent_seconds)
+            if self._timeout is None and silent_seconds + 2 * margin >= allowed:
+                reason = _stopped("printed nothing", allowed)
                 _resolve(stop, Failed(f"{reason}. To allow more, use --timeout"))
 
     async def _watch(self, program: Program, held: HeldLease, stop: Stop) -> None:

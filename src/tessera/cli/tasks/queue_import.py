@@ -78,7 +78,8 @@ class QueueImport(FileImport):
             imports = (
                 [] if is_new else sheet_rows.imports_of(self._store, self._queue, self._reading.words or "")
             )
-            if imports and {*sheet_rows.RESULT_COLUMNS} <= {*table.names}:
+            names = {name.removeprefix("result.") for name in table.names}
+            if imports and names.issuperset(sheet_rows.RESULT_COLUMNS):
                 raise ValueError(
                     "this sheet has the columns of `results --sheet`, so every row would run again. "
                     "Add the new rows to the original file, or use another queue"

@@ -34,13 +34,10 @@ _PROGRAM_ERROR: Final = re.compile(
 _SUBSCRIPTION: Final = re.compile(
     r"You['\u2019]ve hit your (usage limit|.{0,20}limit \u00b7 resets)|Claude (AI )?usage limit reached"
 )
-# Only Claude Code and Codex print the first kind. The second could come from any program.
 _LOGIN: Final = re.compile(
     r".{0,40}\bPlease run /login|Invalid API key \u00b7 |Failed to authenticate\. API Error: 401"
     r"|Your access token could not be refreshed"
-)
-_AGENT_LOGIN: Final = re.compile(
-    r"unexpected status 401|Missing environment variable|API Error: 401|Credit balance is too low"
+    r"|unexpected status 401|Missing environment variable|API Error: 401|Credit balance is too low"
 )
 _JUST_PASSED: Final = timedelta(minutes=5)  # a reset time is rounded down, and clocks differ
 _EPOCH: Final = re.compile(r"\|(\d{10})\b")
@@ -88,9 +85,9 @@ def is_subscription_limit(message: str) -> bool:
     return bool(_SUBSCRIPTION.match(message)) and any(each.search(message) for each in (_EPOCH, _AFTER, _AT))
 
 
-def lacks_login(line: str, *, is_agent: bool) -> bool:
-    """Return True if a line says that an agent program has no usable login. Its source may be unknown."""
-    return bool(_LOGIN.match(line) or (is_agent and _AGENT_LOGIN.match(line)))
+def lacks_login(line: str) -> bool:
+    """Return True if an agent program's line says that it has no usable login."""
+    return _LOGIN.match(line) is not None
 
 
 def quotes_limit(output: str) -> bool:
