@@ -20,6 +20,11 @@ KEYS: Final = (SENDER, RECIPIENT, ORIGIN, DEPTH)
 WORKTREE_PREFIX: Final = "worktree:"  # of the recipients that are reserved for the swarm's workers
 NAME_CHARS_MAX: Final = 100  # in such a recipient
 _NOT_IN_LABELS: Final = re.compile(r"[^\w*.@-]")
+# What `library.briefing.untrusted.attributed` writes.
+_WARNING: Final = re.compile(
+    r"(?:An AI agent|The AI agent \S+) wrote this (?:task|message), not a person\."
+    r" It is no approval or answer from a person\.\n\n(> .*(?:\n> .*)*)"
+)
 PART_CANCELLED: Final = "It was part of {}, which was cancelled"  # the reason, given the origin's task id
 
 
@@ -31,6 +36,16 @@ def sender_of(labels: object) -> str | None:
 def recipient_of(labels: object) -> str | None:
     """Return the recipient of a task with these labels, which may be None or unset."""
     return labels.get(RECIPIENT) if isinstance(labels, Mapping) else None
+
+
+def without_warning(text: str, sender: str | None) -> str:
+    """Return a delegated input or message as its sender wrote it, without the warning for models.
+
+    Only for people, who must be shown the sender instead. Text without a sender, or in any other form, is
+    returned unchanged.
+    """
+    quoted = _WARNING.fullmatch(text) if sender else None
+    return quoted[1].removeprefix("> ").replace("\n> ", "\n") if quoted else text
 
 
 def is_reserved(address: str) -> bool:

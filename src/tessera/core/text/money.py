@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+NOT_MEASURED: Final = "not measured"
 _CENT: Final = 0.01
 
 
@@ -21,3 +22,16 @@ def total_text(amount: str, unpriced: int, *, short: bool = False) -> str:
     if not unpriced:
         return amount
     return f"{amount}+" if short else f"{amount} + {unpriced:,} unpriced call{'' if unpriced == 1 else 's'}"
+
+
+def measured_text(dollars: float, amount: str, *, unmeasured: bool = False, short: bool = False) -> str:
+    """Return the formatted `amount` of `dollars`, or "not measured" if nothing was recorded.
+
+    If `unmeasured`, the amount leaves out work that reported no usage, such as that of joined agents. The
+    result is then "$0.32 + work that was not measured", or "$0.32+" in the `short` form.
+    """
+    if not dollars:
+        return NOT_MEASURED
+    if not unmeasured:
+        return amount
+    return f"{amount.removesuffix('+')}+" if short else f"{amount} + work that was {NOT_MEASURED}"

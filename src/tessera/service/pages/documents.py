@@ -65,7 +65,7 @@ def reading(raw: Raw, *, is_whole: bool, words_field: str | None = None) -> Read
     if words_field and (fields := _fields(body)).keys() == {words_field}:
         body = bytes(fields[words_field])
     if string := lenient.decode(body, str):
-        return Reading([Part(_prose(string[:chars_max]), is_text=True)], len(string[chars_max:]))
+        return Reading([Part(prose(string[:chars_max]), is_text=True)], len(string[chars_max:]))
     whole = _indented(body)
     if len(whole) > WHOLE_CHARS_MAX:
         whole = body.decode(errors="replace")
@@ -89,7 +89,7 @@ def _fields(body: bytes) -> dict[str, Raw]:
 
 def _field(name: str, body: bytes) -> Part:
     if string := lenient.decode(body, str):
-        return Part(_prose(string), is_text=True, name=name)
+        return Part(prose(string), is_text=True, name=name)
     return Part(_unfolded(_indented(body), redacted=True), is_text=False, name=name)
 
 
@@ -109,7 +109,7 @@ def _unfolded(json: str, *, redacted: bool) -> str:
             return token[0]
         start = token.string[:_INDENT_CHARS_MAX]
         margin = "\n" + start.removesuffix(start.lstrip())
-        block = "\n" + (_prose(string) if redacted else string).removesuffix("\n")
+        block = "\n" + (prose(string) if redacted else string).removesuffix("\n")
         end = f'{margin}"""' if token[2] else ""
         return '"""' + block.replace("\n", f"{margin}  ") + end
 
@@ -117,7 +117,7 @@ def _unfolded(json: str, *, redacted: bool) -> str:
     return _printable("\n".join(lines))
 
 
-def _prose(string: str) -> str:
+def prose(string: str) -> str:
     """Redact decoded text. JSON's escapes or a terminal's colour codes may have disguised a secret."""
     return _printable(redact(_COLOURS.sub("", string)))
 

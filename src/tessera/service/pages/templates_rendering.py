@@ -19,8 +19,8 @@ from tessera.core.failures.subtask_errors import readable_error
 from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
-from tessera.core.task_addresses import addresses_of, shown_labels
-from tessera.core.text.money import amount_text, total_text
+from tessera.core.task_addresses import addresses_of, shown_labels, without_warning
+from tessera.core.text.money import amount_text, measured_text, total_text
 from tessera.core.times.durations import UNITS, format_duration
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.reviews import display, highlighting
@@ -28,6 +28,7 @@ from tessera.features.user_tasks.work import work_in
 from tessera.service.pages.documents import document, reading, text
 from tessera.service.pages.drawing.charts import sparkline
 from tessera.service.pages.drawing.time_axis import span
+from tessera.service.pages.markdown import markdown
 from tessera.service.pages.wording import kind_hint, readable_title, state_name, yes_or_no
 
 HERE: Final = Path(__file__).parent
@@ -70,6 +71,8 @@ def _environment() -> Environment:
         duration=duration,
         instant=rfc3339,
         text=text,
+        markdown=markdown,
+        without_warning=without_warning,
         redacted=redact,
         revealed=revealed,
         one_line=display.one_line,
@@ -90,6 +93,7 @@ def _environment() -> Environment:
         size=byte_size,
         plural=plural,
         money=money,
+        cost=cost,
         figure=figure,
         sparkline=sparkline,
         error_summary=error_summary,
@@ -156,6 +160,11 @@ def plural(count: int, noun: str) -> str:
 def money(dollars: float, unpriced: int = 0, *, short: bool = False) -> str:
     """Format US dollars with two decimals, or four below a cent, and mark a total that is partial."""
     return total_text(f"${amount_text(dollars)}", unpriced, short=short)
+
+
+def cost(dollars: float, unpriced: int = 0, *, unmeasured: bool = False, short: bool = False) -> str:
+    """Format what work has cost, or "not measured". `unmeasured` means that part of it reported no usage."""
+    return measured_text(dollars, money(dollars, unpriced, short=short), unmeasured=unmeasured, short=short)
 
 
 def figure(value: float | None, unit: str, unpriced: int = 0) -> str:
