@@ -6,7 +6,7 @@ sequence. Add new entries at the end, and never reorder them.
 
 from typing import Final
 
-VERSION: Final = "0.7.0"
+VERSION: Final = "0.8.0"
 # The response header that lists the positions of tasks that already existed with a different brief.
 OTHER_BRIEFS: Final = "x-other-briefs"
 LEASE_KEEPERS: Final = frozenset({"heartbeat", "heartbeat_batch", "reclaim"})  # operations
