@@ -62,7 +62,9 @@ def badge(html):
 
 
 def test_every_surface_lists_the_same_problems(service, ui_client):
-    listed = json.loads(run(service, "status", "--json"))["attention"]
+    status = json.loads(run(service, "status", "--json"))
+    listed = status["attention"]
+    listed[4:4] = status["unresponsive"]
     top = run(service, "top").partition("Needs attention")[2].partition("Running")[0].strip().splitlines()[1:]
     html = ui_client(service.admin, "/admin").http.get("/admin").text
     sections = dict(re.findall(r'<section aria-labelledby="(\w+)">(.*?)</section>', html, re.DOTALL))
@@ -78,9 +80,10 @@ def test_every_surface_lists_the_same_problems(service, ui_client):
     assert re.findall(r'action="/admin/queues/(\w+)/resume"', html) == ["halted"]
 
 
-def test_entries_have_only_the_released_keys(service):
+def test_entries_have_only_the_released_keys_and_types(service):
     listed = json.loads(run(service, "status", "--json"))["attention"]
 
+    assert "worker" not in {each["type"] for each in listed}
     assert {tuple(each) for each in listed} == {
         ("type", "summary", "command", "queue", "task_id", "count", "title")
     }

@@ -87,7 +87,9 @@ class Status(Struct, frozen=True):
     suspended: dict[str, int]  # by queue, the `ready` tasks that the text shows as waiting
     agents: list[team_rows.JoinedAgent]
     report: Report | None = None  # of the latest `tessera up` in this repository
-    doubts: list[Problem] = []  # separate, because scripts raise alerts when `attention` is not empty
+    # These are separate, because scripts raise alerts when `attention` is not empty.
+    doubts: list[Problem] = []
+    unresponsive: list[Problem] = []  # workers, for an hour after their last response
 
 
 class Dashboard(Struct, frozen=True):
@@ -227,7 +229,7 @@ def read_dashboard(
         reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
         status=Status(
             counts.as_of,
-            [each.as_problem() for each in findings if each.type != "doubt"],
+            [each.as_problem() for each in findings if each.type not in ("doubt", "worker")],
             workers.workers,
             stored,
             costs.total_usd,
@@ -236,6 +238,7 @@ def read_dashboard(
             joined,
             found,
             [each.as_problem() for each in findings if each.type == "doubt"],
+            [each.as_problem() for each in findings if each.type == "worker"],
         ),
     )
 
@@ -488,7 +491,8 @@ def _status(dashboard: Dashboard) -> Renderable:
     width = text_layout.terminal_width() or NATURAL_WIDTH
     parts: list[Renderable] = [*map(Text, wrapped(dashboard.headline, width))]
     found = dashboard.status.report
-    problems = [*dashboard.status.attention, *dashboard.reviews, *dashboard.status.doubts]
+    status = dashboard.status
+    problems = [*status.attention, *status.unresponsive, *dashboard.reviews, *status.doubts]
     covered = {row.last_id for row in found.tasks if row.commands or row.needs_you} if found else set()
     problems = [each for each in problems if each.task_id not in covered or each.count > 1]
     if found:
