@@ -74,7 +74,7 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
     Args:
         url: A file path, `sqlite:///path`, `postgresql://...`, `d1://...`, or the `http://` or `https://` URL
             of a running service. Defaults to `TESSERA_STORE`, then to `./tessera.db`. If that file does not
-            exist, a git repository that was set up with `tessera mcp install` uses its own store.
+            exist, a git repository that was set up with `tessera team` uses its own store.
         key: An API key that limits the store to the key's permissions. Without a key, a file or database
             is opened with all permissions, and requests to a service use the key in `TESSERA_KEY`.
         runtime: The source of time and randomness, for tests. See `tessera.testing.World`.

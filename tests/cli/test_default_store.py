@@ -171,7 +171,7 @@ def test_a_swarm_keeps_its_earlier_store_until_the_link_is_deleted(tmp_path: Pat
     run(root, "up", "--drain")
     set_up(root, str(new_store(tmp_path / "other.db", "other-jobs")))
     assert "other-jobs" not in queues(root / "src")
-    assert "and not the store that `tessera mcp install` set up" in run(root / "src", "up", "--drain").output
+    assert "and not the store that was set up" in run(root / "src", "up", "--drain").output
     git(root, "clean", "-fdx")
     assert "other-jobs" in queues(root / "src")
     assert f"there is also an earlier store: {root / SHARED}" in run(root, "up", "--drain").output

@@ -152,6 +152,30 @@ def test_a_hint_is_a_command_that_works(cli: Cli, store: Tessera, typed: str, co
 
 
 @pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("setup", ["team"]),
+        ("setup codex", ["team codex"]),
+        ("connect claude", ["team claude", "open claude"]),
+        ("ui", ["serve"]),
+        ("web", ["serve"]),
+        ("dashboard", ["serve", "top"]),
+        ("rm delegated-3fa9c1", ["cancel delegated-3fa9c1", "tasks erase delegated-3fa9c1"]),
+        ("rm nightly", ["queues remove nightly", "cancel nightly", "tasks erase nightly"]),
+        ("delegate codex 'a b'", ['enqueue jobs "Review the last commit" --to codex', "team"]),
+        ("assign", ['enqueue jobs "Review the last commit" --to codex', "team"]),
+        ("todo 'a b'", ["enqueue jobs 'a b'"]),
+        ("request send bob -m hi", ["message send bob --wake -m hi"]),
+    ],
+)
+def test_a_guess_is_suggested_and_not_run(cli: Cli, store: Tessera, typed: str, meant: list[str]) -> None:
+    events = store.events()
+
+    assert suggested(cli(*shlex.split(typed), code=2).stderr) == meant
+    assert store.events() == events
+
+
+@pytest.mark.parametrize(
     ("typed", "setting", "value"),
     [("claim q --lease 5m", "lease_seconds", 300), ("enqueue q x --retries 4", "max_attempts", 5)],
 )

@@ -236,7 +236,10 @@ def test_the_front_page_lists_the_main_commands() -> None:
     assert text.startswith("Usage: tessera ")
     assert max(map(len, text.splitlines())) <= 80
     listed = re.findall(r"^  ([a-z-]+)  ", text.partition("Options:")[0], re.MULTILINE)
-    assert listed == [SHOWN_AS.get(name, name) for name in MAIN_COMMANDS]
+    assert listed == [SHOWN_AS.get(name, name) for names in MAIN_COMMANDS.values() for name in names]
+    assert listed[0] == "team"
+    assert "team of AI agents" in text.splitlines()[1]
+    assert "web UI" in text
     assert len(text.splitlines()) < 24
     assert "tessera help --all" in text
 

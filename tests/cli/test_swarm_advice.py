@@ -27,7 +27,7 @@ def test_missing_swarm_store_suggests_up(tmp_path: Path) -> None:
     cli = Cli(str(tmp_path / "tessera.db"))
     stderr = cli("open", "claude-1", code=1).stderr
     assert "not_found: there is no store at" in stderr
-    assert "running tessera init, then tessera up" in stderr
+    assert "running tessera team" in stderr
     assert "queues define" in cli("top", code=1).stderr
 
     (tmp_path / "swarm.toml").write_text(AGENTS)

@@ -85,7 +85,9 @@ def test_the_guide_shows_what_it_prints(run, home):
 
 def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
     before = outside_git(home)
-    assert "Have opencode review my changes" in run("team", input="y\n").stdout
+    first = run("team", input="y\n").stdout
+    assert "Have opencode review my changes" in first
+    assert "in a browser: tessera serve" in first
     assert config.read(Path("swarm.toml")).budgets["team-agents"] == consent.DEFAULT_BUDGET
     assert "mcp__tessera" in Path(".claude/settings.local.json").read_text()
     assert git("status", "--porcelain") == "?? swarm.toml\n"
@@ -93,6 +95,7 @@ def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
     shown = run("team").stdout
     assert "idle" in shown
     assert "0 running" in shown
+    assert "tessera serve" in shown
 
     run("team", "--remove", "--yes")
     assert outside_git(home) == before

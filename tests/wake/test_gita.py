@@ -109,7 +109,7 @@ def test_errors_say_how_to_register_without_gita(directory: Path) -> None:
     registry = Registry(repositories(directory, "api"), real_runtime())
     (directory / "repos/api/.git").rmdir()
     for name in ("api", "unknown"):
-        with pytest.raises(UnknownRepo, match="tessera mcp install claude --queue QUEUE"):
+        with pytest.raises(UnknownRepo, match="tessera team"):
             registry.require(name)
 
 

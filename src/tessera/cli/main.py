@@ -19,6 +19,27 @@ from tessera.core.errors import TesseraError
 from tessera.core.names import VERSION
 
 COMMANDS: Final[Headings] = {
+    "Team": {
+        "team": ("team.command", "Set up this repository, so that your agent can lead others."),
+        "demo": ("workers.demo", "Watch simulated agents work on a sample repository."),
+        "message": ("message.commands", "Read what agents told each other, and send them mail."),
+        "down": ("workers.swarm", "Stop this repository's agents."),
+    },
+    "Tasks": {
+        "enqueue": ("tasks.enqueue", "Add a task, or a file of tasks. --to chooses the agent."),
+        "enqueue-batch": ("tasks.batches", "Like `enqueue --file`, for files that name their queues."),
+        "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
+        "search": ("tasks.search:find", "Search tasks, results, records and files."),
+        "tell": ("tasks.tell", "Correct or add to a task that is under way."),
+        "answer": ("tasks.answer", "Answer a task's question, approval or review."),
+        "retry": ("tasks.bulk:requeue_many", "Run failed or finished tasks again."),
+        "requeue": ("tasks.commands", "Lower-level `retry`: one task, and prints the new id."),
+        "rerun": ("tasks.steps", "Run any task again as a new task, optionally from a step."),
+        "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
+        "results": ("tasks.results", "List or export the results of a queue."),
+        "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
+        "notes": ("handover.commands", "Add and read notes on tasks and queues."),
+    },
     "Monitoring": {
         "status": ("monitoring.status", "Show what needs attention or is running."),
         "top": ("monitoring.top", "Live `status`: watch workers, queues and failures."),
@@ -34,21 +55,6 @@ COMMANDS: Final[Headings] = {
         "events": ("monitoring.commands", "Read or follow the event log."),
         "alerts": ("monitoring.alerts", "Get notified of questions, failures and stalled queues."),
     },
-    "Tasks": {
-        "enqueue": ("tasks.enqueue", "Add a task in words, or many tasks from a file."),
-        "enqueue-batch": ("tasks.batches", "Like `enqueue --file`, for files that name their queues."),
-        "tasks": ("tasks.commands", "List, show, edit and cancel tasks."),
-        "search": ("tasks.search:find", "Search tasks, results, records and files."),
-        "tell": ("tasks.tell", "Send text to a task or its agent."),
-        "answer": ("tasks.answer", "Answer a task's question, approval or review."),
-        "retry": ("tasks.bulk:requeue_many", "Run failed or finished tasks again."),
-        "requeue": ("tasks.commands", "Lower-level `retry`: one task, and prints the new id."),
-        "rerun": ("tasks.steps", "Run any task again as a new task, optionally from a step."),
-        "cancel": ("tasks.commands", "Cancel a task and its unfinished child tasks."),
-        "results": ("tasks.results", "List or export the results of a queue."),
-        "questions": ("handover.commands", "List and answer workers' questions, or ask one."),
-        "notes": ("handover.commands", "Add and read notes on tasks and queues."),
-    },
     "Queues": {
         "queues": ("queues.commands", "Create, list, pause and resume queues."),
         "pause": ("queues.commands:pause", "Pause a queue (undo with `unpause`)."),
@@ -57,18 +63,10 @@ COMMANDS: Final[Headings] = {
         "schedules": ("queues.schedules", "Schedule recurring tasks by cron or interval."),
         "instructions": ("handover.commands", "Set instructions for the workers of a queue."),
     },
-    "Agent coordination": {
-        "team": ("team.command", "Let your agent start others, for reviews and second opinions."),
-        "message": ("message.commands", "Send, read and verify mail between agents."),
-        "wake": ("wake", "Wake idle agents when they have work or mail."),
-        "lite": ("lite", "Claim tasks with a verifiable proof."),
-    },
     "Coding agents": {
-        "demo": ("workers.demo", "Watch simulated agents work on a sample repository."),
-        "init": ("workers.init", "Set up coding agents for this git repository."),
+        "init": ("workers.init", "Lower-level `team`: only write `swarm.toml`."),
         "plan": ("workers.plan", "Have an agent break a goal down into a list of tasks."),
         "up": ("workers.swarm", "Start and supervise the coding agents in `swarm.toml`."),
-        "down": ("workers.swarm", "Stop this repository's agents."),
         "open": ("workers.swarm", "Attach to a running agent, or reopen a task's conversation."),
         "redo": ("workers.steering", "Have an agent do a finished task again, with your comment."),
         "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
@@ -95,6 +93,8 @@ COMMANDS: Final[Headings] = {
         "resume": ("leases.commands", "Answer a waiting task's question so that it continues."),
         "release": ("leases.commands", "Return a task to its queue without counting a failure."),
         "jobs": ("leases.jobs", "Record and list a task's LLM calls and their costs."),
+        "lite": ("lite", "Claim tasks with a verifiable proof."),
+        "wake": ("wake", "Wake idle agents when they have work or mail."),
         "guide": ("leases.guide", "Print a one-page guide to working on tasks, for agents."),
     },
     "Documents and files": {
@@ -107,10 +107,10 @@ COMMANDS: Final[Headings] = {
         "reflex": ("data.reflex", "Save solutions to known problems, for agents to look up."),
     },
     "Server and access": {
-        "serve": ("service.serve", "Start the HTTP API and the web UI."),
+        "serve": ("service.serve", "Start the web UI and the HTTP API, and print a sign-in link."),
         "sign-in": ("access.sign_in", "Print a link that signs you in to the web UI."),
         "openapi": ("service.openapi", "Print the OpenAPI description of the HTTP API."),
-        "mcp": ("mcp.commands", "Set up Claude Code or Codex to work off a queue."),
+        "mcp": ("mcp.commands", "Lower-level `team`: give one program Tessera's tools."),
         "keys": ("access.keys", "Issue, list and revoke API keys."),
         "key-approvals": ("access.keys", "Approve the creation of a high-risk API key."),
     },
@@ -133,15 +133,16 @@ COMMANDS: Final[Headings] = {
     },
 }
 # The commands that `tessera --help` lists. It must fit a terminal of 80 by 24.
-MAIN_COMMANDS: Final = (
-    "enqueue", "work", "status", "tasks", "logs", "results", "retry", "answer", "team", "records", "message",
-    "serve", "demo", "init", "up",
-)  # fmt: skip
+MAIN_COMMANDS: Final = {
+    "Start here": ("team", "demo"),
+    "Hand out work from a shell": ("enqueue", "work", "tell", "answer"),
+    "See what happened": ("status", "results", "logs", "message", "costs", "serve"),
+}
 SHOWN_AS: Final = {"message": "mail"}
 EPILOG: Final = """\
-Example:  tessera enqueue jobs "Summarise the Q3 report"
-          tessera work jobs --drain -- claude -p
-          tessera results jobs
+Example:  tessera team
+          claude "Add CSV export, and have Codex review it."
+          tessera enqueue jobs "Explain the failing test" --to claude
 More:     tessera help COMMAND, tessera help --all, tessera --version
 """
 # The next step for errors whose messages only describe the fault.
@@ -190,8 +191,10 @@ class Commands(Table):
         self.format_usage(ctx, formatter)
         formatter.write_text(self.help or "")
         formatter.write_paragraph()
-        with formatter.indentation():
-            formatter.write_dl([(SHOWN_AS.get(name, name), self.rows[name][1]) for name in MAIN_COMMANDS])
+        for heading, names in MAIN_COMMANDS.items():
+            formatter.write_heading(heading)
+            for name in names:
+                formatter.write(f"  {SHOWN_AS.get(name, name):9}{self.rows[name][1]}\n")
         formatter.write_paragraph()
         formatter.write(EPILOG)
 
@@ -270,7 +273,7 @@ class Commands(Table):
 @click.option("--store", metavar="URL", help="Where data is kept: a path or URL. Default: ./tessera.db.")
 @click.version_option(VERSION, prog_name="tessera")
 def main(store: str | None) -> None:
-    """An atomic work queue and store that coordinates swarms of agents."""
+    """Run a team of AI agents: ask one for a change, and get reviewed commits back."""
     if store is not None:
         os.environ["TESSERA_STORE"] = store  # the default of each command's own --store
 

@@ -44,7 +44,7 @@ SYNONYMS: Final = {
     "stdio": "serve?, start?, run?",
     # Tasks
     "enqueue": "add, tasks add, tasks create, tasks new, tasks enqueue, push?, create?, new?, submit?, "
-    "tasks submit?, queues define?",
+    "tasks submit?, queues define?, todo?",
     "tasks list": "list, ls, status?, jobs list?",
     "tasks list --state running": "leases?, leases list?",
     "tasks show": "show, inspect, describe, get?, status?, leases show?",
@@ -87,8 +87,9 @@ SYNONYMS: Final = {
     "message": "mail, msg",
     "message ls": "inbox, message read?",
     "message agents add": "register?, agents add?, agents register?, message register?",
-    "mcp install": "connect?, join?",
-    "init": "setup?, config?, configure?",
+    "message send --wake": "request send?",
+    "message reply": "request reply?",
+    "team": "setup?, install?, connect?, join?, config?, configure?, start?, swarm?, spawn?, lead?",
     "up": "start?, swarm?, spawn?, agents?, agents start?, agents run?, swarm run?",
     # Data, monitoring and access
     "records": "kv",
@@ -99,10 +100,10 @@ SYNONYMS: Final = {
     "documents search": "records search, records find",
     "objects": "files?",
     "status": "info, ps",
+    "serve": "server, server start, ui?, web?, webui?, gui?, browser?, dashboard?",
     "top": "watch?, monitor?, dashboard?",
     "stats": "statistics, metrics?",
     "costs": "usage, spend",
-    "serve": "server, server start, ui?, web?, dashboard?",
     "sign-in": "login?",
     "key-approvals": "approvals",
     "migrate-store": "migrate?",

@@ -63,7 +63,7 @@ def read(repository: Repository) -> SetUp:
         return SetUp()
     except msgspec.MsgspecError as error:
         raise InvalidRequest(
-            f"{_path(repository)} is damaged: remove it, and run `tessera mcp install` with --queue again"
+            f"{_path(repository)} is damaged: remove it, and run `tessera team` or your set-up again"
         ) from error
 
 

@@ -17,10 +17,10 @@ TOPIC_COMMANDS = {
     "backup", "restore", "export", "import", "migrate-store", "retention", "verify", "signing-key",
     "new-epoch", "reap", "sign-in", "key-approvals", "replay", "take-over", "enqueue-batch", "review list",
     "review show", "questions always", "questions revoke", "instructions", "wake", "lite",
-    "upgrade-store", "purge", "queues", "tell", "schedules", "limits", "top", "steps", "costs", "alerts",
-    "doctor", "plan", "down", "open", "keys", "search", "mcp",
+    "upgrade-store", "purge", "queues", "schedules", "limits", "top", "steps", "alerts",
+    "doctor", "plan", "down", "open", "keys", "search", "mcp", "tasks", "retry", "records", "init", "up",
 }  # fmt: skip
-TAUGHT = TOPIC_COMMANDS.union(MAIN_COMMANDS)
+TAUGHT = TOPIC_COMMANDS.union(*MAIN_COMMANDS.values())
 REPLACED = {"tasks send", "tasks requeue"}  # subcommands of a taught group
 SOURCE_EXCEPTIONS = {
     # Text for agents, and the API reference.

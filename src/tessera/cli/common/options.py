@@ -163,7 +163,7 @@ def opened(
 def _require_store(url: str, *, of_agents: bool) -> None:
     """Raise `NotFound` if the store's file is missing.
 
-    Set `of_agents` for commands that manage coding agents. The error then suggests running `tessera up`, as
+    Set `of_agents` for commands that manage coding agents. The error then suggests running `tessera team`, as
     it also does for a missing `tessera.db` next to a `swarm.toml`.
     """
     from tessera.app import existing
@@ -179,7 +179,7 @@ def _require_store(url: str, *, of_agents: bool) -> None:
             from tessera.cli.common.queue_names import naming_the_queue
 
             raise naming_the_queue(error) from None
-        how = "tessera up" if is_beside_swarm else "tessera init, then tessera up"
+        how = "tessera up" if is_beside_swarm else "tessera team"
         raise NotFound(
             f"there is no store at {path}: check --store, or create the store by running {how}"
         ) from error

@@ -41,9 +41,11 @@ tool_set = click.option(
 def mcp() -> None:
     """Give an agent MCP tools for claiming and submitting tasks, or for delegating them.
 
+    To set up the agents of a repository, run `tessera team`, which includes these tools.
+
     \b
     Example:
-      tessera mcp install claude --queue jobs
+      tessera mcp install claude
     """
 
 
@@ -90,6 +92,9 @@ def install(
 ) -> None:
     """Add or remove Tessera's tools in Claude Code, Codex or opencode.
 
+    The usual set-up is `tessera team`. Use this command for a service, for a queue other than `jobs`, or for
+    agents that must not start others.
+
     With --queue, also define the queue, and give this repository one store. Agents that you then start in
     the repository join the queue, and are woken for its tasks. Nothing else has to be started. --remove
     undoes this, and keeps the data.
@@ -100,8 +105,8 @@ def install(
 
     \b
     Example:
-      tessera mcp install claude --queue jobs
       tessera mcp install claude --store http://127.0.0.1:8787
+      tessera mcp install claude --queue reviews
       tessera mcp install claude --delegate
       tessera mcp install codex --remove
       tessera mcp install claude --skill

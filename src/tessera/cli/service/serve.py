@@ -44,10 +44,12 @@ def serve(
     link_only: bool,
     **settings: Any,
 ) -> None:
-    """Serve the HTTP API, MCP endpoint and web UI.
+    """Serve the web UI, HTTP API and MCP endpoint.
 
     Prints the URL once it is ready, logs to stderr, and runs until SIGTERM or Ctrl-C. In a terminal, it
     also prints a single-use link that signs you in to the web UI; `tessera sign-in` prints another.
+
+    In a repository that was set up with `tessera team`, it serves the team's store.
 
     \b
     Example:

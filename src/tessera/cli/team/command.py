@@ -14,19 +14,23 @@ from tessera.cli.common import options
 @options.key_file
 @options.takes_url
 def team(url: str, key_file: str | None, programs: tuple[str, ...], yes: bool, remove: bool) -> None:
-    """Set up this repository, so that your agent can start others.
+    """Set up this repository, so that your agent can lead others.
+
+    You then ask your agent, the lead, for a change or a review. It starts other agents, and their changes
+    come back as tested commits.
 
     Gives Tessera's tools to each PROGRAM, by default to those of claude, codex and opencode that are
     installed. Creates `swarm.toml` unless it exists. Then shows what a lead may start, and asks for your
     consent. An agent cannot give it for you.
 
     Run the command again to see the state, to agree to a changed `swarm.toml`, or to allow agents after
-    `tessera down`.
+    `tessera down`. To watch the team in a browser, run `tessera serve` here, and open the link that it
+    prints.
 
     \b
     Example:
       tessera team
-      claude "Have Codex review my changes."
+      claude "Add CSV export, and have Codex review it."
     """
     from tessera.cli.team import set_up
 

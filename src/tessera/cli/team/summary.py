@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 import click
 
@@ -23,6 +24,7 @@ from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.team.started.records import Records
 
 Rows = dict[str, str]
+WEB_UI: Final = "tessera serve"
 
 
 def show(heading: str, rows: Mapping[str, str]) -> None:
@@ -75,7 +77,7 @@ def state(records: Records, store: Tessera) -> Rows:
         if unlanded := landings.leased + landings.ready + landings.parked:
             rows["tasks"] += f", {unlanded} not landed yet"
         rows["today"] = f"{used.dollars}, {used.tokens:,} tokens"
-    return rows | {"log": _short(records.log) if records.log.exists() else ""}
+    return rows | {"log": _short(records.log) if records.log.exists() else "", "web UI": WEB_UI}
 
 
 def _block(block: Agents) -> str:

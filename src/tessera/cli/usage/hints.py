@@ -21,20 +21,26 @@ _ALL_COMMANDS: Final = "List all commands:\n  tessera help --all"
 _API_KEY: Final = "To use an API key, set TESSERA_KEY or pass --key-file FILE."
 _FENCING: Final = "TOKEN is the fencing token: the number that `claim` printed."
 _MERGE_QUEUE: Final = (
-    "Coding agents' branches go through the merge queue. Set it up in a git repository:\n  tessera init\n"
-    "`tessera up` then runs it, and `tessera status` shows it."
+    "Coding agents' branches go through the merge queue. Set it up in a git repository:\n  tessera team\n"
+    "It then runs whenever your agent delegates a change, and `tessera status` shows it."
+)
+_DELEGATE: Final = (
+    'To give a new task to an agent:\n  tessera enqueue jobs "Review the last commit" --to codex\n\n'
+    "To let your agent delegate to others:\n  tessera team"
 )
 _PIPELINE: Final = f"A pipeline is a Python program:\n\n{indent(python_hints.PIPELINE, '  ')}"
 _PYTHON: Final = f"To use a queue from Python:\n\n{indent(python_hints.QUEUE, '  ')}\n\n{_PIPELINE}"
 # Advice for words that no command or option stands for.
 _ADVICE: Final = {
     **dict.fromkeys(("version", "-v"), "Show the version:\n  tessera --version"),
-    "uninstall": "Stop any agents with `tessera down`, and undo any `tessera mcp install` with --remove.\n"
+    "uninstall": "In each repository, run `tessera team --remove`. Stop other agents with `tessera down`,\n"
+    "and undo any `tessera mcp install` with --remove.\n"
     "Then run `uv tool uninstall tessera-swarm` or `pip uninstall tessera-swarm`.\n"
     "Your data stays in the store, which is ./tessera.db by default.",
     **dict.fromkeys(("--key", "--api-key", "--token"), _API_KEY),
     **dict.fromkeys(("merge", "merges", "merge-queue"), _MERGE_QUEUE),
     **dict.fromkeys(("pipeline", "pipelines", "workflow", "workflows"), _PIPELINE),
+    **dict.fromkeys(("delegate", "assign"), _DELEGATE),
     "python": _PYTHON,
 }
 
@@ -95,7 +101,9 @@ def _for_group(line: CommandLine) -> list[str]:
         return [_ADVICE[line.rest[0]], *_offers(guesses if len(line.rest) > 2 else [])]
     if guesses:
         plausible = list(filter(suggestions.is_plausible, guesses))
-        return _offers(plausible if plausible and len(line.rest) > 1 else guesses)
+        # A task's id can be any name, so the words may mean a task although they do not look like one.
+        for_tasks = [guess for guess in guesses if suggestions.fits(guess) and suggestions.takes_task(guess)]
+        return _offers(plausible + for_tasks if plausible and len(line.rest) > 1 else guesses)
     if reordered := _with_options_last(line):
         return reordered
     if not line.path:

@@ -21,7 +21,7 @@ EXAMPLE_RECORD_STORE: Final = "notes"
 EXAMPLES_SHOWN_MAX: Final = 3
 # A command that removes things is suggested only if the user has said which.
 _SELECTORS: Final = frozenset({"--all", "--queue", "--state", "--kind", "--label"})
-_TASK_ID: Final = re.compile(r"(t_|do-)[0-9a-f]+")
+_TASK_ID: Final = re.compile(r"(t_|do-|delegated-)[0-9a-f]+")
 
 
 def examples(command: click.Command) -> list[str]:

@@ -65,7 +65,7 @@ def bridge(
     An agent is reminded with backoff while the work stays unclaimed. The bridge waits through outages, and a
     restart repeats no wake. Rules can also choose the agent and the text, or announce the store's events.
 
-    Agents that were set up with `tessera mcp install --queue` need no bridge.
+    Agents that were set up with `tessera team` need no bridge.
 
     \b
     Example:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def serve(until_unused: bool) -> None:
     """Run the service that delivers wake-up prompts to agents.
 
-    Agents that were set up with `tessera mcp install --queue` start it themselves.
+    Agents that were set up with `tessera team` start it themselves.
 
     Stops on SIGTERM. Exits 3 if its socket is removed or replaced, so that a supervisor can restart it.
 

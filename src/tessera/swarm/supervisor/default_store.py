@@ -56,7 +56,7 @@ def link_if_default(checkout: Checkout, location: str, say: Callable[[str], obje
             link.symlink_to(file.relative_to(checkout.root) if file.is_relative_to(checkout.root) else file)
     checkout.ignore_store(str(link))
     if shared not in (None, str(link), str(link.resolve())):
-        say(f"warning: using {link}, and not the store that `tessera mcp install` set up for this repository")
+        say(f"warning: using {link}, and not the store that was set up for this repository")
     if link.resolve() == file:
         file.parent.mkdir(exist_ok=True)
         if shared == str(link):  # the recorded file is gone, and `git clean` can also delete the link

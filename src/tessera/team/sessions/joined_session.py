@@ -314,7 +314,7 @@ class JoinedSession(Conversation):
         elif own is None:
             reason = self._why_not_found()
         elif own["repo"] is None:
-            reason = "its repository is not in gita's list, so run `tessera mcp install` with --queue again"
+            reason = "its repository is not in gita's list, so run `tessera team` or your set-up again"
         else:
             self._is_unregistered = own["endpoint_id"] is None
             return

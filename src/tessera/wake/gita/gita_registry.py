@@ -84,7 +84,7 @@ class Registry:
             raise UnknownRepo(
                 "the repository's directory is missing or is not a git repository: correct its path in "
                 f"{self.path}. To register it under a new name instead, run "
-                "`tessera mcp install claude --queue QUEUE` in the repository",
+                "`tessera team` in the repository",
                 repo=name,
                 reason="path_missing",
             )
@@ -93,8 +93,7 @@ class Registry:
         """Return the error message for an unknown repository, with instructions for registering it."""
         return (
             f"gita's registry {self.path} has no repository {name!r}: add it with `gita add PATH`, or "
-            "without gita by running `tessera mcp install claude --queue QUEUE` in the repository. Both name "
-            "it after its directory"
+            "without gita by running `tessera team` in the repository. Both name it after its directory"
         )
 
     def require_sender(self, name: str) -> None:
