@@ -12,6 +12,7 @@ from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, FAILED
+from tessera.core.task_addresses import ORIGIN
 from tessera.features.access.grants import Caller
 from tessera.features.queue.leasing import handover
 from tessera.features.user_tasks import stored
@@ -88,6 +89,9 @@ class Card(Struct, frozen=True):
     can_retry: bool
     can_cancel: bool
     worth_reading: tuple[stored.Excerpt, ...]
+    worker: str  # the full name of the agent's worker
+    is_unmeasured: bool  # an agent or a reviewer has worked, but reported no priced usage
+    is_delegated: bool
 
 
 class AskBoard(Struct, frozen=True):
@@ -213,6 +217,7 @@ class CardMaker:
         rounds = max(round_of(step.task_id)[0] for step in chain.tasks)
         agent = ""
         model = ""
+        name = ""
         causes = reversed(self._brief(chain.tasks[-1]).returned.causes)
         resumed = {rounds - age for age, cause in enumerate(causes) if cause == Cause.RESUMED}
         worked = (step for step in chain.tasks if round_of(step.task_id)[0] not in resumed)
@@ -220,11 +225,15 @@ class CardMaker:
             serial = step.row.serial
             saved = self.checkpoints.get(serial, stored.Checkpoint())
             spent = self._spending.get(serial)
-            worker = (step.row.worker or workers.get(serial, "")).partition("@")[0]
+            own = step.row.worker or workers.get(serial, "")
+            name = own or name
+            worker = own.partition("@")[0]
             if saved.program or worker:
                 agent = saved.program or worker
                 model = saved.model or (spent.model if spent else "")
-        spending = (self._spending.get(step.row.serial) for step in (*chain.tasks, *chain.landings))
+        spending = [self._spending.get(step.row.serial) for step in (*chain.tasks, *chain.landings)]
+        paid = [step for step in chain.tasks if step.row.attempts and round_of(step.task_id)[0] not in resumed]
+        paid = paid[: -1 if position.waits_for else None] + [step for step in chain.landings if self._is_reviewed(step)]
         return Card(
             task_id=first.task_id,
             last_id=last.task_id,
@@ -247,7 +256,14 @@ class CardMaker:
             can_retry=last.row.state in FAILED,
             can_cancel=last.row.state not in ENDED,
             worth_reading=chain.outcome.worth_reading if isinstance(chain.outcome, stored.Landed) else (),
+            worker=name,
+            is_unmeasured=any(step.row.serial not in self._spending for step in paid) or any(spent.unpriced for spent in spending if spent),
+            is_delegated=ORIGIN in (first.row.labels or ""),
         )
+
+    def _is_reviewed(self, landing: CardTask) -> bool:
+        saved = self.checkpoints.get(landing.row.serial)
+        return bool(saved and saved.review and saved.review.verdict)
 
     def _brief(self, step: CardTask) -> _Brief:
         return lenient.decode(self._briefs.get(step.row.serial), _Brief) or _Brief()

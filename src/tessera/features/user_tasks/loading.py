@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Any, Final
 
 from msgspec import Struct
@@ -21,6 +21,7 @@ from tessera.features.user_tasks.names import (
     LANDING_QUEUE_SUFFIX,
     LEFT_PLAN,
     derived_id,
+    helper_queues,
     next_round_id,
     original_id,
     with_landings,
@@ -74,14 +75,18 @@ class Loader:
     Only tasks in swarm queues that the caller may read are loaded.
     """
 
-    def __init__(self, tx: Transaction, caller: Caller) -> None:
+    def __init__(self, tx: Transaction, caller: Caller, others: Container[int] = ()) -> None:
+        """Prepare to load. `others` has the numbers of further queues that the caller may read."""
         self.tx = tx
         self.queues = swarm_queues(tx, caller)
+        known = {*self.queues, *helper_queues(self.queues)}
+        visible = tasks.visible_queues(tx, caller)
+        self.queues += [row.name for row in visible if row.queue in others and row.name not in known]
         self.steps: dict[int, CardTask] = {}  # by serial
         self.outcomes: dict[str, stored.Outcome] = {}  # by the landing's id
         self._caller = caller
         names = {*self.queues, *(name + LANDING_QUEUE_SUFFIX for name in self.queues)}
-        self._names = {row.queue: row.name for row in tasks.visible_queues(tx, caller) if row.name in names}
+        self._names = {row.queue: row.name for row in visible if row.name in names and grants.sees_queue(caller, row.name)}
         self._lineages = Lineages(tx)
         self._known: set[str] = set()  # the ids that were loaded or looked for
 

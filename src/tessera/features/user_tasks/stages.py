@@ -114,9 +114,9 @@ class Stages:
             now=tx.now,
             limit=_LINKS_MAX,
         )
-        self._questions: dict[int, list[QuestionRow]] = {}
+        self.questions: dict[int, list[QuestionRow]] = {}
         for row in handover.question_rows(tx, [number.value for number in numbers]) if numbers else ():
-            self._questions.setdefault(row.serial, []).append(row)
+            self.questions.setdefault(row.serial, []).append(row)
 
     def position(self, chain: Chain[CardTask]) -> Position:
         """Return the kanban column of a user's task, with a note on what the task is doing or waiting for."""
@@ -128,7 +128,7 @@ class Stages:
             return Position(Stage.CANCELLED, row.updated_at, WITHDRAWN)
         if chain.status in _FINAL:
             return Position(_FINAL[chain.status], row.updated_at, chain.reason)
-        asked = [self._asked(last, question) for question in self._questions.get(row.serial, ())]
+        asked = [self._asked(last, question) for question in self.questions.get(row.serial, ())]
         if asked:
             return min(asked, key=lambda position: position.stage is Stage.BLOCKED)
         if last.state == "waiting" and row.wait_reason == INPUT:

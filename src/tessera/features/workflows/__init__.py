@@ -1,4 +1,4 @@
-"""Read workflows for the web UI. A workflow is a set of tasks linked by parenthood or dependencies.
+"""Read workflows and jobs. A workflow is a set of tasks linked by parenthood, dependencies or delegation.
 
 Why: docs/decisions/web-ui.md#workflows-are-computed-not-stored
 """

@@ -14,6 +14,7 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, READY, STATES, WAITING
+from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.lineage.rows import Link
@@ -22,11 +23,14 @@ from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import Lineages
 from tessera.features.queue.waits.reasons import of_suspended
+from tessera.features.user_tasks.names import original_id
+from tessera.features.workflows.delegations import linked_rows
 from tessera.features.workflows.rows import MemberRow
 from tessera.storage.port import Transaction
 
 MEMBERS_MAX: Final = 12_000
 LINKS_MAX: Final = 30_000
+ANCESTORS_MAX: Final = 32  # of a task that gets parts
 # The order in which lists show the states. A parked task is one that waits for input.
 URGENCY: Final = ("dead", "parked", "leased", "waiting", "ready", "cancelled", "done")
 FINISHED: Final = frozenset({"done", "dead", "cancelled"})
@@ -54,6 +58,8 @@ class Member(Struct, eq=False):
     children: list[Member] = []
     dependencies: list[Member] = []
     waits_for: str = ""  # why a task that is stored as ready is shown as waiting
+    queue: int = 0
+    origin: str | None = None  # set if an agent has delegated it
 
     @property
     def ancestors(self) -> list[Member]:
@@ -69,7 +75,7 @@ class Member(Struct, eq=False):
 
 
 class Workflow(Struct, frozen=True):
-    """The tasks that are connected through parent, child and dependency links, oldest first.
+    """The tasks that are connected through parent, child, dependency and delegation links, oldest first.
 
     `start` is the task from which the links were followed.
     """
@@ -79,6 +85,7 @@ class Workflow(Struct, frozen=True):
     cost_usd: float
     is_truncated: bool
     has_hidden: bool  # some linked tasks are in queues that the caller cannot see
+    is_job: bool  # it has delegated tasks, and the caller may read their inputs
 
 
 def state_of(row: MemberRow | TaskRow) -> str:
@@ -107,14 +114,15 @@ def by_urgency(members: Iterable[Member]) -> list[Member]:
 def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Workflow:
     """Return the workflow that a task belongs to."""
     task = tasks.readable_task(tx, caller, request.task_id)
-    found: list[MemberRow] = tx.all("workflow_members", serial=task.serial, limit=MEMBERS_MAX + 1)
+    starts = [task.serial, *_delegated_original(tx, task)]
+    found = linked_rows(tx, starts, MEMBERS_MAX + 1)
     seen = {row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
     hidden = {row.queue for row in found} - seen - {task.queue}
     rows = sorted((row for row in found[:MEMBERS_MAX] if row.queue not in hidden), key=lambda row: row.serial)
     waiters = [row.serial for row in rows if row.links]
     links = tx.all("workflow_links", serials=json_text(waiters), limit=LINKS_MAX + 1) if waiters else []
     if hidden:
-        rows = _connected(task.serial, rows, links)
+        rows = _connected(starts, rows, links)
     by_serial = _merge_requeues(tx, rows)
     start = by_serial[task.serial]
     return Workflow(
@@ -123,18 +131,30 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
         cost_usd=sum(row.cost_usd or 0.0 for row in rows),
         is_truncated=len(found) > MEMBERS_MAX or len(links) > LINKS_MAX,
         has_hidden=bool(hidden),
+        is_job=caller.workspace_id is None and any(row.origin for row in rows),
     )
 
 
-def _connected(start: int, rows: list[MemberRow], links: Sequence[Link]) -> list[MemberRow]:
-    """Return the tasks in `rows` that are linked to the task `start`, directly or via other `rows`."""
+def _delegated_original(tx: Transaction, task: TaskRow) -> list[int]:
+    """Return the serial of the delegated task that a later round or a landing continues, if any."""
+    first = original_id(task.task_id)
+    rows = tasks.tasks_by_id(tx, [first]).values() if first != task.task_id else ()
+    return [row.serial for row in rows if ORIGIN in (row.labels or "")]
+
+
+def _connected(starts: list[int], rows: list[MemberRow], links: Sequence[Link]) -> list[MemberRow]:
+    """Return the tasks in `rows` that are linked to the tasks `starts`, directly or via other `rows`."""
     pairs = [(row.serial, other) for row in rows for other in (row.parent, row.requeued_from) if other]
+    firsts = {row.origin: row.serial for row in rows if row.origin}
+    pairs += [
+        (row.serial, firsts[key]) for row in rows for key in (row.origin, origin_of(row.task_id)) if key in firsts
+    ]
     neighbors = defaultdict(list)
     for one, other in (*pairs, *((link.waiter, link.prerequisite) for link in links)):
         neighbors[one].append(other)
         neighbors[other].append(one)
-    unreached = {row.serial for row in rows} - {start}
-    todo = [start]
+    unreached = {row.serial for row in rows} - {*starts}
+    todo = [*starts]
     while todo:
         reached = unreached.intersection(neighbors[todo.pop()])
         unreached -= reached
@@ -161,6 +181,8 @@ def _merge_requeues(tx: Transaction, rows: Sequence[MemberRow]) -> dict[int, Mem
             row.unpriced,
             row.question_id,
             waits_for=waiting.get(row.serial, "").partition(":")[0],
+            queue=row.queue,
+            origin=row.origin,
         )
         for row in rows
     }
@@ -208,7 +230,19 @@ def _link(
         remaining = set(members)
         for member in members:
             member.dependencies = [other for other in member.dependencies if other in remaining]
+    _link_parts(members)
     for member in members:
         if member.parent is not None:
             member.parent.children.append(member)
     return members
+
+
+def _link_parts(members: Sequence[Member]) -> None:
+    """Make each task the parent of those that were delegated for it, or for one of its earlier tries."""
+    parts = [member for member in members if member.origin and member.parent is None]
+    wholes = {origin_of(name): each for each in members if parts for name in (each.task_id, *each.replaced)}
+    for part in sorted(parts, key=lambda each: each.first_created_at):
+        whole = wholes.get(part.origin or "")
+        if whole and whole.first_created_at <= part.first_created_at:
+            above = [whole, *whole.ancestors]  # any client can write labels, even ones that form a cycle
+            part.parent = whole if part not in above and len(above) <= ANCESTORS_MAX else None

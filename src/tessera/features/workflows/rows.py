@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from tessera.core import step_endings
 from tessera.core.rows import Row
+from tessera.core.task_addresses import ORIGIN
+from tessera.core.text import label_text
 
 
 class MemberRow(Row, frozen=True):
@@ -18,11 +20,18 @@ class MemberRow(Row, frozen=True):
     parent: int | None
     requeued_from: int | None
     links: int  # the number of its children and dependencies
+    attempts: int
+    labels: str | None
     created_at: int
     updated_at: int
     cost_usd: float | None
     unpriced: int
     question_id: str | None  # an open question that the task asked while it keeps running
+
+    @property
+    def origin(self) -> str | None:
+        """A digest of the task or conversation from which this task was delegated."""
+        return label_text.value_of(self.labels, ORIGIN)
 
 
 class RemarkRow(Row, frozen=True):
@@ -71,3 +80,21 @@ class StepOutline(Row, frozen=True):
         if step_endings.interruption(self.detail_start):
             return "cancelled"
         return "done" if self.error is None else "dead"
+
+
+class CandidateRow(Row, frozen=True):
+    """A task for which another one may have been delegated."""
+
+    serial: int
+    task_id: str
+
+
+class SaidResultRow(Row, frozen=True):
+    """A result for a job's conversation. `output` is None if it is too long."""
+
+    serial: int
+    submitted_at: int
+    worker: str
+    ok: int
+    output: bytes | None
+    error: str | None

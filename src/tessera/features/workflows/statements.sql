@@ -1,9 +1,9 @@
 -- name: workflow_members
 -- row: MemberRow
--- List up to `limit` tasks that are linked to a task, directly or not, nearest first. D1 allows at most five
+-- List up to `limit` tasks that are linked to `serials` (a JSON array), nearest first. D1 allows at most five
 -- terms in a compound select.
 with recursive found (serial) as (
-  select :serial
+  select value from json_each(:serials)
   union select u.serial from found f cross join tasks t on t.serial = f.serial
     cross join tasks u on u.serial in (t.parent, t.requeued_from)
   union select d.dependency from found f cross join task_deps d on d.dependent = f.serial
@@ -12,7 +12,7 @@ with recursive found (serial) as (
   limit :limit
 )
 select t.serial, t.task_id, t.queue, l.kind, t.state, t.wait_reason, t.parent, t.requeued_from,
-  t.children + t.dependencies as links, t.created_at, t.updated_at,
+  t.children + t.dependencies as links, t.attempts, t.labels, t.created_at, t.updated_at,
   (select sum(j.cost_usd) from jobs j where j.serial = t.serial) as cost_usd,
   (select count(*) - count(j.cost_usd) from jobs j where j.serial = t.serial) as unpriced,
   case when t.state = 1 then (select q.question_id from questions q where q.serial = t.serial and q.is_withdrawn = 0
@@ -56,3 +56,33 @@ select number, name, kind, is_inherited, recorded_at, duration_seconds, cost_usd
   case when cost_usd is null and coalesce(input_tokens, output_tokens) is not null then 1 else 0 end as unpriced,
   substr(error, 1, 300) as error, substr(detail, 1, 30) as detail_start
 from steps where serial = :serial and number > :after and kind <> 'internal' order by number limit :limit;
+
+-- name: tasks_with_labels
+-- row: Scalar
+-- List the serials of up to `limit` tasks that have one of `labels` (a JSON array).
+select serial as value from task_labels where label in texts(:labels) limit :limit;
+
+-- name: possible_wholes
+-- row: CandidateRow
+-- List the tasks for which the task `serial`, which has the origin `label`, may have been delegated: those of its queue
+-- that are running or wait for input, those that were added just before it, and those that ended just after its siblings.
+select t.serial, t.task_id
+from (
+  select serial from (select serial from leases where queue = :queue limit :limit) held
+  union select serial from (select serial from tasks where queue = :queue and state = 2 and wait_reason = 2 limit :limit) parked
+  union select serial from (select serial from tasks where serial < :serial order by serial desc limit :limit) earlier
+  union select serial from (
+    select serial from results where result > (
+      select max((select max(r.result) from results r where r.serial = x.serial))
+      from (select serial from task_labels where label = :label limit :limit) x)
+    order by result limit :limit) later
+) c cross join tasks t on t.serial = c.serial
+where t.attempts > 0;
+
+-- name: newest_results
+-- row: SaidResultRow
+-- List the latest results of the tasks in `serials` (a JSON array), without the outputs that are longer than `chars`.
+select r.serial, r.submitted_at, r.worker, r.ok,
+  case when length(r.output) <= :chars then cast(r.output as blob) end as output, r.error
+from (select result from results where serial in integers(:serials) order by result desc limit :limit) x
+  cross join results r on r.result = x.result;

@@ -1,8 +1,8 @@
 -- name: workflow_members
 -- row: MemberRow
--- List up to `limit` tasks that are linked to a task, directly or not, nearest first.
+-- List up to `limit` tasks that are linked to `serials` (a JSON array), nearest first.
 with recursive found (serial) as (
-  select cast(:serial as bigint)
+  select value::bigint from json_each(:serials)
   union select n.serial from found f join lateral (
     select unnest(array[t.parent, t.requeued_from]) as serial from tasks t where t.serial = f.serial
     union all select t.serial from tasks t where t.requeued_from = f.serial
@@ -12,7 +12,7 @@ with recursive found (serial) as (
   ) n on n.serial is not null
 )
 select t.serial, t.task_id, t.queue, l.kind, t.state, t.wait_reason, t.parent, t.requeued_from,
-  t.children + t.dependencies as links, t.created_at, t.updated_at,
+  t.children + t.dependencies as links, t.attempts, t.labels, t.created_at, t.updated_at,
   (select sum(j.cost_usd) from jobs j where j.serial = t.serial) as cost_usd,
   (select count(*) - count(j.cost_usd) from jobs j where j.serial = t.serial) as unpriced,
   case when t.state = 1 then (select q.question_id from questions q where q.serial = t.serial and q.is_withdrawn = 0

@@ -141,6 +141,7 @@ OPERATION_ERRORS: Final[dict[str, str]] = {
     "update_job": "Forbidden InvalidState NotFound ScopeDenied",
     "update_statistics": "ScopeDenied",
     "update_waits": "Forbidden NotFound ScopeDenied StaleLease",
+    "team_jobs": "Forbidden NotFound",
     "workflow_cost": "Forbidden NotFound",
     "workflow_waits": "Forbidden NotFound",
     "workspace": "NotFound",

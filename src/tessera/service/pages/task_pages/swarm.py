@@ -72,6 +72,7 @@ class SwarmPages(Handlers):
             asked=params,
             page=int(page),
             destinations=await self._actions.read(request, DESTINATIONS, None),
+            jobs=(await self._actions.read(request, "team_jobs", models.ListTeamJobs(limit=1))).jobs,
             added=fields.get("added"),
             warnings=await self._forge_questions(request, board),
         )

@@ -1,6 +1,7 @@
 """The workflow view at `/admin/tasks/{task_id}/workflow`: a graph and timeline of related tasks.
 
 Similar tasks are collapsed into a group, called a fold. Each fold links to a paged list of its tasks.
+A workflow with delegated tasks is a job, which is shown as a tree with its agents' conversation.
 """
 
 from __future__ import annotations
@@ -14,19 +15,25 @@ from tessera.core.failures.causes import error_summary
 from tessera.core.limits import SECOND_US, TASKS_PER_CHANGE_MAX
 from tessera.features.access.guard import Guarded
 from tessera.features.queue.models import TaskRef
+from tessera.features.workflows.conversation import AskJob, JobPage, job_page
 from tessera.features.workflows.details import AskDetails, Details, details
 from tessera.features.workflows.folding import Node, fold
+from tessera.features.workflows.jobs import STAGES
 from tessera.features.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow
 from tessera.service.http.responses import Response
 from tessera.service.pages.drawing import timeline
 from tessera.service.pages.drawing.workflow_graph import draw
 from tessera.service.pages.page_request import PageRequest, check_query, query_number, redirect
+from tessera.service.pages.questions import question_list
 from tessera.service.pages.task_pages.retry_choice import RetryHandlers, chosen_start
 from tessera.service.pages.templates_rendering import path_of
 
 WORKFLOW: Final = Guarded(workflow, None)
 DETAILS: Final = Guarded(details, None)
+_JOB: Final = Guarded(job_page, None)
 LISTED_MAX: Final = 50
+JOB_TASKS: Final = (30, 2_000)  # by default, and on request
+JOB_MESSAGES: Final = (60, 2_000)
 URGENT_MAX: Final = 5  # failed tasks in the summary, and as many questions
 
 
@@ -37,10 +44,13 @@ class WorkflowPage(RetryHandlers):
         """Show the workflow that a task belongs to, as a graph and a timeline.
 
         Query parameters show a list of tasks instead: `fold` lists a collapsed group, `under` lists a task's
-        children, and `state` filters by state.
+        children, and `state` filters by state. For a job, `stage` filters the tree, `all` lists more
+        tasks or messages, and `graph` selects the graph.
         """
-        check_query(request.fields, "fold", "under", "state", "page", "did")
+        check_query(request.fields, "fold", "under", "state", "page", "did", "stage", "all", "graph")
         flow: Workflow = await self._actions.read(request, WORKFLOW, TaskRef(task_id=request.task_id()))
+        if flow.is_job and request.fields.keys() <= {"did", "stage", "all"}:
+            return await self._job(request, flow)
         nodes = await self._actions.engine.compute(partial(fold, flow.members))
         shared = {
             "flow": flow,
@@ -48,7 +58,7 @@ class WorkflowPage(RetryHandlers):
             "path": path_of("admin", "tasks", request.task_id(), "workflow"),
             "fold_path": timeline.fold_path,
         }
-        show = self._list if request.fields.keys() - {"did"} else self._overview
+        show = self._list if request.fields.keys() - {"did", "graph"} else self._overview
         return await show(request, flow, nodes, shared)
 
     async def retry(self, request: PageRequest) -> Response:
@@ -63,6 +73,25 @@ class WorkflowPage(RetryHandlers):
         self._attention.invalidate(request)
         did = "retried-partly" if result.warnings or result.passed_over else "retried"
         return redirect(path_of("admin", "tasks", request.task_id(), "workflow", did=did))
+
+    async def _job(self, request: PageRequest, flow: Workflow) -> Response:
+        stage = request.fields.get("stage") or None
+        if stage not in (None, *STAGES):
+            raise InvalidRequest(f"stage: must be one of {', '.join(STAGES)}")
+        more = request.fields.get("all")
+        sizes = JOB_TASKS[bool(stage) or more == "tasks"], JOB_MESSAGES[more == "messages"]
+        found: JobPage = await self._actions.read(request, _JOB, AskJob(flow, *sizes, stage))
+        return await self._attention.page(
+            request,
+            "workflow_job.html",
+            **found._asdict(),
+            flow=flow,
+            stage=stage,
+            more=more,
+            path=path_of("admin", "tasks", request.task_id(), "workflow"),
+            ways=question_list.ways,
+            schema_of=question_list.schema_of,
+        )
 
     async def _overview(
         self, request: PageRequest, flow: Workflow, nodes: list[Node], shared: dict[str, Any]

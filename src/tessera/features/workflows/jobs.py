@@ -1,0 +1,182 @@
+"""Present a workflow with delegated tasks as a job: a tree with one node for each piece of work.
+
+The swarm board's cards supply the nodes, so a change's rounds, reviews and landings count as one task.
+
+Why: docs/decisions/web-ui.md#a-job-is-a-workflow
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
+from tessera.core.runtime import Runtime
+from tessera.core.states import STATES
+from tessera.core.task_addresses import DEPTH, ORIGIN, RECIPIENT, SENDER, WORKTREE_PREFIX
+from tessera.core.text.label_text import value_of
+from tessera.core.times.timestamps import rfc3339
+from tessera.features.access.grants import Caller
+from tessera.features.queue.leasing import handover
+from tessera.features.queue.models import TaskRef
+from tessera.features.queue.state import label_index, tasks
+from tessera.features.user_tasks import stored
+from tessera.features.user_tasks.cards import Card, CardMaker
+from tessera.features.user_tasks.chains import Chain
+from tessera.features.user_tasks.loading import CardTask, Loader, swarm_queues
+from tessera.features.user_tasks.names import with_landings
+from tessera.features.user_tasks.stages import Stage, Stages
+from tessera.features.workflows.members import Member, Workflow, workflow
+from tessera.features.workflows.models import ListTeamJobs, TeamJob, TeamJobs, TeamTask
+from tessera.storage.port import Transaction
+
+JOBS_MAX: Final = 5
+SEARCHED_MAX: Final = 1_000  # delegated tasks in which the latest jobs are sought
+UNFINISHED: Final = ("needs-you", "working", "in-review", "checking", "blocked", "queued")
+# In the order in which tasks are chosen for a short list.
+STAGES: Final = (
+    "needs-you", "failed", *UNFINISHED[1:], "submitted", "returned", "landed", "unchanged", "done", "cancelled",
+)  # fmt: skip
+_JOINED_NAME: Final = re.compile(r"[^.@]+\.[^@]+-([a-z]+-\d+)")  # such as laptop.api-claude-1
+
+
+def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTeamJobs) -> TeamJobs:
+    """List the latest jobs, or the job of one task, in the queues that the caller can read.
+
+    A job is a tree of the tasks that a lead has delegated. An API key that belongs to a workspace gets none.
+    """
+    if request.task_id:
+        flows = [workflow(tx, runtime, caller, TaskRef(request.task_id))]
+    else:
+        flows = _latest(tx, runtime, caller)
+    focus = bool(request.task_id)
+    return TeamJobs([Job(tx, caller, flow).view(request.limit, focus=focus) for flow in flows if flow.is_job])
+
+
+def _latest(tx: Transaction, runtime: Runtime, caller: Caller) -> list[Workflow]:
+    lanes = dict(queues=tasks.covered(tx, caller, None), kind=None, effect=None)
+    lanes["states"] = json_text(list(range(len(STATES))))
+    flows: list[Workflow] = []
+    seen: set[str | None] = {None}
+    for row in label_index.candidates(tx, [f"{DEPTH}=1"], lanes, None, SEARCHED_MAX, oldest_first=False):
+        if len(flows) < JOBS_MAX and (origin := value_of(row.labels, ORIGIN)) not in seen:
+            flows.append(workflow(tx, runtime, caller, TaskRef(row.task_id)))
+            seen.update([origin], (member.origin for member in flows[-1].members))
+    return flows
+
+
+class Job:
+    """The stored facts about a job, from which its tree and its conversation are built."""
+
+    def __init__(self, tx: Transaction, caller: Caller, flow: Workflow) -> None:
+        self._flow = flow
+        self.loader = Loader(tx, caller, {member.queue for member in flow.members})
+        self.loader.add(tasks.numbered(tx, {member.serial for member in flow.members}).values())
+        stages = Stages(self.loader)
+        chain_of = {step.task_id: chain for chain in stages.chains for step in chain.tasks}
+        firsts = {id(chain_of.get(member.task_id)): member for member in reversed(flow.members)}
+        self.chains = {each: chain_of[each.task_id] for each in firsts.values() if each.task_id in chain_of}
+        self.maker = CardMaker(self.loader, stages, [*self.chains.values()])
+        cards = self.maker.cards([(chain, stages.position(chain)) for chain in self.chains.values()])
+        self.cards = dict(zip(self.chains, cards, strict=True))
+        self._questions = stages.questions
+        self._unreadable = {*with_landings({row.name for row in tx.all("all_queues")})}
+        self._unreadable.difference_update(swarm_queues(tx, caller))
+        senders = [value_of(step.row.labels, SENDER) for _, step in sorted(self.loader.steps.items())]
+        self.lead = next(filter(None, senders), "")
+        names = {*filter(None, senders), *(card.worker for card in cards)}
+        self._namesakes = Counter(found[1] for name in names if (found := _JOINED_NAME.fullmatch(name)))
+
+    def short_name(self, name: str | None) -> str:
+        """Return an agent's name without its machine and directory, unless that would be ambiguous."""
+        found = _JOINED_NAME.fullmatch(name or "")
+        if found and self._namesakes[found[1]] <= 1:
+            return found[1]
+        return re.sub(r"@[^@]*:.*", "", name or "")
+
+    def view(self, limit: int, *, focus: bool = False, stage: str | None = None) -> TeamJob:
+        """Return the job with its `limit` most urgent tasks, and the tasks above those.
+
+        With `focus`, the requested task and its parts are chosen first. With `stage`, only tasks in it are.
+        """
+        start = self._flow.start
+        roots = [member for member in self._flow.members if member.parent is None]
+        nodes = {member: self._node(member) for member in _outline(roots) if member in self.chains}
+        ranked = sorted(
+            (member for member in nodes if stage in (None, nodes[member].stage)),
+            key=lambda each: (focus and start not in (each, each.parent), STAGES.index(nodes[each].stage)),
+        )
+        listed = {each for member in ranked[:limit] for each in (member, *member.ancestors)}
+        counts = Counter(node.stage for node in nodes.values())
+        first = next(iter(nodes.values()), None)
+        return TeamJob(
+            task_id=first.task_id if first else start.task_id,
+            title=first.title if first else start.kind,
+            lead=self.short_name(self.lead),
+            created_at=rfc3339(min(member.first_created_at for member in self._flow.members)),
+            updated_at=rfc3339(max(step.row.updated_at for step in self.loader.steps.values())),
+            counts={name: counts[name] for name in STAGES if name in counts},
+            is_finished=counts.keys().isdisjoint(UNFINISHED),
+            cost_usd=self.maker.cost_usd or None,
+            unmeasured=sum(node.is_unmeasured for node in nodes.values()),
+            is_truncated=self._flow.is_truncated or self._flow.has_hidden or "submitted" in counts,
+            tasks=[node for member, node in nodes.items() if member in listed],
+        )
+
+    def _node(self, member: Member) -> TeamTask:
+        chain = self.chains[member]
+        card = self.cards[member]
+        ask = card.position.ask
+        asked = (row for row in self._questions.get(chain.last.row.serial, ()) if ask)
+        question = next((row for row in asked if ask and row.question_id == ask.question_id), None)
+        outcomes = [self.loader.outcomes.get(each.task_id) for each in chain.landings]
+        recipient = value_of(chain.tasks[-1].row.labels, RECIPIENT) or ""
+        return TeamTask(
+            task_id=member.task_id,
+            parent_id=member.parent.task_id if member.parent else None,
+            depth=len(member.ancestors),
+            title=card.title,
+            stage=self._stage(chain, card),
+            note=redact(self._note(member, card)),
+            agent=self.short_name(card.worker or (question.worker if question else "")),
+            recipient=self.short_name(recipient.removeprefix(WORKTREE_PREFIX).partition("@")[0]),
+            question=handover.question(question, self.loader.tx.now) if question else None,
+            review=self._review(chain),
+            commits=[each.landed for each in outcomes if isinstance(each, stored.Landed)],
+            has_diff=any(not isinstance(each, stored.Accepted) for each in outcomes),
+            cost_usd=card.cost_usd or None,
+            is_unmeasured=card.is_unmeasured,
+        )
+
+    def _stage(self, chain: Chain[CardTask], card: Card) -> str:
+        if card.position.stage is Stage.UNCHANGED and not chain.landings:
+            return "submitted" if card.queue in self._unreadable else "done"
+        return card.position.stage.value
+
+    def _note(self, member: Member, card: Card) -> str:
+        if card.waits_for:
+            return f"Waits for: {', '.join(each.title for each in card.waits_for)}"
+        parts = [self.cards[each] for each in member.children if each.origin and each in self.cards]
+        pending = sum(part.can_cancel for part in parts)
+        if pending and card.position.stage is Stage.WORKING and not card.position.note:
+            return f"Waits for {pending:,} of {len(parts):,} delegated parts"
+        return card.position.note
+
+    def _review(self, chain: Chain[CardTask]) -> str:
+        for landing in reversed(chain.landings):
+            review = self.maker.checkpoints.get(landing.row.serial, stored.Checkpoint()).review
+            if review and review.approvers:
+                names = (name.removesuffix(", reviewer agent") for name in review.approvers)
+                return f"{' and '.join(names)} approved"
+            if review and review.verdict:
+                return f"{review.reviewer} {review.verdict.verb}"
+        return ""
+
+
+def _outline(members: Sequence[Member]) -> Iterator[Member]:
+    for member in sorted(members, key=lambda each: each.first_created_at):
+        yield member
+        yield from _outline(member.children)
