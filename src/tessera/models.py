@@ -407,6 +407,7 @@ if TYPE_CHECKING:
         TimeFigures,
         Verified,
     )
+    from tessera.features.workflows.models import ListTeamJobs, TeamJob, TeamJobs, TeamTask
 
 __all__ = [
     "NULL", "OCTETS", "AddNote", "Advice", "Agent", "AgentView", "Alert", "AlertRef", "AlertSent", "Alerts",
@@ -434,14 +435,14 @@ __all__ = [
     "Limits", "ListAlerts", "ListChildResults", "ListClaimable", "ListClaims", "ListDoubtedTasks",
     "ListDoubts", "ListEvents", "ListGroupResults", "ListJobs", "ListNames", "ListNotes", "ListObjects",
     "ListOverview", "ListQuestions", "ListRecords", "ListSentTasks", "ListTaskMessages", "ListTasks",
-    "ListWorkflowWaits", "Listing", "LiteTaskSpec", "MadeTopic", "MarkSentTasks", "MarkedSentTasks",
-    "MatchReflex", "MessageSent", "Missed", "Model", "Moved", "NewStep", "NewTranscriptEntry", "NoTasks",
-    "Note", "Notes", "Nothing", "Noun", "NounRef", "NounScent", "NounText", "NounVersion", "Nouns",
-    "ObjectMeta", "ObjectRef", "ObjectVersions", "Objects", "Outcome", "Overview", "Park", "PauseStarts",
-    "PausedStarts", "PollFeed", "Progress", "Proof", "PublishFeed", "Published", "PutBlob", "PutObject",
-    "PutRecord", "PutRecords", "PutStepBlob", "Question", "QuestionRef", "Questions", "QueueConfig",
-    "QueueCounts", "QueueHealth", "QueueInstructions", "QueueLimit", "QueueRef", "Queues", "Raw",
-    "ReadLease", "ReadNoun", "ReadStepBlob", "ReadSteps", "ReadStream", "ReadStreams", "ReadTopic",
+    "ListTeamJobs", "ListWorkflowWaits", "Listing", "LiteTaskSpec", "MadeTopic", "MarkSentTasks",
+    "MarkedSentTasks", "MatchReflex", "MessageSent", "Missed", "Model", "Moved", "NewStep",
+    "NewTranscriptEntry", "NoTasks", "Note", "Notes", "Nothing", "Noun", "NounRef", "NounScent", "NounText",
+    "NounVersion", "Nouns", "ObjectMeta", "ObjectRef", "ObjectVersions", "Objects", "Outcome", "Overview",
+    "Park", "PauseStarts", "PausedStarts", "PollFeed", "Progress", "Proof", "PublishFeed", "Published",
+    "PutBlob", "PutObject", "PutRecord", "PutRecords", "PutStepBlob", "Question", "QuestionRef", "Questions",
+    "QueueConfig", "QueueCounts", "QueueHealth", "QueueInstructions", "QueueLimit", "QueueRef", "Queues",
+    "Raw", "ReadLease", "ReadNoun", "ReadStepBlob", "ReadSteps", "ReadStream", "ReadStreams", "ReadTopic",
     "ReadTranscript", "Reaped", "Recalled", "Receipt", "Reclaim", "RecordCosts", "RecordRef", "RecordSteps",
     "RecordVersion", "RecordVersions", "Records", "Recovered", "ReflexMatch", "RegisterJob", "Rejected",
     "Release", "RemoveQueue", "Removed", "RemovedQueue", "RemovedRef", "RemovedSharedLimit",
@@ -453,12 +454,13 @@ __all__ = [
     "StepsRecorded", "Stores", "StreamAppend", "StreamCursor", "StreamEnd", "StreamEvent", "StreamPage",
     "StreamPages", "StreamPart", "StreamsAppended", "Submit", "SubmitAndClaim", "SubmitBatch", "Submitted",
     "SubmittedAndClaimed", "Successor", "TaskBatch", "TaskCount", "TaskFilter", "TaskLine", "TaskMessage",
-    "TaskMessages", "TaskRef", "TaskSpec", "TaskView", "Tasks", "Term", "TimeFigures", "TopicMessage",
-    "TopicMessages", "TopicRows", "TopicVerified", "TopicsVerified", "Totals", "Transcript",
-    "TranscriptAppended", "TranscriptEntry", "Undone", "UpdateJob", "UpdateWaits", "Verified", "Versions",
-    "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits", "WorkerView",
-    "Workers", "WorkflowCost", "WorkflowRef", "WorkflowWait", "WorkflowWaits", "Workspace", "WorkspaceQueue",
-    "WorkspaceRef", "WorkspaceSecret", "WorkspaceView", "Workspaces", "Written", "convert", "decode",
+    "TaskMessages", "TaskRef", "TaskSpec", "TaskView", "Tasks", "TeamJob", "TeamJobs", "TeamTask", "Term",
+    "TimeFigures", "TopicMessage", "TopicMessages", "TopicRows", "TopicVerified", "TopicsVerified", "Totals",
+    "Transcript", "TranscriptAppended", "TranscriptEntry", "Undone", "UpdateJob", "UpdateWaits", "Verified",
+    "Versions", "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits",
+    "WorkerView", "Workers", "WorkflowCost", "WorkflowRef", "WorkflowWait", "WorkflowWaits", "Workspace",
+    "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret", "WorkspaceView", "Workspaces", "Written", "convert",
+    "decode",
 ]  # fmt: skip
 _NAMES = {
     "core": [
@@ -562,6 +564,9 @@ _NAMES = {
     "features.upkeep": [
         "Advice", "BackedUp", "Check", "Diagnosis", "Epoch", "ExportEntries", "Exported", "FileFigures",
         "Finding", "ImportEntries", "Imported", "LateQueue", "Moved", "Restored", "TimeFigures", "Verified",
+    ],
+    "features.workflows": [
+        "ListTeamJobs", "TeamJob", "TeamJobs", "TeamTask",
     ],
 }  # fmt: skip
 _HOMES = {name: f"tessera.{feature}.models" for feature, names in _NAMES.items() for name in names}

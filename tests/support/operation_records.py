@@ -190,6 +190,7 @@ RECORDS = {
         " copy",
     ),
     "workflow_cost": Record({"task_id": "t"}, _LOOKUP, in_cli_script=False),
+    "team_jobs": Record({"task_id": "t"}, _LOOKUP, in_cli_script=False),
     "workflow_waits": Record({"task_id": "t"}, _LOOKUP),
     "record_steps": Record({**LEASE, "steps": [{"key": "a", "name": "a"}]}, _LEASED, in_cli_script=False),
     "steps": Record({"task_id": "t"}, _LOOKUP, in_cli_script=False),

@@ -2398,6 +2398,21 @@ class AsyncVerbs:
         """
         return await self._call("workflow_waits", task_id=task_id, limit=limit, after=after)
 
+    async def team_jobs(self, task_id: str | None = None, *, limit: int = 100) -> models.TeamJobs:
+        """List the five latest jobs of the team, each as a tree of the tasks that a lead has delegated.
+
+        Args:
+            task_id: Return only the job that this task belongs to, if there is one.
+            limit: The most tasks to list for each job, besides those above them. The most urgent are chosen.
+
+        Returns:
+            The jobs, newest first. Their counts and costs cover all their tasks.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        return await self._call("team_jobs", task_id=task_id, limit=limit)
+
     async def workflow_cost(self, task_id: str) -> models.WorkflowCost:
         """Add up the cost of a task, its retries and all their children.
 

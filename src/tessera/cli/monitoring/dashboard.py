@@ -25,7 +25,7 @@ from tessera.cli.common.text_layout import (
     moment,
     view,
 )
-from tessera.cli.monitoring import team_rows
+from tessera.cli.monitoring import job_rows, team_rows
 from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.own_names import OwnNames
 from tessera.cli.monitoring.rows import ROWS_MAX, Row, Section
@@ -62,6 +62,7 @@ from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.report import Report, Run
 
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
+JOB_TASKS_MAX: Final = 10  # the most urgent ones of each job, besides the tasks above them
 COST_SECONDS: Final = 24 * 3_600
 _PULL_REQUESTS: Final = "Pull requests"
 # Problems are listed in this order. Questions and reviews are listed together.
@@ -194,6 +195,9 @@ def read_dashboard(
     if root is not None:
         suffix = f"@{host_name(per_boot=True)}:{root}"  # of the names of this repository's workers
         problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
+    jobs = job_rows.read(store, JOB_TASKS_MAX) if for_people else []
+    is_fresh = bool(jobs) and instant_us(jobs[0].updated_at) > now_us - COST_SECONDS * SECOND_US
+    current_jobs = [job for job in jobs if not job.is_finished or (is_fresh and job is jobs[0])]
     time = f"{counts.as_of[11:19]} UTC"
     return Dashboard(
         time=time,
@@ -215,6 +219,7 @@ def read_dashboard(
                 running,
                 "No tasks are running.",
             ),
+            *map(job_rows.section, current_jobs),
             *team_rows.sections(joined, needs.team),
             *_pull_requests(store, tasks, now_us),
             Section(
@@ -514,7 +519,8 @@ def _status(dashboard: Dashboard) -> Renderable:
                 parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
     if is_calm:
         parts.append(Text("Nothing."))
-    parts += [section.table(STATUS_ROWS_MAX) for section in dashboard.sections[1:]]
-    if max(0, *seen.values(), *(len(section.rows) for section in dashboard.sections[1:])) > STATUS_ROWS_MAX:
+    parts += [section.table(None if section.is_tree else STATUS_ROWS_MAX) for section in dashboard.sections[1:]]
+    lengths = (len(section.rows) for section in dashboard.sections[1:] if not section.is_tree)
+    if max(0, *seen.values(), *lengths) > STATUS_ROWS_MAX:
         parts += [Text(), Text(f"Only the first {STATUS_ROWS_MAX} of each are shown. See more: tessera top")]
     return Group(*parts)

@@ -10,7 +10,7 @@ from msgspec import Struct
 from tessera.cli.common.text_layout import Group, Renderable, Table, Text
 
 ROWS_MAX: Final = 50  # per section
-_MARKS: Final = {"what": "*", "progress": "*", "directory": "-"}  # see `table_fitting`
+_MARKS: Final = {"what": "*", "progress": "*", "details": "*", "directory": "-"}  # see `table_fitting`
 
 
 class Row(Struct, frozen=True):
@@ -39,6 +39,7 @@ class Section(Struct, frozen=True):
     columns: tuple[str, ...]
     rows: Sequence[Row]
     empty: str  # shown if there are no rows
+    is_tree: bool = False  # its rows are already limited, and must not be cut
 
     def table(self, limit: int | None = None) -> Renderable:
         """Return the section as a plain table that includes task ids."""

@@ -116,11 +116,17 @@ def handover(store: Tessera, emit: Any, task_id: str) -> None:
 def waits(store: Tessera, emit: Any, task_id: str, limit: int, after: str | None) -> None:
     """List what a task and its children wait for.
 
+    Also lists the parts that its agent has delegated.
+
     \b
     Example:
       tessera tasks waits t_0198c2
     """
-    emit(store.workflow_waits(task_id, limit=limit, after=after))
+    from tessera.cli.tasks.job_views import show_parts
+
+    found = store.workflow_waits(task_id, limit=limit, after=after)
+    if not show_parts(store, task_id) or found.waits:
+        emit(found)
 
 
 @tasks.command("show")
@@ -131,12 +137,13 @@ def waits(store: Tessera, emit: Any, task_id: str, limit: int, after: str | None
 def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     """Show a task's state, input, result and newest messages.
 
-    The output also suggests commands to run next.
+    The output also suggests commands to run next, and shows the job of a task that was delegated or has parts.
 
     \b
     Example:
       tessera tasks show t_0198c2
     """
+    from tessera.cli.tasks.job_views import show_job
     from tessera.cli.tasks.message_views import show_messages
     from tessera.cli.tasks.step_views import show_doubts
 
@@ -146,6 +153,7 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     _show_result(store, task, "Result")
     show_messages(store, emit, task.task_id)
     show_doubts(store, emit, task.task_id)
+    show_job(store, task.task_id)
     if task.depends_on and task.attempts > task.failures + 1 and swarm_queues(store, task.queue):
         options.hint(
             "Its attempts include the checks of whether its dependencies had landed, which ran no agent."

@@ -61,6 +61,7 @@ def logs(
       tessera tasks logs t_0198c2 --follow
     """
     from tessera.cli.common import text_layout
+    from tessera.cli.tasks.job_views import show_parts
     from tessera.cli.tasks.timeline import Printer, TimelineReader
 
     is_alone = follow and options.wants_json() and not is_complete
@@ -88,6 +89,7 @@ def logs(
             WaitReporter(store).report(timeline.task_id)
     if timeline.incomplete:
         options.hint(f"Some entries are missing: {timeline.incomplete}.")
+    show_parts(store, task_id)
     hint_at_children(store, task_id)
     if reader.dead is not None:
         retry_id = own_id(store, task_id, reader.dead)

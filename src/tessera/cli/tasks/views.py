@@ -108,7 +108,8 @@ def _first_lines(lines: list[str], limit: int) -> str:
 @view
 def _task(answer: models.TaskView) -> Renderable:
     words = text_tasks.words_of(answer.brief, answer.labels)
-    given = redact(text_layout.pretty(answer.brief) if words is None else words)
+    sender = task_addresses.sender_of(answer.labels)
+    given = redact(text_layout.pretty(answer.brief) if words is None else task_addresses.without_warning(words, sender))
     facts = {
         "queue": _queue_summary(answer),
         "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),
@@ -265,7 +266,8 @@ def _result(answer: models.Result) -> Renderable:
 
 
 def _queue_summary(task: models.TaskView | models.Lease) -> str:
-    return f"{task.queue}, kind {task.kind}, effect {task.effect_class}, priority {task.priority}"
+    effect = "" if task.effect_class == "read" else f", effect {task.effect_class}"
+    return f"{task.queue}, kind {task.kind}{effect}, priority {task.priority}"
 
 
 def _outcomes(outcomes: Iterable[models.Outcome]) -> str:

@@ -1,0 +1,66 @@
+"""The trees of delegated tasks that `status`, `top` and `show` print."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from tessera.cli.monitoring.rows import Row, Section
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import TesseraError
+from tessera.core.text.money import amount_text, measured_text
+from tessera.core.text.safe_text import one_line, shortened
+from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.models import TeamJob, TeamTask
+
+_DETAILS_CHARS_MAX: Final = 120
+_STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes"}
+
+
+def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob]:
+    """Return the latest jobs, or that of a task. A service of version 0.7 has none to offer."""
+    try:
+        return store.team_jobs(task_id, limit=limit).jobs
+    except TesseraError:  # the tree only adds to a command's output
+        return []
+
+
+def section(job: TeamJob) -> Section:
+    """Lay out a job as a tree, below a title with its counts and total cost."""
+    total = sum(job.counts.values())
+    counts = ", ".join(f"{count:,} {_stage(name)}" for name, count in job.counts.items())
+    amount = f"{amount_text(job.cost_usd or 0)} USD"
+    cost = measured_text(job.cost_usd or 0, amount, unmeasured=bool(job.unmeasured or job.is_truncated))
+    shown = f" ({len(job.tasks):,} of {total:,} shown)" if len(job.tasks) < total else ""
+    title = f"Job of {one_line(job.lead)}: {counts}; cost {cost}{shown}"
+    return Section(title, ("state", "what", "agent", "USD", "details"), list(map(_row, job.tasks)), "", is_tree=True)
+
+
+def _row(task: TeamTask) -> Row:
+    branch = "  " * (task.depth - 1) + "└ " if task.depth else ""
+    dollars = task.cost_usd or 0
+    cost = measured_text(dollars, amount_text(dollars), unmeasured=task.is_unmeasured, short=True)
+    question = task.question
+    is_review = bool(question and question.purpose == "review")
+    commits = (commit[:COMMIT_CHARS_SHOWN] for commit in task.commits)
+    note = redact(question.question) if question and not is_review else task.note
+    cells = (
+        _stage(task.stage),
+        branch + one_line(task.title),
+        task.agent or (task.recipient and f"for {task.recipient}"),
+        cost if dollars or task.is_unmeasured else "",
+        shortened(one_line(", ".join(filter(None, (*commits, task.review, note)))), _DETAILS_CHARS_MAX),
+    )
+    return Row(
+        f"job {task.task_id}",
+        cells,
+        task_id=task.task_id,
+        question_id=question.question_id if question else "",
+        is_review=is_review,
+    )
+
+
+def _stage(name: str) -> str:
+    return _STAGE_WORDS.get(name, name.replace("-", " "))

@@ -1,0 +1,131 @@
+"""A lead's job, made by real MCP servers, a real supervisor and scripted agents."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from tessera.team.delegation.new_tasks import PER_TASK_MAX
+from tests.support.waiting import until
+from tests.swarm.project import AGENT, Project
+from tests.swarm.started_team import Lead, Team
+
+QUESTION = "The old export wrote dates as `DD/MM/YYYY`. Should the guide still describe that format?"
+_EXPORT = """
+if test -e export.py; then
+  echo '    csv.writer(out).writerows(rows)' >> export.py; sed -i /join/d export.py
+  echo 'Now uses `csv.writer`, which quotes fields as RFC 4180 requires.'
+else
+  printf 'import csv\\n\\n\\ndef export_csv(rows, out):\\n    out.writelines(",".join(row) for row in rows)\\n' > export.py
+  echo 'Adds `export_csv()`.'
+fi
+"""
+_THEME = """
+echo '@media (prefers-color-scheme: dark) { body { background: #111; color: #eee; } }' > dark.css
+echo 'Adds `dark.css`, which follows the system setting.'
+"""
+_REVIEW = r"""
+id=$(sed -n 's/.*{"review": "\([^"]*\)".*/\1/p' | tail -1)
+decision=approve; comment="Correct, and no larger than it needs to be."
+grep -qs join export.py && decision=request-changes && comment="A field that contains a comma breaks its row."
+printf '{"review": "%s", "decision": "%s", "comment": "%s"}' $id $decision "$comment"
+"""
+
+
+@dataclass
+class SampleJob:
+    """The agents of the job, and the ids of its tasks by a word from their titles."""
+
+    project: Project
+    lead: Lead
+    writer: Lead
+    tester: Lead
+    ids: dict[str, str]
+
+    @property
+    def path(self) -> str:
+        """The address of the job's page."""
+        return f"/admin/tasks/{self.ids['export']}/workflow"
+
+    def grow(self, total: int) -> None:
+        """Let the agents delegate and finish small tasks until the job has `total` of them."""
+        left = total - len(self.ids)
+        while left:
+            delegate(self.lead, f"Check the translations in batch {left}", to=_name(self.writer))
+            lease = _claim(self.writer)
+            parts = min(PER_TASK_MAX, left - 1)
+            for number in range(parts):
+                delegate(self.writer, f"Check page {number + 1} of batch {left}", part_of=lease["task_id"])
+                self.tester.call("submit", **_claim(self.tester), output="No mistakes.")
+            self.writer.call("status")
+            self.writer.call("submit", **lease, output="All pages are correct.")
+            left -= parts + 1
+
+
+@contextmanager
+def sample_job(directory: Path) -> Iterator[SampleJob]:
+    """Build a job with two landed changes, a task with parts and a question, in `directory/store.db`."""
+    project = Project(directory)
+    (directory / "store.db").symlink_to(project.env["TESSERA_STORE"])
+    with closing(project.store), Team(project) as team:
+        review = {"name": "codex", "command": f"sh {_script(team, 'review', _REVIEW)}"}
+        blocks = _author(team, "sonnet", _EXPORT, 0.06), _author(team, "haiku", _THEME, 0.02)
+        team.set_up(*blocks, review, landing={"check": "true", "strategy": "squash", "gates": True})
+        lead, writer, tester = (_join(team, client) for client in ("claude-code", "codex-mcp-client", "opencode"))
+        ids = {
+            "export": lead.change(title="Add CSV export", to="sonnet", review="codex"),
+            "theme": lead.change(title="Add a dark theme", to="haiku", review="codex"),
+        }
+        for task_id in ids.values():
+            assert "It has landed" in lead.result(task_id)
+        ids["guide"] = delegate(lead, "Update the user guide\n\nCover **export** and the theme.", to=_name(writer))
+        lease = _claim(writer)
+        ids["examples"] = delegate(writer, "Run the guide's examples", to=_name(tester))
+        tester.call("submit", **_claim(tester), output="All 12 run. One is slow:\n\n- `import big.csv` takes 9 s")
+        lead.call("tell", task_id=ids["guide"], text="Keep it to one page.")
+        writer.call("ask", **lease, question=QUESTION)
+        ids["notes"] = delegate(lead, "Write the release notes", needs=[ids["guide"]])
+        yield SampleJob(project, lead, writer, tester, ids)
+
+
+def delegate(agent: Lead, text: str, **arguments: Any) -> str:
+    """Delegate a task to a live teammate, and return its id."""
+    response = agent.call("delegate", text=text, **arguments)
+    found = re.search(r"elegated as (\S+)\.", response)
+    assert found, response
+    return found[1]
+
+
+def _script(team: Team, name: str, text: str) -> Path:
+    (team.sessions / name).write_text(text)
+    return team.sessions / name
+
+
+def _author(team: Team, name: str, script: str, usd: float) -> dict[str, Any]:
+    steps = f"cost {usd}\nshow sh {_script(team, name, script)}"
+    program = _script(team, f"{name}.sh", f"SCRIPTED_EVERY_TURN={shlex.quote(steps)} exec {AGENT}")
+    return {"name": name, "program": f"sh {program}"}
+
+
+def _join(team: Team, client: str) -> Lead:
+    agent = team.lead()
+    info = {"name": client, "version": "1"}
+    agent.request("initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=info)
+    before = {each.name for each in team.project.store.joined_agents()}
+    agent.call("peers")
+    return agent
+
+
+def _name(agent: Lead) -> str:
+    return agent.name
+
+
+def _claim(agent: Lead) -> dict[str, Any]:
+    result = agent.request("tools/call", name="claim", arguments={"queue": "jobs"})
+    lease = result["structuredContent"]["lease"]
+    return {name: lease[name] for name in ("task_id", "fencing_token")}
