@@ -111,9 +111,9 @@ class Team(ExitStack):
         self.project.write_config(*(agents or [SCRIPTED]), **settings)
         return self.project.run("team", "claude", "--yes")
 
-    def lead(self, directory=None, *options):
+    def lead(self, directory=None, *options, program=TESSERA):
         process = subprocess.Popen(
-            [*TESSERA, "mcp", "stdio", "--queue", "jobs", *options],
+            [*program, "mcp", "stdio", "--queue", "jobs", *options],
             cwd=directory or self.project.path,
             env=self.project.env,
             stdin=subprocess.PIPE,

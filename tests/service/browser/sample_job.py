@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -11,17 +12,24 @@ from pathlib import Path
 from typing import Any
 
 from tessera.team.delegation.new_tasks import PER_TASK_MAX
-from tests.support.waiting import until
 from tests.swarm.project import AGENT, Project
 from tests.swarm.started_team import Lead, Team
 
 QUESTION = "The old export wrote dates as `DD/MM/YYYY`. Should the guide still describe that format?"
+# An MCP server that takes its client for the named program, so that agents have their usual names.
+_SERVER = """
+import runpy
+from tessera.team.sessions.programs.agent import Agent
+Agent.program = {!r}
+runpy.run_module("tessera.cli.main", run_name="__main__")
+"""
 _EXPORT = """
 if test -e export.py; then
   echo '    csv.writer(out).writerows(rows)' >> export.py; sed -i /join/d export.py
   echo 'Now uses `csv.writer`, which quotes fields as RFC 4180 requires.'
 else
-  printf 'import csv\\n\\n\\ndef export_csv(rows, out):\\n    out.writelines(",".join(row) for row in rows)\\n' > export.py
+  printf 'import csv\\n\\n\\ndef export_csv(rows, out):\\n' > export.py
+  printf '    out.writelines(",".join(row) for row in rows)\\n' >> export.py
   echo 'Adds `export_csv()`.'
 fi
 """
@@ -56,14 +64,14 @@ class SampleJob:
         """Let the agents delegate and finish small tasks until the job has `total` of them."""
         left = total - len(self.ids)
         while left:
-            delegate(self.lead, f"Check the translations in batch {left}", to=_name(self.writer))
+            delegate(self.lead, f"Check the translations in batch {left}", to="codex")
             lease = _claim(self.writer)
             parts = min(PER_TASK_MAX, left - 1)
             for number in range(parts):
                 delegate(self.writer, f"Check page {number + 1} of batch {left}", part_of=lease["task_id"])
-                self.tester.call("submit", **_claim(self.tester), output="No mistakes.")
+                use(self.tester, "submit", **_claim(self.tester), output="No mistakes.")
             self.writer.call("status")
-            self.writer.call("submit", **lease, output="All pages are correct.")
+            use(self.writer, "submit", **lease, output="All pages are correct.")
             left -= parts + 1
 
 
@@ -76,19 +84,24 @@ def sample_job(directory: Path) -> Iterator[SampleJob]:
         review = {"name": "codex", "command": f"sh {_script(team, 'review', _REVIEW)}"}
         blocks = _author(team, "sonnet", _EXPORT, 0.06), _author(team, "haiku", _THEME, 0.02)
         team.set_up(*blocks, review, landing={"check": "true", "strategy": "squash", "gates": True})
-        lead, writer, tester = (_join(team, client) for client in ("claude-code", "codex-mcp-client", "opencode"))
+        lead, writer, tester = (_join(team, name) for name in ("claude", "codex", "opencode"))
         ids = {
             "export": lead.change(title="Add CSV export", to="sonnet", review="codex"),
             "theme": lead.change(title="Add a dark theme", to="haiku", review="codex"),
         }
         for task_id in ids.values():
             assert "It has landed" in lead.result(task_id)
-        ids["guide"] = delegate(lead, "Update the user guide\n\nCover **export** and the theme.", to=_name(writer))
+        ids["guide"] = delegate(lead, "Update the user guide\n\nCover **export** and the theme.", to="codex")
         lease = _claim(writer)
-        ids["examples"] = delegate(writer, "Run the guide's examples", to=_name(tester))
-        tester.call("submit", **_claim(tester), output="All 12 run. One is slow:\n\n- `import big.csv` takes 9 s")
+        ids["examples"] = delegate(writer, "Run the guide's examples", to="opencode")
+        use(
+            tester,
+            "submit",
+            **_claim(tester),
+            output="All 12 run. One is slow:\n\n- `import big.csv` takes 9 s",
+        )
         lead.call("tell", task_id=ids["guide"], text="Keep it to one page.")
-        writer.call("ask", **lease, question=QUESTION)
+        use(writer, "ask", **lease, question=QUESTION)
         ids["notes"] = delegate(lead, "Write the release notes", needs=[ids["guide"]])
         yield SampleJob(project, lead, writer, tester, ids)
 
@@ -99,6 +112,13 @@ def delegate(agent: Lead, text: str, **arguments: Any) -> str:
     found = re.search(r"elegated as (\S+)\.", response)
     assert found, response
     return found[1]
+
+
+def use(agent: Lead, tool: str, **arguments: Any) -> Any:
+    """Call a tool that must succeed, and return its structured result."""
+    result = agent.request("tools/call", name=tool, arguments=arguments)
+    assert not result.get("isError"), result
+    return result.get("structuredContent")
 
 
 def _script(team: Team, name: str, text: str) -> Path:
@@ -112,20 +132,12 @@ def _author(team: Team, name: str, script: str, usd: float) -> dict[str, Any]:
     return {"name": name, "program": f"sh {program}"}
 
 
-def _join(team: Team, client: str) -> Lead:
-    agent = team.lead()
-    info = {"name": client, "version": "1"}
-    agent.request("initialize", protocolVersion="2025-06-18", capabilities={}, clientInfo=info)
-    before = {each.name for each in team.project.store.joined_agents()}
+def _join(team: Team, program: str) -> Lead:
+    agent = team.lead(program=[sys.executable, "-c", _SERVER.format(program)])
     agent.call("peers")
     return agent
 
 
-def _name(agent: Lead) -> str:
-    return agent.name
-
-
 def _claim(agent: Lead) -> dict[str, Any]:
-    result = agent.request("tools/call", name="claim", arguments={"queue": "jobs"})
-    lease = result["structuredContent"]["lease"]
+    lease = use(agent, "claim", queue="jobs")["lease"]
     return {name: lease[name] for name in ("task_id", "fencing_token")}

@@ -519,7 +519,9 @@ def _status(dashboard: Dashboard) -> Renderable:
                 parts.append(Text(visible(f"{'':10}$ {problem.command}"), "dim"))
     if is_calm:
         parts.append(Text("Nothing."))
-    parts += [section.table(None if section.is_tree else STATUS_ROWS_MAX) for section in dashboard.sections[1:]]
+    parts += [
+        section.table(None if section.is_tree else STATUS_ROWS_MAX) for section in dashboard.sections[1:]
+    ]
     lengths = (len(section.rows) for section in dashboard.sections[1:] if not section.is_tree)
     if max(0, *seen.values(), *lengths) > STATUS_ROWS_MAX:
         parts += [Text(), Text(f"Only the first {STATUS_ROWS_MAX} of each are shown. See more: tessera top")]

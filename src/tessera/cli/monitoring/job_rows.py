@@ -35,7 +35,9 @@ def section(job: TeamJob) -> Section:
     cost = measured_text(job.cost_usd or 0, amount, unmeasured=bool(job.unmeasured or job.is_truncated))
     shown = f" ({len(job.tasks):,} of {total:,} shown)" if len(job.tasks) < total else ""
     title = f"Job of {one_line(job.lead)}: {counts}; cost {cost}{shown}"
-    return Section(title, ("state", "what", "agent", "USD", "details"), list(map(_row, job.tasks)), "", is_tree=True)
+    return Section(
+        title, ("state", "what", "agent", "USD", "details"), list(map(_row, job.tasks)), "", is_tree=True
+    )
 
 
 def _row(task: TeamTask) -> Row:

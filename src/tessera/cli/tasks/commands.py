@@ -137,7 +137,7 @@ def waits(store: Tessera, emit: Any, task_id: str, limit: int, after: str | None
 def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     """Show a task's state, input, result and newest messages.
 
-    The output also suggests commands to run next, and shows the job of a task that was delegated or has parts.
+    The output also suggests commands to run next, and shows the job of a delegated task.
 
     \b
     Example:

@@ -26,7 +26,9 @@ def show_parts(store: Tessera, task_id: str) -> bool:
     for job in () if options.wants_json() else job_rows.read(store, TASKS_MAX, task_id):
         current = store.task(task_id, follow=True).task_id
         if parts := [task for task in job.tasks if task.parent_id == current]:
-            tree = job_rows.section(structs.replace(job, tasks=[structs.replace(each, depth=0) for each in parts]))
+            tree = job_rows.section(
+                structs.replace(job, tasks=[structs.replace(each, depth=0) for each in parts])
+            )
             text_layout.write(structs.replace(tree, title="Delegated parts").table())
             return True
     return False

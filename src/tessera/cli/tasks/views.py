@@ -109,7 +109,9 @@ def _first_lines(lines: list[str], limit: int) -> str:
 def _task(answer: models.TaskView) -> Renderable:
     words = text_tasks.words_of(answer.brief, answer.labels)
     sender = task_addresses.sender_of(answer.labels)
-    given = redact(text_layout.pretty(answer.brief) if words is None else task_addresses.without_warning(words, sender))
+    given = redact(
+        text_layout.pretty(answer.brief) if words is None else task_addresses.without_warning(words, sender)
+    )
     facts = {
         "queue": _queue_summary(answer),
         "tried": text_layout.counted(attempt=answer.attempts, failure=answer.failures, park=answer.parks),

@@ -232,8 +232,12 @@ class CardMaker:
                 agent = saved.program or worker
                 model = saved.model or (spent.model if spent else "")
         spending = [self._spending.get(step.row.serial) for step in (*chain.tasks, *chain.landings)]
-        paid = [step for step in chain.tasks if step.row.attempts and round_of(step.task_id)[0] not in resumed]
-        paid = paid[: -1 if position.waits_for else None] + [step for step in chain.landings if self._is_reviewed(step)]
+        paid = [
+            step for step in chain.tasks if step.row.attempts and round_of(step.task_id)[0] not in resumed
+        ]
+        paid = paid[: -1 if position.waits_for else None] + [
+            step for step in chain.landings if self._is_reviewed(step)
+        ]
         return Card(
             task_id=first.task_id,
             last_id=last.task_id,
@@ -257,7 +261,8 @@ class CardMaker:
             can_cancel=last.row.state not in ENDED,
             worth_reading=chain.outcome.worth_reading if isinstance(chain.outcome, stored.Landed) else (),
             worker=name,
-            is_unmeasured=any(step.row.serial not in self._spending for step in paid) or any(spent.unpriced for spent in spending if spent),
+            is_unmeasured=any(step.row.serial not in self._spending for step in paid)
+            or any(spent.unpriced for spent in spending if spent),
             is_delegated=ORIGIN in (first.row.labels or ""),
         )
 

@@ -86,7 +86,11 @@ class Loader:
         self.outcomes: dict[str, stored.Outcome] = {}  # by the landing's id
         self._caller = caller
         names = {*self.queues, *(name + LANDING_QUEUE_SUFFIX for name in self.queues)}
-        self._names = {row.queue: row.name for row in visible if row.name in names and grants.sees_queue(caller, row.name)}
+        self._names = {
+            row.queue: row.name
+            for row in visible
+            if row.name in names and grants.sees_queue(caller, row.name)
+        }
         self._lineages = Lineages(tx)
         self._known: set[str] = set()  # the ids that were loaded or looked for
 

@@ -146,7 +146,13 @@ def _endings(job: Job, step: CardTask) -> Iterator[_Said]:
     outcome = job.loader.outcomes.get(step.task_id)
     if review and review.verdict:
         verb, words = _findings(review.verdict)
-        yield step.row.created_at + 1_000, step.task_id, verb, review.reviewer, words  # its time is not stored
+        yield (
+            step.row.created_at + 1_000,
+            step.task_id,
+            verb,
+            review.reviewer,
+            words,
+        )  # its time is not stored
     if isinstance(outcome, stored.Landed):
         words = f"Commit `{outcome.landed[:12]}` in `{outcome.into}`"
         yield step.row.updated_at, step.task_id, "landed", None, words

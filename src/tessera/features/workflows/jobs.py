@@ -38,7 +38,8 @@ SEARCHED_MAX: Final = 1_000  # delegated tasks in which the latest jobs are soug
 UNFINISHED: Final = ("needs-you", "working", "in-review", "checking", "blocked", "queued")
 # In the order in which tasks are chosen for a short list.
 STAGES: Final = (
-    "needs-you", "failed", *UNFINISHED[1:], "submitted", "returned", "landed", "unchanged", "done", "cancelled",
+    "needs-you", "failed", *UNFINISHED[1:], "submitted", "returned", "landed", "unchanged", "done",
+    "cancelled",
 )  # fmt: skip
 _JOINED_NAME: Final = re.compile(r"[^.@]+\.[^@]+-([a-z]+-\d+)")  # such as laptop.api-claude-1
 

@@ -147,7 +147,10 @@ def _connected(starts: list[int], rows: list[MemberRow], links: Sequence[Link]) 
     pairs = [(row.serial, other) for row in rows for other in (row.parent, row.requeued_from) if other]
     firsts = {row.origin: row.serial for row in rows if row.origin}
     pairs += [
-        (row.serial, firsts[key]) for row in rows for key in (row.origin, origin_of(row.task_id)) if key in firsts
+        (row.serial, firsts[key])
+        for row in rows
+        for key in (row.origin, origin_of(row.task_id))
+        if key in firsts
     ]
     neighbors = defaultdict(list)
     for one, other in (*pairs, *((link.waiter, link.prerequisite) for link in links)):

@@ -7,6 +7,7 @@ from typing import Final
 
 from tessera.features.access.key_expiry import REMEDY
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, helper_queues
+from tessera.features.workflows.models import ListTeamJobs
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.monitoring.attention import LABELS, ROOT_CAUSES, totals_by_state
@@ -53,6 +54,7 @@ class Overview(Handlers):
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
             key_remedy=REMEDY,
             swarm=board,
+            jobs=(await self._actions.read(request, "team_jobs", ListTeamJobs(limit=1))).jobs,
             statistics=found,
             charts=overview_charts(found, period),
             today=stamp(period.now)[:10],

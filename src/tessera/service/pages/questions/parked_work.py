@@ -106,6 +106,8 @@ class Work(Handlers):
         except InvalidRequest as error:
             return await self._question_page(request, question, request.form_value("mode"), error.detail)
         self._attention.invalidate(request)
+        if job := request.form_value("job"):
+            return redirect(path_of("admin", "tasks", job, "workflow"))
         if "queue" in request.form:  # only the list's forms have it
             shown = {"queue": request.form_value("queue"), "question": question.question_id}
             return redirect(path_of("work", answered=question.task_id, **shown))

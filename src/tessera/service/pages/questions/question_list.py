@@ -56,10 +56,10 @@ def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[mod
         question = of_park.get((task.task_id, task.parks))
         text = (task.reason or "") if question is None else question.question
         place = path, task.task_id, task.queue
-        rows.append(Row(*place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *_ways(question)))
+        rows.append(Row(*place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *ways(question)))
     for question in running:
         place = path_of("work", "questions", question.question_id), question.task_id, question.queue
-        row = Row(*place, *_cut(question.question), question.asked_at, question.park, None, *_ways(question))
+        row = Row(*place, *_cut(question.question), question.asked_at, question.park, None, *ways(question))
         rows.append(structs.replace(row, is_budget=schema_of(question) == _BUDGET_SCHEMA))
     return rows
 
@@ -98,7 +98,7 @@ def _cut(text: str) -> tuple[str, bool]:
     return text if is_whole else text[: WHOLE_CHARS_MAX // 2] + "…", is_whole
 
 
-def _ways(question: models.Question | None) -> tuple[bool, schema_form.Field | None]:
+def ways(question: models.Question | None) -> tuple[bool, schema_form.Field | None]:
     """Return `(is_review, buttons)` for a question's row in the question list.
 
     `is_review` is True for a code review. `buttons` is the form field to show as one-click answer buttons, or
