@@ -81,13 +81,13 @@ def sample_job(directory: Path) -> Iterator[SampleJob]:
     project = Project(directory)
     (directory / "store.db").symlink_to(project.env["TESSERA_STORE"])
     with closing(project.store), Team(project) as team:
-        review = {"name": "codex", "command": f"sh {_script(team, 'review', _REVIEW)}"}
+        review = {"name": "reviewer", "command": str(_script(team, "reviewer", _REVIEW))}
         blocks = _author(team, "sonnet", _EXPORT, 0.06), _author(team, "haiku", _THEME, 0.02)
         team.set_up(*blocks, review, landing={"check": "true", "strategy": "squash", "gates": True})
         lead, writer, tester = (_join(team, name) for name in ("claude", "codex", "opencode"))
         ids = {
-            "export": lead.change(title="Add CSV export", to="sonnet", review="codex"),
-            "theme": lead.change(title="Add a dark theme", to="haiku", review="codex"),
+            "export": lead.change(title="Add CSV export", to="sonnet", review="reviewer"),
+            "theme": lead.change(title="Add a dark theme", to="haiku", review="reviewer"),
         }
         for task_id in ids.values():
             assert "It has landed" in lead.result(task_id)
@@ -122,14 +122,15 @@ def use(agent: Lead, tool: str, **arguments: Any) -> Any:
 
 
 def _script(team: Team, name: str, text: str) -> Path:
-    (team.sessions / name).write_text(text)
+    (team.sessions / name).write_text(f"#!/bin/sh\n{text}")
+    (team.sessions / name).chmod(0o755)
     return team.sessions / name
 
 
 def _author(team: Team, name: str, script: str, usd: float) -> dict[str, Any]:
-    steps = f"cost {usd}\nshow sh {_script(team, name, script)}"
-    program = _script(team, f"{name}.sh", f"SCRIPTED_EVERY_TURN={shlex.quote(steps)} exec {AGENT}")
-    return {"name": name, "program": f"sh {program}"}
+    steps = f"cost {usd}\nshow sh {_script(team, f'{name}.sh', script)}"
+    program = _script(team, name, f"SCRIPTED_EVERY_TURN={shlex.quote(steps)} exec {AGENT}")
+    return {"name": name, "program": str(program)}
 
 
 def _join(team: Team, program: str) -> Lead:

@@ -15,6 +15,7 @@ from tessera.core.states import DONE, ENDED, FAILED
 from tessera.core.task_addresses import ORIGIN
 from tessera.features.access.grants import Caller
 from tessera.features.queue.leasing import handover
+from tessera.features.queue.rows import ProgressRow
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.loading import CardTask, Loader, by_serial
@@ -191,6 +192,7 @@ class CardMaker:
         self.unpriced: int = sum(row.unpriced for row in self._spending.values())
         self._briefs: dict[int, bytes] = {}  # by serial
         self.checkpoints: dict[int, stored.Checkpoint] = {}  # of the cards' tasks and landings, by serial
+        self.progress: dict[int, ProgressRow] = {}  # the rows of those checkpoints
 
     def cards(self, entries: Sequence[tuple[Chain[CardTask], Position]]) -> list[Card]:
         """Build a `Card` (a task's summary on the kanban board) for each task in `entries`."""
@@ -204,7 +206,8 @@ class CardMaker:
         titles = self._titles(firsts)
         started = [step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts]
         workers = {serial: row.worker for serial, row in by_serial(tx, "last_workers", started).items()}
-        for serial, row in by_serial(tx, "progress_of_tasks", started).items():
+        self.progress = by_serial(tx, "progress_of_tasks", started)
+        for serial, row in self.progress.items():
             if saved := lenient.decode(row.checkpoint, stored.Checkpoint):
                 self.checkpoints[serial] = saved
         return [self._card(chain, position, titles, workers) for chain, position in entries]

@@ -17,6 +17,7 @@ from tessera.core.text.label_text import value_of
 from tessera.core.times.timestamps import instant_us
 from tessera.features.access.grants import Caller
 from tessera.features.queue.leasing import handover
+from tessera.features.queue.models import Question
 from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.loading import CardTask, by_serial
 from tessera.features.user_tasks.names import RETURNED, Cause, round_of
@@ -74,11 +75,13 @@ def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob)
     steps = [step for _, step in sorted(job.loader.steps.items()) if step.task_id in members]
     page = {"serials": json_text([step.row.serial for step in steps]), "limit": request.messages + 1}
     sent = [step for step in steps if step.queue in job.loader.queues and not step.row.requeued_from]
+    questions = handover.questions(tx, [row.value for row in tx.all("question_numbers_of_task", **page)])
     said = [
         *_requests(job, sent[-request.messages - 1 :]),
-        *_notes_and_questions(tx, page),
+        *_notes(tx, page),
+        *_questions(questions),
         *_results(job, page),
-        *(each for step in steps for each in _endings(job, step)),
+        *(each for step in steps for each in _endings(job, step, questions)),
     ]
     said.sort(key=lambda each: each[0])
     messages = [
@@ -116,11 +119,14 @@ def _requests(job: Job, steps: list[CardTask]) -> Iterator[_Said]:
                 yield at, step.task_id, "sent back", None, words
 
 
-def _notes_and_questions(tx: Transaction, page: dict[str, Any]) -> Iterator[_Said]:
+def _notes(tx: Transaction, page: dict[str, Any]) -> Iterator[_Said]:
     for note in tx.all("newest_notes", queue=0, **page):
         words = without_warning(note.text, note.worker)
         yield note.created_at, note.task_id, "wrote about", note.worker, words
-    for asked in handover.questions(tx, [row.value for row in tx.all("question_numbers_of_task", **page)]):
+
+
+def _questions(questions: list[Question]) -> Iterator[_Said]:
+    for asked in questions:
         is_review = asked.purpose == "review"
         if not is_review:
             yield instant_us(asked.asked_at), asked.task_id, "asked about", asked.asked_by, asked.question
@@ -140,19 +146,16 @@ def _results(job: Job, page: dict[str, Any]) -> Iterator[_Said]:
             yield row.submitted_at, step.task_id, "finished", row.worker, words
 
 
-def _endings(job: Job, step: CardTask) -> Iterator[_Said]:
+def _endings(job: Job, step: CardTask, questions: list[Question]) -> Iterator[_Said]:
     """Yield a reviewer agent's findings, a landing and a cancellation."""
     review = job.maker.checkpoints.get(step.row.serial, stored.Checkpoint()).review
     outcome = job.loader.outcomes.get(step.task_id)
     if review and review.verdict:
         verb, words = _findings(review.verdict)
-        yield (
-            step.row.created_at + 1_000,
-            step.task_id,
-            verb,
-            review.reviewer,
-            words,
-        )  # its time is not stored
+        # A verdict has no time of its own. It is saved before a person is asked, and before the merge.
+        asked = (instant_us(each.asked_at) for each in questions if each.task_id == step.task_id)
+        at = min([job.maker.progress[step.row.serial].saved_at or step.row.updated_at, *asked])
+        yield at, step.task_id, verb, review.reviewer, words
     if isinstance(outcome, stored.Landed):
         words = f"Commit `{outcome.landed[:12]}` in `{outcome.into}`"
         yield step.row.updated_at, step.task_id, "landed", None, words
