@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import os
 import pty
 import re
@@ -15,22 +14,19 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from threading import Event
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import click
+import httpx
 import pytest
 from click.testing import CliRunner
 
 import tessera
 from tessera.cli.main import main
 from tessera.cli.review import lookup
-from tessera.cli.workers.demo_console import Console
-from tessera.core.runtime import real_runtime
 from tessera.features.user_tasks.reviews.verdicts import REQUEST_CHANGES, Verdict
-from tessera.swarm import config
 from tessera.swarm.demo import scratch
-from tessera.swarm.demo.team_scene import TeamScene
-from tessera.swarm.supervisor.processes import Signals
+from tessera.swarm.demo.story import Story
 from tests.support.platforms import simulating
 from tests.support.waiting import until
 from tests.system.pages.comparison import matches
@@ -39,32 +35,38 @@ from tests.system.pages.terminal import ROOT
 
 DEMO = (sys.executable, "-m", "tessera", "demo", "--fast")
 TIMEOUT_SECONDS = 300  # generous, for busy machines
-LINES_MAX = 68
+LINES_MAX = 55  # with the diff
 COLUMNS_MAX = 100
-TEAM_STORY = """\
-you       "Have the others check cart.py, login.py and tax.py for bugs, then report to me."
-lead      delegates 3 tasks, and goes idle
-worker-1  is woken, and takes "Check cart.py for bugs"
-worker-2  is woken, and takes "Check login.py for bugs"
-worker-3  is woken, and takes "Check tax.py for bugs"
-worker-1  submits its result, and gets the receipt HASH
+PROMPT = "Land this change? [yes/no]"
+STORY = """\
+Scripts take the place of the models. Everything else is real. Ctrl-C stops the demo.
 
-worker-3  leaves a note on its task
-worker-3  is killed with kill -9, so its lease (its hold on the task) runs out
-worker-1  is woken, and takes over "Check tax.py for bugs"
-worker-1  is warned: "The lease expired: its worker stopped or ran out of time, and may have left
-          partial work."
-worker-1  gets the note: "Do not trust the tests of tax.py: they skip rounding."
-worker-3  is restarted and submits late, but is refused: it has lost the task
-worker-2  submits its result, and gets the receipt HASH
-worker-1  submits its result, and gets the receipt HASH
+set-up    `tessera team` lets a lead start 3 x scripted-coder and 1 x scripted-reviewer
+you       "Add a sentence count, reading time and top words in parallel, and have each reviewed."
+lead      delegates 3 changes, and goes idle
+agents    3 start in parallel, each in its own git worktree
+crash     "List top words" loses its agent to kill -9
+retry     "List top words" gets a new agent, which takes over 2 unfinished files
+review    "Count sentences" goes back to an agent: "3.14 counts as two sentences."
+review    "Count sentences" is approved
+landed    "Count sentences"
+conflict  "Estimate reading time" goes back to an agent, to resolve README.md
+review    "Estimate reading time" is approved
+landed    "Estimate reading time"
+review    "List top words" is approved
+landed    "List top words"
+lead      is woken with the results, and reports:
+          - "Count sentences" is commit {2}, and passed the check `scripts/check`
+          - "Estimate reading time" is commit {1}, and passed the check `scripts/check`
+          - "List top words" is commit {0}, and passed the check `scripts/check`
 
-lead      is woken with 3 results, and reports to you:
-          - cart.py accepts a negative quantity.
-          - login.py has no bugs.
-          - tax.py rounds twice, so a total can be a cent off.
+$ git log --oneline
+{0} List top words
+{1} Estimate reading time
+{2} Count sentences
+{3} Start the project
 
-Verified: each task has one result, and all 3 match their receipts (SHA-256 hashes).
+The tests pass. The lead was woken once, and the job cost $0.00 and 0 tokens.
 """
 
 
@@ -82,9 +84,10 @@ def home(tmp_path: Path) -> Path:
 
 
 def environment(home: Path) -> dict[str, str]:
-    """Return an environment that names another store, key and repository."""
+    """Return the environment of an agent's shell, which names another store, key and repository."""
     others = {"TESSERA_STORE": f"{home}/own.db", "TESSERA_KEY": "not-a-key", "GIT_DIR": f"{home}/own.git"}
-    return {"PATH": os.environ["PATH"], "HOME": str(home), "TMPDIR": str(home.parent), **others}
+    agents = {"CLAUDECODE": "1", "CODEX_THREAD_ID": "1", "CLAUDE_CONFIG_DIR": f"{home}/claude"}
+    return {"PATH": os.environ["PATH"], "HOME": str(home), "TMPDIR": str(home.parent), **others, **agents}
 
 
 def processes_in(directory: Path) -> list[str]:
@@ -97,33 +100,39 @@ def processes_in(directory: Path) -> list[str]:
     return found
 
 
-def without_hashes(text: str) -> str:
-    return re.sub(r"\b[0-9a-f]{12}\b", "HASH", text)
+def output_of(repository: Path, *command: str) -> str:
+    return subprocess.check_output(command, cwd=repository, stderr=subprocess.STDOUT, text=True)
 
 
-def assert_is_short(output: str, directory: Path) -> None:
-    """Check the size of the output, apart from colors, the sign-in token and this machine's paths."""
-    output = re.sub(r"(?<=/admin/swarm#)\S+", "", click.unstyle(output))
+def assert_is_as_in_the_readme(output: str, directory: Path) -> None:
+    """Check the excerpt, and the output's size apart from the sign-in link and this machine's paths."""
+    examples = transcripts_in((ROOT / "README.md").read_text(encoding="utf-8"))
+    (excerpt,) = (each for each in examples if each.code == "tessera demo")
+    assert matches(excerpt.output, output), output
+    output = re.sub(r"http://\S+", "", output)
     lines = output.replace(str(directory), "").replace(str(Path(sys.executable).parent), "").splitlines()
     assert len(lines) <= LINES_MAX, output
     assert [line for line in lines if len(line) > COLUMNS_MAX] == []
 
 
 @pytest.mark.costly
-def test_the_team_scene_can_be_interrupted(tmp_path: Path) -> None:
-    """It stops after its current line, and leaves no processes."""
+def test_an_interrupted_story_leaves_nothing_outside_its_directory(tmp_path: Path) -> None:
+    """The working agents are stopped. Their worktrees stay in the directory, although it is hidden."""
     stop = Event()
     with (
         patch.dict(os.environ),
-        scratch.created(tmp_path, 0) as place,
-        TeamScene(place, stop, lambda _: stop.set(), 0) as scene,
-        pytest.raises(KeyboardInterrupt),
+        scratch.created(tmp_path / ".hidden") as place,
+        Story(place, stop, lambda line: line.startswith("agents") and stop.set(), 0) as story,
     ):
-        scene.play()
+        story.set_up()
+        story.delegate(asks_user=False)
+        with pytest.raises(KeyboardInterrupt):
+            story.crash()
     until(lambda: not processes_in(tmp_path))
+    assert [path.name for path in tmp_path.iterdir()] == [".hidden"]
 
 
-# One run takes a minute, and the other swarm tests cover the Linux code paths.
+# One run takes half a minute, and the other swarm tests cover the Linux code paths.
 @pytest.mark.costly
 @pytest.mark.parametrize(
     "platform", [pytest.param({}, marks=pytest.mark.slow), simulating("darwin")], ids=["linux", "macos"]
@@ -131,7 +140,7 @@ def test_the_team_scene_can_be_interrupted(tmp_path: Path) -> None:
 def test_the_demo_lands_everything_in_hostile_surroundings(
     tmp_path: Path, home: Path, platform: dict[str, str]
 ) -> None:
-    """Without a terminal, the question, the conflict and the review happen, and nothing else is touched."""
+    """Without a terminal, the crash, the finding and the conflict happen, and nothing else is touched."""
     subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
     before = sorted(home.rglob("*"))
     env = environment(home) | platform
@@ -144,65 +153,37 @@ def test_the_demo_lands_everything_in_hostile_surroundings(
 
     assert (result.returncode, result.stderr) == (0, ""), result.stdout
     (directory,) = tmp_path.glob("tessera-demo-*")
-    assert TEAM_STORY in without_hashes(result.stdout)
-    (excerpt,) = transcripts_in((ROOT / "README.md").read_text(encoding="utf-8"))
-    assert matches(excerpt.output, result.stdout)
-    assert_is_short(result.stdout, directory)
-    assert result.stdout.count("\nmerged ") == 6
-    for expected in (
-        "count as the same word? [yes/no] yes (scripted answer)",
-        "conflict  in README.md",
-        "- def wc(text):",
-        "Every task has landed in main, and the tests pass.",
-        "tessera mcp install claude --queue jobs",
-        f"rm -rf {directory}\n",
-    ):
-        assert expected in result.stdout
-    assert "http://" not in result.stdout  # a log gets no sign-in link
-    full_log = (directory / "up.log").read_text()
-    assert "approved by the scripted user: Remove the deprecated wc function" in full_log
-    assert "tasks: 6 landed; $0.00, 0 tokens" in full_log
     repository = directory / "wordstats"
-    assert "Ran 5 tests" in subprocess.check_output(
-        ["scripts/check"], cwd=repository, stderr=subprocess.STDOUT, text=True
-    )
-    log = subprocess.check_output(["git", "log", "-z", "--format=%B"], cwd=repository, text=True)
-    assert ["[scripted, no model]" in message for message in log.split("\0")[:-2]] == [True] * 6
+    story, _, next_steps = result.stdout.partition("\nTo see this job")
+    assert story == STORY.format(*output_of(repository, "git", "log", "--format=%h").split())
+    assert_is_as_in_the_readme(result.stdout, directory)
+    assert f"rm -rf {directory}\n" in next_steps
+    assert next_steps.endswith("tessera team\n")
+    assert "http://" not in next_steps  # a log gets no sign-in link
+
+    assert "killed by SIGKILL" in (repository / ".git/tessera/team.log").read_text()
+    assert "Ran 5 tests" in output_of(repository, "scripts/check")  # one is for the reviewer's finding
+    messages = output_of(repository, "git", "log", "-z", "--format=%B").split("\0")[:-2]
+    assert ["[scripted, no model]" in message for message in messages] == [True] * 3
     readme = (repository / "README.md").read_text()
-    assert (readme.count("- Counts sentences."), readme.count("- Estimates"), readme.count("<<<")) == (
-        1,
-        1,
-        0,
-    )
-    report = subprocess.check_output(
-        [sys.executable, "-m", "wordstats", "PLAN.md"], cwd=repository, text=True
-    )
-    assert "reading time: 1 min" in report
+    assert sorted(readme.splitlines()[-2:]) == ["- Counts sentences.", "- Estimates the reading time."]
+    assert "<<<" not in readme
     assert sorted(home.rglob("*")) == before
     assert {path.name for path in tmp_path.iterdir()} == {".git", "home", directory.name}
     assert processes_in(directory) == []
 
 
-def test_the_demo_needs_no_web_ui(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """It asks for no particular port, and puts its question in the terminal even if nothing is served."""
-    monkeypatch.setattr(scratch.sandbox, "plan", lambda *_: Mock(backend=None))
-    with (
-        patch.dict(os.environ),
-        scratch.created(tmp_path, 0) as place,
-        tessera.open(place.store) as store,
-    ):
-        assert config.read(place.repository / config.FILE).port == 0
-        store.define_queue("tasks")
-        store.define_queue("tasks.landing")
-        store.enqueue(queue="tasks", kind="code", brief={}, task_id="a")
-        store.park("a", store.claim("tasks", "agent").fencing_token, "Which?", input_schema={"enum": ["b"]})
-        up = Mock(has_exited=Mock(side_effect=[False, False, True]))
-        log = io.StringIO()
-        Console(place, up, log, Signals(), is_interactive=False, is_paced=False).follow(real_runtime())
-        assert store.task("a").state == "ready"
-    assert "Which? [b] b (scripted answer)" in capsys.readouterr().out
+@pytest.mark.costly
+def test_the_demo_of_the_last_release_is_replaced(tmp_path: Path) -> None:
+    earlier = (".tessera-swarm-demo", "up.log", "wordstats/PLAN.md", "wordstats/tessera.db", "state/team/x")
+    for path in (tmp_path / name for name in earlier):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.touch()
+
+    with patch.dict(os.environ), scratch.created(tmp_path) as place:
+        assert place.repository == tmp_path / "wordstats"
+
+    assert [name for name in earlier if (tmp_path / name).exists()] == [".tessera-swarm-demo"]
 
 
 def test_a_directory_with_other_content_is_refused(tmp_path: Path) -> None:
@@ -239,11 +220,22 @@ class Terminal:
         self.expect(prompt)
         os.write(self._fd, f"{line}\n".encode())
 
+    @property
+    def text(self) -> str:
+        """The output so far, without colors."""
+        return click.unstyle(self.output.decode().replace("\r\n", "\n"))
+
+    def close(self) -> None:
+        """Close the terminal, as its window does."""
+        with open(os.devnull) as nothing:
+            os.dup2(nothing.fileno(), self._fd)
+        self.process.send_signal(signal.SIGHUP)
+
 
 @contextmanager
-def in_terminal(directory: Path, home: Path) -> Iterator[Terminal]:
+def in_terminal(directory: Path, home: Path, *options: str) -> Iterator[Terminal]:
     ours, theirs = pty.openpty()
-    command = [*DEMO, directory]
+    command = [*DEMO, *options, directory]
     with subprocess.Popen(
         command, env=environment(home), stdin=theirs, stdout=theirs, stderr=theirs
     ) as process:
@@ -256,68 +248,57 @@ def in_terminal(directory: Path, home: Path) -> Iterator[Terminal]:
 
 
 @pytest.mark.slow
-def test_a_user_answers_in_the_terminal_and_elsewhere(tmp_path: Path, home: Path) -> None:
-    """The answer decides the code, and a verdict from another interface ends the prompt."""
+def test_a_user_approves_the_diff_in_the_terminal(tmp_path: Path, home: Path) -> None:
+    """The README's excerpt holds there too, and the link leads to a running web UI."""
+    with in_terminal(tmp_path / "demo", home) as terminal:
+        terminal.expect("+ def top_words(")
+        terminal.answer(PROMPT, "perhaps")
+        terminal.answer(PROMPT, "Y")
+        terminal.expect("Press Enter")
+        (link,) = re.findall(r"http://127.0.0.1:\d+/sign-in\S+", terminal.text)
+        assert httpx.get(link, trust_env=False).status_code == 200
+        terminal.answer("to stop it.", "")
+        terminal.expect("tessera team\r\n")
+        assert terminal.process.wait(TIMEOUT_SECONDS) == 0
+    assert "The lead was woken 2 times" in terminal.text
+    assert_is_as_in_the_readme(terminal.text, tmp_path / "demo")
+    assert processes_in(tmp_path) == []
+
+
+@pytest.mark.slow
+def test_a_user_requests_changes_elsewhere_and_then_rejects(tmp_path: Path, home: Path) -> None:
+    """A verdict from another interface ends the prompt. The other changes land, and the exit code is 1."""
     repository = tmp_path / "with space" / "wordstats"
+    path = repository / ".git/tessera/tessera.db"
     with in_terminal(repository.parent, home) as terminal:
-        terminal.expect("/sign-in?next=/admin/swarm#")
-        terminal.expect(f"top --store '{repository}/tessera.db'")
-        terminal.answer("same word? [yes/no]", "perhaps")
-        terminal.answer("same word? [yes/no]", "n")
-        terminal.expect("Merge this change?")
-        with tessera.open(str(repository / "tessera.db")) as store:
+        terminal.expect(PROMPT)
+        with tessera.open(path) as store:
             (entry,) = lookup.waiting(store).reviews
-            lookup.of_task(store, entry.task_id).decide(store, Verdict(REQUEST_CHANGES, "Keep it.", ()))
+            lookup.of_task(store, entry.task_id).decide(store, Verdict(REQUEST_CHANGES, "Shorter.", ()))
         terminal.expect("(answered elsewhere)")
-        terminal.expect("A script cannot act on your comments")
-        terminal.answer("Merge this change?", "Y")
+        terminal.answer(PROMPT, "no")
+        terminal.expect('- "Estimate reading time" is commit')
+        terminal.expect('- "List top words" has not landed')
         terminal.answer("Press Enter", "")
-        terminal.expect("Every task has landed")
-        assert terminal.process.wait(TIMEOUT_SECONDS) == 0
-    assert "lower()" not in (repository / "wordstats/common.py").read_text()
-
-
-@pytest.mark.slow
-def test_the_demo_is_short_in_a_terminal_too(tmp_path: Path, home: Path) -> None:
-    with in_terminal(tmp_path / "demo", home) as terminal:
-        terminal.answer("same word? [yes/no]", "yes")
-        terminal.answer("Merge this change?", "yes")
-        terminal.answer("Press Enter", "")
-        terminal.expect("ask one to delegate")
-        assert terminal.process.wait(TIMEOUT_SECONDS) == 0
-    output = terminal.output.decode().replace("\r\n", "\n")
-    assert TEAM_STORY in without_hashes(output)
-    assert_is_short(output, tmp_path / "demo")
-
-
-@pytest.mark.slow
-def test_a_rejected_change_does_not_land(tmp_path: Path, home: Path) -> None:
-    """The other tasks land, and the exit code is 1."""
-    with in_terminal(tmp_path / "demo", home) as terminal:
-        terminal.answer("same word? [yes/no]", "yes")
-        terminal.answer("Merge this change?", "no")
-        terminal.answer("Press Enter", "")
-        terminal.expect("5 landed")
-        terminal.expect("Not every task has landed")
+        terminal.expect(f"--store '{path}'")
         assert terminal.process.wait(TIMEOUT_SECONDS) == 1
-    assert "def wc(" in (tmp_path / "demo/wordstats/wordstats/text.py").read_text()
+    assert not (repository / "wordstats/top.py").exists()
 
 
 @pytest.mark.slow
 def test_an_interrupted_demo_leaves_no_processes_and_runs_again(tmp_path: Path, home: Path) -> None:
-    """A running demo is not replaced. The last run has no sandbox, because none works there."""
+    """A running demo is not replaced. With --auto, the last run asks nothing."""
     directory = tmp_path / "demo"
-    for number in (signal.SIGINT, signal.SIGKILL):
+    for number in (signal.SIGINT, signal.SIGHUP, signal.SIGKILL):
         with in_terminal(directory, home) as terminal:
-            terminal.expect("same word?")
+            terminal.expect("gets a new agent")
             assert processes_in(directory)
             assert "a demo is running" in CliRunner().invoke(main, ["demo", str(directory)]).stderr
-            terminal.process.send_signal(number)
+            terminal.close() if number == signal.SIGHUP else terminal.process.send_signal(number)
             assert terminal.process.wait(TIMEOUT_SECONDS) != 0
         until(lambda: not processes_in(directory))
 
-    code = "import tessera.swarm.sandbox.sandbox as s, tessera.cli.main as m\n"
-    code += "s._candidates = lambda _: (); m.main()"
-    command = [sys.executable, "-c", code, "demo", directory]
-    output = subprocess.check_output(command, env=environment(home), text=True, timeout=TIMEOUT_SECONDS)
-    assert "no sandbox is enforced" in output
+    with in_terminal(directory, home, "--auto") as terminal:
+        terminal.expect("was woken once")
+        terminal.expect("tessera team\r\n")
+        assert terminal.process.wait(TIMEOUT_SECONDS) == 0

@@ -18,6 +18,7 @@ pytestmark = pytest.mark.usefixtures("new_interpreters")
 
 # Internal modules whose mechanisms were replaced.
 REMOVED = {
+    "tessera.cli.workers.demo_events",
     "tessera.durable.inputs.dataflow",
     "tessera.features.data.recall.index_words",
     "tessera.plans.formats.markdown.background",
@@ -28,6 +29,9 @@ REMOVED = {
     "tessera.service.response_writers",
     "tessera.swarm.demo.queue_agent",
     "tessera.swarm.demo.queue_scene",
+    "tessera.swarm.demo.team_agent",
+    "tessera.swarm.demo.team_scene",
+    "tessera.swarm.demo.team_session",
     "tessera.swarm.forges.cache",
     "tessera.swarm.gates.additions.calls",
     "tessera.swarm.gates.weakened_tests",

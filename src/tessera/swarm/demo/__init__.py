@@ -1,1 +1,1 @@
-"""`tessera demo`: a queue and a swarm on a scratch repository, with scripted agents in place of models."""
+"""`tessera demo`: a lead and its team on a scratch repository, with scripts in place of the models."""

@@ -1,160 +1,112 @@
-"""The demo's scripted agent and reviewer. They follow `script.toml`, and call no model.
+"""The demo's scripted coder and reviewer. They follow `script.toml`, and call no model.
 
-`agent.py work SECONDS` serves the Agent Client Protocol (ACP). `agent.py review SECONDS` reads a review
-prompt on stdin and prints a verdict. `SECONDS` is the pause after each step.
+`agent.py CUES` serves the Agent Client Protocol (ACP). After its edits, a coder describes itself in the file
+`CUES/TITLE.json`, and waits until `CUES/TITLE.go` exists. The order of events therefore does not depend on
+the machine's speed.
 
 It runs under `python -I -S`, so it may import only the standard library.
 """
 
 from __future__ import annotations
 
-import itertools
 import json
+import os
 import re
+import select
 import subprocess
 import sys
-import threading
 import tomllib
 from pathlib import Path
-from string import Template
 from typing import Any, Final
 
 SCRIPT: Final = tomllib.loads(Path(__file__).with_name("script.toml").read_text(encoding="utf-8"))
 CHECK: Final = "scripts/check"
 LABEL: Final = "[scripted, no model]"
+POLL_SECONDS: Final = 0.1
 _MARKERS: Final = re.compile(r"^(<{7} .*|={7}|>{7} .*)\n", re.MULTILINE)
-_ids = itertools.count(1)
+_NO_TOKENS: Final = {"totalTokens": 0, "inputTokens": 0, "outputTokens": 0}
 
 
-class Agent:
-    """A fake coding agent for the demo, which makes the edits listed in `script.toml`.
-
-    Each instance serves one Agent Client Protocol session, and keeps no state between prompts.
-    """
-
-    def __init__(self, tools: list[str], pause_seconds: float) -> None:
-        """Create a session. `tools` is the command line of the MCP server with the task's tools."""
-        self._tools = tools
-        self._pause_seconds = pause_seconds
-
-    def work(self, prompt: str) -> None:
-        """Make the edits that the demo's `script.toml` lists for the task described in `prompt`."""
-        task = next((task for task in SCRIPT["tasks"] if f"# Your task: {task['title']}\n" in prompt), None)
-        if task is None:
-            self._say("This task is not in the script.\nFAILED: a scripted agent cannot do new tasks")
-            return
-        answer = re.search(r"^  Answer: (\w+)$", prompt, re.MULTILINE)
-        if "question" in task and answer is None:
-            self._ask(task["question"], list(task["answers"]))
-            return
-        values = task.get("answers", {}).get(answer and answer[1], {})
-        if conflicts := _run("git", "diff", "--name-only", "--diff-filter=U").stdout.split():
-            self._say(f"Another task has changed {', '.join(conflicts)} too. I will keep both changes.")
-            files = {name: _MARKERS.sub("", _read(name)) for name in conflicts}
-            summary = f"Resolve the conflict in {', '.join(conflicts)} by keeping both changes."
-        else:
-            if "Your work needs changes" in prompt:
-                task = task.get("revision", {})
-                if all(
-                    Path(name).exists() for name in task.get("write", {})
-                ):  # these are a person's comments
-                    task = {"summary": "A script cannot act on your comments, so nothing has changed."}
-            self._say(f"The answer is {answer[1]}." if answer else "I will edit the files and run the tests.")
-            files = {name: Template(text).substitute(values) for name, text in task.get("write", {}).items()}
-            for name, text in task.get("append", {}).items():
-                files[name] = _read(name).removesuffix(text) + text
-            summary = Template(task["summary"]).substitute(values)
-        outcome = "done" if self._change(files) else "gave_up"
-        self._call(
-            "report",
-            outcome=outcome,
-            message=f"{LABEL} {summary if outcome == 'done' else 'The tests fail.'}",
-        )
-        self._say(summary)
-
-    def _change(self, files: dict[str, str]) -> bool:
-        """Write files and run the tests. Return True if they pass."""
-        for done, (name, text) in enumerate(files.items(), start=1):
-            diff = {
-                "type": "diff",
-                "path": str(Path(name).absolute()),
-                "oldText": _read(name),
-                "newText": text,
-            }
-            Path(name).write_text(text, encoding="utf-8")
-            self._report_progress(done, len(files) + 1)
-            self._report_call(f"Edit {name}", "edit", content=[diff])
-        tests = _run(CHECK)
-        output = [{"type": "content", "content": {"type": "text", "text": tests.stdout}}]
-        result = {"rawInput": {"command": CHECK}, "rawOutput": {"exit_code": tests.returncode}}
-        self._report_call("Run the tests", "execute", content=output, **result)
-        return tests.returncode == 0
-
-    def _ask(self, question: str, answers: list[str]) -> None:
-        """Ask a person a multiple-choice question. The task then waits for the answer."""
-        self._say("The task leaves a choice open. I will check the README first.")
-        self._report_call("Read README.md", "read", locations=[{"path": str(Path("README.md").absolute())}])
-        self._say("The README does not decide it, so I will ask.")
-        self._call("park", reason=question, input_schema={"enum": answers})
-
-    def _call(self, tool: str, **arguments: Any) -> None:
-        call = {"name": tool, "arguments": arguments}
-        request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call}
-        response = _run(*self._tools, stdin=f"{json.dumps(request)}\n").stdout
-        if json.loads(response).get("result", {"isError": True}).get("isError"):
-            self._say(f"{response}FAILED: could not call `{tool}`")
-
-    def _say(self, text: str) -> None:
-        content = {"type": "text", "text": f"{LABEL} {text}"}
-        _update("agent_message_chunk", content=content, messageId=f"message-{next(_ids)}")
-        _pause(self._pause_seconds)
-
-    def _report_call(self, title: str, kind: str, **fields: Any) -> None:
-        _update(
-            "tool_call", toolCallId=f"call-{next(_ids)}", title=title, kind=kind, status="completed", **fields
-        )
-        _pause(self._pause_seconds)
-
-    def _report_progress(self, done: int, steps: int) -> None:
-        statuses = ["completed"] * done + ["pending"] * (steps - done)
-        _update(
-            "plan", entries=[{"content": "Step", "priority": "medium", "status": one} for one in statuses]
-        )
-
-
-def serve(pause_seconds: float) -> None:
-    """Serve Agent Client Protocol requests on stdin and stdout until the client disconnects."""
-    agent = Agent([], pause_seconds)
+def serve(cues: Path) -> None:
+    """Serve requests on stdin and stdout until the client disconnects."""
     for line in sys.stdin:
         match json.loads(line):
             case {"id": number, "method": "initialize"}:
                 _send(id=number, result={"protocolVersion": 1})
-            case {"id": number, "method": "session/new", "params": {"mcpServers": [server]}}:
-                agent = Agent([server["command"], *server["args"]], pause_seconds)
+            case {"id": number, "method": "session/new"}:
                 _send(id=number, result={"sessionId": "scripted"})
             case {"id": number, "method": "session/prompt", "params": {"prompt": [{"text": prompt}]}}:
                 _update("usage_update", used=0, size=0, cost={"amount": 0, "currency": "USD"})
-                agent.work(prompt)
-                _send(id=number, result={"stopReason": "end_turn"})
+                message = _review(prompt) if prompt.startswith("# Review: ") else _work(prompt, cues)
+                _update("agent_message_chunk", content={"type": "text", "text": message})
+                reason = "end_turn" if message else "cancelled"
+                _send(id=number, result={"stopReason": reason, "usage": _NO_TOKENS})
             case {"id": number}:
                 _send(id=number, error={"code": -32601, "message": "Method not found"})
 
 
-def review(pause_seconds: float) -> None:
-    """Read a review prompt from stdin and print a verdict as JSON.
+def _work(prompt: str, cues: Path) -> str:
+    """Do the task in `prompt`. Return the final message, or "" if the client interrupts."""
+    task = next((task for task in SCRIPT["tasks"] if f"# Your task: {task['title']}\n" in prompt), None)
+    if task is None:
+        return "FAILED: a scripted agent cannot do new tasks"
+    step = _step(task, prompt)
+    for name, text in step.get("write", {}).items():
+        _edit(name, text)
+    for name, text in step.get("append", {}).items():
+        _edit(name, _read(name).removesuffix(text) + text)
 
-    Request changes if the prompt matches an `objection` in `script.toml`. Otherwise approve.
-    """
-    prompt = sys.stdin.read()
+    draft = cues / str(os.getpid())
+    draft.write_text(json.dumps({"pid": os.getpid(), "taken_over": step.get("taken_over")}), encoding="utf-8")
+    draft.replace(cues / f"{task['title']}.json")
+    while not (cues / f"{task['title']}.go").exists():
+        if select.select([sys.stdin], [], [], POLL_SECONDS)[0]:
+            return ""
+
+    tests = _run(CHECK)
+    output = {"type": "content", "content": {"type": "text", "text": tests.stdout}}
+    _report_call("Run the tests", "execute", output, rawInput={"command": CHECK})
+    return "FAILED: the tests fail" if tests.returncode else f"{LABEL} {step['summary']}\nDONE"
+
+
+def _step(task: dict[str, Any], prompt: str) -> Any:
+    """Return the edits and the summary for this round of a task."""
+    if conflicts := _run("git", "diff", "--name-only", "--diff-filter=U").stdout.split():
+        files = {name: _MARKERS.sub("", _read(name)) for name in conflicts}
+        return {"write": files, "summary": f"Keep both changes to {', '.join(conflicts)}."}
+    if earlier := re.search(r"An earlier attempt failed. Its work is on the branch (\S+)\.", prompt):
+        _run("git", "checkout", earlier[1], "--", ".")
+        names = _run("git", "diff", "--name-only", "HEAD").stdout.split()
+        return {"taken_over": names, "summary": task["summary"]}
+    if "Your work needs changes" not in prompt:
+        return task
+    if "objection" in task and task["objection"]["comment"] in prompt:
+        return task["revision"]
+    return {"summary": "A script cannot act on your comments, so nothing has changed."}
+
+
+def _review(prompt: str) -> str:
+    """Return a verdict, which requests changes if the files match an `objection` of the script."""
     objections = [task["objection"] for task in SCRIPT["tasks"] if "objection" in task]
-    comment = next((objection["comment"] for objection in objections if objection["to"] in prompt), None)
+    comment = next((each["comment"] for each in objections if each["to"] in _read(each["file"])), None)
     verdict = {
         "review": re.findall(r'"review": "(rv_\w+)"', prompt)[-1],
         "decision": "request-changes" if comment else "approve",
         "comment": f"{LABEL} {comment or 'The script approves this change.'}",
     }
-    _pause(pause_seconds)
-    sys.stdout.write(f"{json.dumps(verdict)}\n")
+    return json.dumps(verdict)
+
+
+def _edit(name: str, text: str) -> None:
+    diff = {"type": "diff", "path": str(Path(name).absolute()), "oldText": _read(name), "newText": text}
+    Path(name).write_text(text, encoding="utf-8")
+    _report_call(f"Edit {name}", "edit", diff)
+
+
+def _report_call(title: str, kind: str, content: dict[str, Any], **fields: Any) -> None:
+    _update(
+        "tool_call", toolCallId=title, title=title, kind=kind, status="completed", content=[content], **fields
+    )
 
 
 def _send(**message: Any) -> None:
@@ -167,9 +119,9 @@ def _update(update: str, **fields: Any) -> None:
     _send(method="session/update", params=params)
 
 
-def _run(*command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(  # noqa: S603 - git, the project's tests and the task's tools
-        command, input=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
+def _run(*command: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(  # noqa: S603 - git and the project's tests
+        command, input="", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
     )
 
 
@@ -177,9 +129,5 @@ def _read(name: str) -> str:
     return Path(name).read_text(encoding="utf-8") if Path(name).exists() else ""
 
 
-def _pause(seconds: float) -> None:
-    threading.Event().wait(seconds)
-
-
 if __name__ == "__main__":
-    {"work": serve, "review": review}[sys.argv[1]](float(sys.argv[2]))
+    serve(Path(sys.argv[1]))

@@ -13,14 +13,14 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from tessera.agent_programs import marker_in
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.file_lock import locked
 from tessera.swarm import config
 from tessera.swarm.demo import agent
-from tessera.swarm.git.state_directory import remove_tree
-from tessera.swarm.init import sandbox
+from tessera.swarm.git.state_directory import KEEPS_WORKTREES, remove_tree, state_home
+from tessera.swarm.runners.launching.programs import TESSERA
 
-PLAN: Final = "PLAN.md"
 _MARKER: Final = ".tessera-swarm-demo"
 _GIT_SETTINGS: Final = {
     "user.name": "Scripted demo",
@@ -28,42 +28,43 @@ _GIT_SETTINGS: Final = {
     "core.excludesFile": os.devnull,  # git reads the user's files for these two even without a setting
     "core.attributesFile": os.devnull,
 }
-_SWARM: Final = """\
-port = 0  # the web UI takes any free port
-
+_SWARM: Final = f"""\
 [[agents]]
-program = "scripts/scripted-agent"  # in a real project: "claude", "codex" or "opencode"
+name = "coder"
+program = "scripted-coder"  # in a real project: "claude", "codex" or "opencode"
 count = 3
 
-[review]
-command = "scripts/scripted-reviewer"
-rounds = 1  # then a person decides
+[[agents]]
+name = "reviewer"
+program = "scripted-reviewer"
 
 [landing]
-check = "{check}"
+check = "{agent.CHECK}"
 strategy = "squash"
-tick = true
+gates = true
 
 [sandbox]
-enabled = {has_sandbox}
+enabled = false  # scripts need none; in a real project, `tessera team` turns it on
 """
 
 
 class Scratch:
-    """The demo's directory, with its repository, its state directory and its logs."""
+    """The demo's directory, with its repository, its state directory and its log."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.repository = directory / "wordstats"
-        self.store = self.repository / "tessera.db"
+        self.store = self.repository / ".git" / "tessera" / "tessera.db"
+        self.supervisor_log = self.store.with_name("team.log")
         self.state = directory / "state"
-        self.log = directory / "up.log"
-        self.team_log = directory / "team.log"
+        self.programs = self.state / "bin"
+        self.cues = self.state / "cues"
+        self.log = directory / "team.log"  # of the lead and the services
 
     def run(self, *command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
-        """Run a command in the repository, and capture its output."""
-        result = subprocess.run(  # noqa: S603 - git and the project's tests
-            command, cwd=self.repository, capture_output=True, text=True, check=False
+        """Run a command in the repository, and capture its output. Ctrl-C does not reach it."""
+        result = subprocess.run(  # noqa: S603 - git, Tessera and the project's tests
+            command, cwd=self.repository, capture_output=True, text=True, check=False, start_new_session=True
         )
         if check and result.returncode:
             raise InvalidRequest(
@@ -73,12 +74,12 @@ class Scratch:
 
 
 @contextmanager
-def created(directory: Path | None, pause_seconds: float) -> Iterator[Scratch]:
+def created(directory: Path | None) -> Iterator[Scratch]:
     """Context manager that creates the demo in `directory` (default: a temporary directory).
 
-    It also changes `os.environ`, so that the demo ignores the user's Tessera and git settings. Raise
-    `InvalidRequest` if a demo is running in the directory, or if the directory is neither empty nor left from
-    an earlier demo.
+    It changes `os.environ`, so that the demo ignores the user's settings, and stops the demo's agents at the
+    end. Raise `InvalidRequest` if a demo is running in the directory, or if the directory is neither empty
+    nor left from an earlier demo.
     """
     if shutil.which("git") is None:
         raise InvalidRequest("the demo needs git, which is not in the PATH: install it and try again")
@@ -89,42 +90,68 @@ def created(directory: Path | None, pause_seconds: float) -> Iterator[Scratch]:
         raise InvalidRequest(
             f"{scratch.directory} is not empty and is not an earlier demo's directory: use an empty one"
         )
-    with locked(marker, busy=InvalidRequest(f"a demo is running in {scratch.directory}: stop it first")):
+    busy = InvalidRequest(f"a demo is running in {scratch.directory}: stop it first")
+    with locked(marker, busy=busy) as lock:
         remove_tree(scratch.repository)
         remove_tree(scratch.state)
+        (scratch.directory / "up.log").unlink(missing_ok=True)  # of version 0.7
+        scratch.cues.mkdir(parents=True)
         _isolate_environment(scratch)
-        _create_repository(scratch, pause_seconds)
-        yield scratch
+        state_home().mkdir(mode=0o700)
+        (state_home() / KEEPS_WORKTREES).touch()  # even if the directory is hidden
+        _create_repository(scratch)
+        with _stopping_agents(scratch, lock):
+            yield scratch
 
 
-def _isolate_environment(scratch: Scratch) -> None:
-    """Change `os.environ` so that the demo ignores the user's store, keys, state and git settings."""
-    for name in [name for name in os.environ if name.startswith(("TESSERA_", "GIT_"))]:
-        del os.environ[name]
-    os.environ.update(
-        XDG_STATE_HOME=str(scratch.state), GIT_CONFIG_GLOBAL=os.devnull, GIT_CONFIG_NOSYSTEM="1"
+def _stopping_agents(scratch: Scratch, lock: int) -> subprocess.Popen[bytes]:
+    """Start a process that runs `tessera down` once its input closes, which it does even on SIGKILL.
+
+    The supervisor would otherwise outlive the demo, as it outlives a lead.
+    """
+    return subprocess.Popen(  # noqa: S603 - the script is a constant
+        ["/bin/sh", "-c", 'read -r line; exec "$@" >/dev/null 2>&1', "sh", *TESSERA, "down"],
+        cwd=scratch.repository,
+        stdin=subprocess.PIPE,
+        pass_fds=[lock],
+        start_new_session=True,
     )
 
 
-def _create_repository(scratch: Scratch, pause_seconds: float) -> None:
-    python = shlex.quote(os.path.realpath(sys.executable))
-    program = f"{python} -I -S {shlex.quote(os.path.realpath(agent.__file__))}"
+def _isolate_environment(scratch: Scratch) -> None:
+    """Change `os.environ` so that the demo ignores the user's store, keys, agents and git settings."""
+    for name in [name for name in os.environ if name.startswith(("TESSERA_", "GIT_"))]:
+        del os.environ[name]
+    while marker := marker_in(os.environ):  # an agent may run the demo, whose set-up allows only scripts
+        del os.environ[marker]
+    homes = ("XDG_STATE_HOME", "XDG_CONFIG_HOME", "CLAUDE_CONFIG_DIR", "CODEX_HOME", "TESSERA_WAKE_GITA_DIR")
+    os.environ.update(
+        dict.fromkeys(homes, str(scratch.state)),
+        PATH=os.pathsep.join([str(scratch.programs), *os.get_exec_path()]),
+        TESSERA_WAKE_HOME=str(scratch.state / "run"),
+        TESSERA_WAKE_FIND="own",  # only the agents in these directories, so none of the user's
+        GIT_CONFIG_GLOBAL=os.devnull,
+        GIT_CONFIG_NOSYSTEM="1",
+    )
+
+
+def _create_repository(scratch: Scratch) -> None:
+    python = os.path.realpath(sys.executable)
+    program = shlex.join([python, "-I", "-S", os.path.realpath(agent.__file__), str(scratch.cues)])
     scripts = {
-        agent.CHECK: f"{python} -E -S -m unittest",
-        "scripts/scripted-agent": f"{program} work {pause_seconds}",
-        "scripts/scripted-reviewer": f"{program} review {pause_seconds}",
+        scratch.repository / agent.CHECK: f"{shlex.quote(python)} -E -S -m unittest",
+        scratch.programs / "scripted-coder": program,
+        scratch.programs / "scripted-reviewer": program,
+        scratch.programs / "claude": "false",  # `tessera team` requires a program that can lead
     }
-    has_sandbox = sandbox.plan(None, ()).backend is not None
     files = {
-        **agent.SCRIPT["project"],
-        **{name: f"#!/bin/sh\nexec {command}\n" for name, command in scripts.items()},
-        PLAN: "".join(f"- [ ] {task['title']} {task['settings']}\n" for task in agent.SCRIPT["tasks"]),
-        config.FILE: _SWARM.format(check=agent.CHECK, has_sandbox=str(has_sandbox).lower()),
+        **{scratch.repository / name: text for name, text in agent.SCRIPT["project"].items()},
+        **{path: f"#!/bin/sh\nexec {command}\n" for path, command in scripts.items()},
+        scratch.repository / config.FILE: _SWARM,
     }
-    for name, text in files.items():
-        path = scratch.repository / name
+    for path, text in files.items():
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.touch(0o777 if name in scripts else 0o666)
+        path.touch(0o777 if path in scripts else 0o666)
         path.write_text(text, encoding="utf-8")
     if not os.access(scratch.repository / agent.CHECK, os.X_OK):
         raise InvalidRequest(f"programs cannot run in {scratch.directory} (noexec): name another directory")

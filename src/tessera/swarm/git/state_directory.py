@@ -22,6 +22,7 @@ from tessera.swarm.git.checkout import Checkout
 
 SANDBOX_FILE: Final = "sandbox.json"  # in the state directory; exists while the sandbox is on
 _POINTER: Final = "tessera/state"  # in the checkout's git directory
+KEEPS_WORKTREES: Final = "keep-worktrees"  # a file in a state directory that must be self-contained
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
 
@@ -55,7 +56,8 @@ def worktrees_home() -> Path:
             found.st_uid == os.geteuid() and stat.S_ISDIR(found.st_mode) and not found.st_mode & stat.S_IWOTH
         )
         is_project = (parent / ".git").exists() and parent != Path.home().resolve()
-        if parent != state and is_own and (not is_new or (os.access(parent, os.W_OK) and not is_project)):
+        may_leave = parent != state and not (state / KEEPS_WORKTREES).exists()
+        if may_leave and is_own and (not is_new or (os.access(parent, os.W_OK) and not is_project)):
             return home
     return state / REPOSITORIES
 
