@@ -12,7 +12,6 @@ import subprocess
 import tempfile
 import tomllib
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -22,12 +21,11 @@ from release.build import ROOT, UV, git
 from release.pythons import NEWEST, OLDEST, TUTORIAL, find_python
 from tessera.core.names import VERSION
 from tests.system.agents import homes, test_tutorial
-from tests.system.agents.model import Model
 from tests.system.pages.terminal import assert_as_shown, paste
 
 PROJECT = tomllib.loads(git("show", "HEAD:pyproject.toml"))["project"]
 SOURCES = {"wheel": str(WHEEL), "git": f"git+{ROOT.as_uri()}@{git('rev-parse', 'HEAD')}"}
-PAGES = ("README.md", *(f"docs/tutorials/{name}.md" for name in ("install", "tasks", "swarm")))
+PAGES = ("README.md", "docs/tutorials/install.md", "docs/tutorials/tasks.md", "docs/guides/plans.md")
 
 
 @pytest.fixture(params=sorted({OLDEST, TUTORIAL, NEWEST}))
@@ -75,8 +73,7 @@ def test_the_first_pages_and_the_demo_work(installer: str, source: str, python: 
 def test_the_quick_start_wakes_a_real_agent(source: str, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     scripts, _ = install("uv", SOURCES[source], find_python(TUTORIAL), home)
     monkeypatch.setattr(homes, "TESSERA", scripts)
-    with closing(Model()) as model:
-        test_tutorial.test_the_readme_quick_start(model)
+    test_tutorial.test_the_readme_quick_start()
 
 
 def test_uvx_runs_the_wheel(python: str, home: Path) -> None:

@@ -43,7 +43,7 @@ def swarm_toml() -> str:
     lines = [
         "# swarm.toml",
         NOTE,
-        "Every setting of the file that configures [agents on a repository](../tutorials/swarm.md).",
+        "Every setting of the file that configures [agents on a repository](../guides/swarm-settings.md).",
         "`tessera init` creates the file, and changes take effect at the next `tessera up`. An unknown",
         "setting is an error. Only `[[agents]]` is required.",
         "",
@@ -76,10 +76,10 @@ def environment_variables() -> str:
             _plain(environment.FOR_WORKTREES | cache),
         ),
         "Messages": (
-            "[`tessera message`](../guides/message-ledger.md) reads these.",
+            "[`tessera message`](mail.md) reads these.",
             _plain(environment.MESSAGES),
         ),
-        "Wakes": ("These configure the [wake service](../guides/wake.md).", _plain(environment.WAKE)),
+        "Wakes": ("These configure the [wake service](wakes.md).", _plain(environment.WAKE)),
         "Lite claims": (
             "These configure the log that orders [lite claims](lite-claims.md).",
             table(headers, _variable_rows(LogSettings)),

@@ -104,7 +104,7 @@ def _publication_states() -> str:
             "The on-disk states of a message that is being sent, and the crash point that tests use after",
             "each step. After a crash, the next sender repeats all steps and skips those that are done. A",
             "message is not delivered again once it is `recorded`, and is cleaned up only once it is",
-            "`committed`. See [message files](wakes.md#message-files).",
+            "`committed`. See [message files](mail.md#message-files).",
             "",
             "```mermaid",
             "stateDiagram-v2",

@@ -104,7 +104,7 @@ def _operation(row: Row) -> list[str]:
         lines += [f"**HTTP:** `{row.method} {row.path}`", ""]
     if row.tool is not None:
         wide = " in the `all` tool set" if row.tool == "wide" else ""
-        lines += [f"Available as an [MCP tool](../guides/mcp.md){wide}.", ""]
+        lines += [f"Available as an [MCP tool](mcp.md){wide}.", ""]
     if fields:
         lines += [_fields(row, row.request, fields, descriptions), ""]
     for field in fields:

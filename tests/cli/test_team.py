@@ -74,11 +74,11 @@ def test_it_asks_once_in_about_ten_lines_and_changes_nothing_before(run, home):
     assert "--yes" in run("team", code=1).stderr
 
 
-def test_the_guide_shows_what_it_prints(run, home):
+def test_the_tutorial_shows_what_it_prints(run, home):
     for name in ("codex", "codex-acp"):
         (home / "bin" / name).touch(0o755)
     (home / "bin" / "opencode").unlink()
-    (example,) = transcripts_in((Path(__file__).parents[2] / "docs/guides/started-agents.md").read_text())
+    example, _ = transcripts_in((Path(__file__).parents[2] / "docs/tutorials/team.md").read_text())
 
     assert matches(example.output, run("team", input="y\n").stdout.replace(str(home), "/home/you"))
 

@@ -65,7 +65,7 @@ def test_every_reason_has_a_sentence() -> None:
 
 def test_guide_lists_only_real_reasons() -> None:
     """Every reason in the guide's troubleshooting table is in `SENTENCES`."""
-    guide = (ROOT / "docs" / "guides" / "wake.md").read_text()
+    guide = (ROOT / "docs" / "reference" / "wakes.md").read_text()
     table = guide.split("| Reason | What to do |", 1)[1].split("\n\n", 1)[0]
     named = {word for row in table.splitlines() for word in re.findall(r"`([^`]+)`", row.split(" | ")[0])}
 

@@ -14,7 +14,7 @@ from tests.system.agents.terminals import Terminal
 from tests.system.agents.waiting import until
 
 WINDOW_SECONDS = 20  # for which a lease lasts without a heartbeat
-# The user's permissions for mail, as in docs/reference/wakes.md.
+# The user's permissions for mail, as in docs/reference/mail.md.
 CODEX_RULE = 'prefix_rule(pattern=["tessera", "message"], decision="allow")\n'
 CLAUDE_RULES = ["mcp__tessera", "Bash(tessera message:*)", "Bash(python long_test.py)"]
 # Codex takes a task only while Claude Code is busy with this, which then waits for Codex.

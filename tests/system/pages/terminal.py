@@ -12,6 +12,7 @@ import termios
 from contextlib import suppress
 from pathlib import Path
 
+from tessera.agent_programs import PROGRAMS
 from tests.system.pages.comparison import matches
 from tests.system.pages.examples import SEPARATOR, examples_in, script_of
 
@@ -65,6 +66,9 @@ def paste(script, home, path=PATH):
     """Run a script in `home/project`, with the offline model, and return its output."""
     (home / "project").mkdir(exist_ok=True)
     env = {name: value for name, value in os.environ.items() if not name.startswith(("TESSERA_", "XDG_"))}
+    for program in PROGRAMS.values():  # the reader is a person, even if an agent runs these tests
+        for name in program.marker_variables:
+            env.pop(name, None)
     env |= {"HOME": str(home), "PATH": path, "CHECKOUT": str(ROOT)}
     command = [sys.executable, OFFLINE_MODEL, "bash", "-c", f". '{SETUPS}/common.sh'\n{script}"]
     return run_in_terminal(command, home / "project", env)
@@ -106,8 +110,8 @@ def _read_until_exit(screen, process):
 
 
 def _displayed(output):
-    """Remove colours, and progress lines that were overwritten."""
-    output = ERASED_LINE.sub("", output)
+    """Remove colours, byte order marks, and progress lines that were overwritten."""
+    output = ERASED_LINE.sub("", output).replace("\ufeff", "")
     lines = ESCAPE_SEQUENCE.sub("", output).split("\r\n")
     return "\n".join(line.rpartition("\r")[2].rstrip() for line in lines)
 

@@ -32,6 +32,9 @@ END
     done
 }
 
+# The tutorial's set-up, after `scripted_agent`.
+team() { tessera team claude --yes > /dev/null 2>&1; }
+
 # file_from PAGE NAME: saves a file that another page shows.
 file_from() {
     sed -n "/^# $2\$/,/^\`\`\`\$/p" "$CHECKOUT/docs/$1" | sed '$d' > "$2"

@@ -1,2 +1,3 @@
-repository
-tessera mcp install claude --queue jobs --yes
+. "$CHECKOUT/tests/system/pages/setups/shop.sh"
+scripted_agent ""
+team

@@ -1,7 +1,7 @@
 . "$CHECKOUT/tests/system/pages/setups/shop.sh"
 scripted_agent "sh perl -pi -e s/19/21/ tax.py test_tax.py
 say The rate is now 21%."
-tessera init --agent claude --count 1 > /dev/null 2>&1
+team
 
 # Before the review, the reader requires one, adds an item, and starts the swarm in another terminal.
 tessera() {

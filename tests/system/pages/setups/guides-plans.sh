@@ -1,3 +1,3 @@
 . "$CHECKOUT/tests/system/pages/setups/shop.sh"
-scripted_agent ""
-tessera init --agent claude > /dev/null 2>&1
+scripted_agent "sh mktemp feature-XXXXXX"
+team
