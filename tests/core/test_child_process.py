@@ -75,6 +75,25 @@ def test_the_group_ends_when_its_owner_is_killed(tmp_path: Path) -> None:
     until(lambda: started(background) is None)
 
 
+def test_a_supervised_program_does_not_outlive_an_owner_that_is_killed_at_its_start(tmp_path: Path) -> None:
+    script = (
+        "import os\n"
+        "from tessera.core.runtime import real_runtime\n"
+        "from tessera.core.system import child_process, supervised_process\n"
+        "def die(watchdog, group):\n"
+        "    print(group, file=open('pid', 'w'), flush=True)\n"
+        "    os.kill(os.getpid(), 9)\n"
+        "child_process._Watchdog.watch = die\n"
+        "argv = ['/bin/sh', '-c', 'touch ran; while test -e pid; do sleep 1; done']\n"
+        "supervised_process.SupervisedProcess('one', argv, os.environ, real_runtime()).start_if_due()"
+    )
+    assert subprocess.run([sys.executable, "-c", script], cwd=tmp_path, check=False).returncode == -9
+    child = read_pid(tmp_path / "pid")
+    until(lambda: started(child) is None or (tmp_path / "ran").exists())
+    (tmp_path / "pid").unlink()
+    assert not (tmp_path / "ran").exists()
+
+
 def test_streams_carry_long_lines_and_a_cancelled_wait_affects_no_other() -> None:
     async def converse(process: ChildProcess) -> None:
         reader, writer = await process.streams(limit=2**20)

@@ -59,7 +59,8 @@ class Popen(_PlainPopen):
             and isinstance(args, list | tuple)
             and args[0] == sys.executable
             and (args[1] in ("-m", "-c") or str(args[1]).endswith(".py"))
-            and options.keys() <= _OPTIONS
+            and options.keys() <= {*_OPTIONS, "pass_fds"}
+            and not options.get("pass_fds")
             and _read_at_startup(self._env) == _STARTUP_ENV
             and _network() == _STARTUP_NETWORK  # a fork is in the network namespace of the server
         )

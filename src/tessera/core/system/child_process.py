@@ -1,6 +1,8 @@
 """Run a child process in its own process group, which never outlives the current process.
 
-A small watchdog process kills the group if the current process dies.
+A small watchdog process kills the group if the current process dies. It learns the group's id just after
+the child has started, so a kill in between misses the child. `SupervisedProcess` closes that gap for programs
+that never end by themselves.
 
 Signals are sent to a process group by its id, which the system can reuse once the group's leader is reaped.
 To avoid signalling an unrelated group, cleanup always happens in this order: wait without reaping, signal the
@@ -42,12 +44,20 @@ class ChildProcess:
         stdin: Stream = subprocess.DEVNULL,
         stdout: Stream = None,
         stderr: Stream = None,
+        pass_fds: Sequence[int] = (),
     ) -> None:
         """Start the process. `env` replaces the environment. Raise `OSError` if the process cannot start."""
         self._watchdog = _Watchdog()
         try:
             self._process = subprocess.Popen(  # noqa: S603 - runs the caller's command by design
-                argv, env=env, cwd=cwd, stdin=stdin, stdout=stdout, stderr=stderr, start_new_session=True
+                argv,
+                env=env,
+                cwd=cwd,
+                stdin=stdin,
+                stdout=stdout,
+                stderr=stderr,
+                pass_fds=pass_fds,
+                start_new_session=True,
             )
         except BaseException:
             self._watchdog.stop()

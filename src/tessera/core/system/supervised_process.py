@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import signal
+import sys
 import tempfile
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -14,6 +16,14 @@ from tessera.core.system.child_process import ChildProcess
 
 FINISH: Final = signal.SIGUSR1  # stop claiming, and exit when the running tasks are done
 BACKOFF_SECONDS_MAX: Final = 60.0  # between two starts of a process that keeps exiting
+# Becomes the program once a byte arrives, or exits if the parent has died before its watchdog knew the child.
+# A shell would be quicker, but drops environment variables whose names are not identifiers.
+_GATE: Final = """
+import os, sys
+if os.read(gate := int(sys.argv[1]), 1):
+    os.close(gate)
+    os.execvp(sys.argv[2], sys.argv[2:])
+"""
 
 
 class SupervisedProcess:
@@ -71,8 +81,11 @@ class SupervisedProcess:
         """
         now_us = self._runtime.elapsed_us()
         if self._process is None and now_us >= self._start_at_us and not self._is_finishing:
-            with _readable(self._stdin) as stdin:
-                self._process = ChildProcess(self._argv, env=self._env, stdin=stdin)
+            reading, writing = os.pipe()
+            argv = (sys.executable, "-P", "-S", "-c", _GATE, str(reading), *self._argv)
+            with open(reading, "rb"), open(writing, "wb") as gate, _readable(self._stdin) as stdin:
+                self._process = ChildProcess(argv, env=self._env, stdin=stdin, pass_fds=[reading])
+                gate.write(b"\n")
             self._started_us = now_us
 
     def has_exited(self, say: Callable[[str], object], final_codes: Container[int] = ()) -> bool:
