@@ -7,7 +7,6 @@ import errno
 import time
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -123,31 +122,28 @@ def test_wal_restarts_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 def test_a_long_reader_is_not_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """While a reader holds an old snapshot, no restart is attempted, so writers are not blocked."""
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.LAG_PAGES_MAX", 50)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.RESTART_PAGES", 100)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.WAL_BYTES_LARGE", 1 << 20)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_BYTES", 1 << 16)
-    monkeypatch.setattr("tessera.storage.sqlite.checkpoints.CHECKPOINT_SECONDS", 0.01)
-    log = tmp_path / "s.db-wal"
-    requeued = list[object]()
-    requeue = LoopEngine._requeue
-
-    def note(engine: LoopEngine, *args: Any) -> None:
-        requeued.append(args)
-        requeue(engine, *args)
+    monkeypatch.setattr(checkpoints, "LAG_PAGES_MAX", 50)
+    monkeypatch.setattr(checkpoints, "RESTART_PAGES", 100)
+    monkeypatch.setattr(checkpoints, "WAL_BYTES_LARGE", 1 << 20)
+    monkeypatch.setattr(checkpoints, "CHECKPOINT_BYTES", 1 << 16)
+    # The test runs the rounds. One that the thread began before the reader lagged could end at any time.
+    monkeypatch.setattr(checkpoints, "CHECKPOINT_SECONDS", 3_600)
+    restart = Mock()
+    monkeypatch.setattr(Checkpointer, "_restart_wal", restart)
+    sizes = (1 << 16, 1 << 20)  # for a restart, and for a truncation
 
     async def scenario(engine: LoopEngine) -> None:
         reader = open_sqlite(tmp_path / "s.db")
         reader.execute("begin").fetchall()
         reader.execute("select count(*) from tasks").fetchall()
-        while log.stat().st_size < 1 << 20:
+        for _ in range(200):
             await engine.submit(enqueue, OWNER, SPEC)
-        for _ in range(200):  # the log may have been large already, so make sure that the reader lags
-            await engine.submit(enqueue, OWNER, SPEC)
-        monkeypatch.setattr(LoopEngine, "_requeue", note)
-        for _ in range(400):
-            await engine.submit(enqueue, OWNER, SPEC)
-        assert requeued == []
+        for size in sizes:
+            engine._checkpointer._checkpoint(size)
+        restart.assert_not_called()
         reader.close()
+        for size in sizes:
+            engine._checkpointer._checkpoint(size)
+        assert restart.call_count == len(sizes)
 
     run_scenario(tmp_path, real_runtime(), scenario)
