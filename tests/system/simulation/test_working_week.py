@@ -4,6 +4,9 @@ import re
 from collections import Counter
 from contextlib import closing
 from random import Random
+from typing import NamedTuple
+
+import pytest
 
 from tessera.cli.mcp.set_up_plans import CRASHES_MAX
 from tessera.core.task_addresses import recipient_of, sender_of
@@ -37,8 +40,23 @@ BEHAVIOURS = (
 STALL_SECONDS = 3 * MINUTE  # until the user sees a stall, with the slow polling of this test
 
 
+class Calendar(NamedTuple):
+    """The length of a week. Its CPU time is proportional to the time for which the machine is awake."""
+
+    workdays: int
+    days: int
+    hour: int  # in seconds, while the machine is awake
+
+
+SHORT = Calendar(workdays=1, days=2, hour=15 * MINUTE)
+FULL = Calendar(workdays=5, days=7, hour=HOUR)
+
+
 @long_runs.cases("seed", *range(20))
-def test_a_week(tmp_path, monkeypatch, seed):
+@pytest.mark.parametrize(
+    "calendar", [pytest.param(SHORT, id="short"), pytest.param(FULL, id="full", marks=pytest.mark.costly)]
+)
+def test_a_week(tmp_path, monkeypatch, calendar, seed):
     monkeypatch.setattr(joining, "POLL_SECONDS", 40)
     monkeypatch.setattr(joining, "SEARCH_SECONDS", HOUR)
     monkeypatch.setattr(heartbeats, "CHECK_SECONDS", 20)
@@ -46,7 +64,7 @@ def test_a_week(tmp_path, monkeypatch, seed):
         simulated(str(tmp_path / "store.db"), seed) as cluster,
         closing(Machine(cluster, tmp_path)) as machine,
     ):
-        week = Week(cluster, machine, Random(seed))
+        week = Week(cluster, machine, Random(seed), calendar)
         week.play()
         week.check_outcome()
 
@@ -54,7 +72,8 @@ def test_a_week(tmp_path, monkeypatch, seed):
 class Week:
     """Each task's kind is the behaviour of the first agent that claims it, or of all if it is `declined`."""
 
-    def __init__(self, cluster, machine, random):
+    def __init__(self, cluster, machine, random, calendar):
+        self._workdays, self._days, self._hour = calendar
         self._cluster = cluster
         self._machine = machine
         self._random = random
@@ -76,29 +95,29 @@ class Week:
 
     def play(self):
         self._reboot()
-        for day in range(7):
-            if day < 5:
+        for day in range(self._days):
+            if day < self._workdays:
                 self._lead(day)
                 self._holds_wake = True
                 for kind in self._random.sample(BEHAVIOURS, len(BEHAVIOURS)):
                     self._store.enqueue(queue="q", kind=kind, brief={})
-                    self._pass(DAY_HOURS * HOUR / len(BEHAVIOURS))
+                    self._pass(DAY_HOURS * self._hour / len(BEHAVIOURS))
                     if self._random.random() < 0.1:
                         self._reboot()
             else:
-                self._pass(DAY_HOURS * HOUR)
+                self._pass(DAY_HOURS * self._hour)
             self._idle_since.clear()
             self._stalls.clear()
-            self._machine.suspend((24 - DAY_HOURS) * HOUR)
+            self._machine.suspend(24 * HOUR - DAY_HOURS * self._hour)
             if day % 2:
                 self._reboot()
 
     def check_outcome(self):
-        assert self._cluster.now > 7 * 24 * HOUR - HOUR
+        assert self._cluster.now > self._days * 24 * HOUR - HOUR
         assert len({re.sub(r"pc\S+", "", text) for text in self._shown}) == 4, self._shown
         tasks = self._store.tasks(limit=200).tasks
         self._check_delegated([task for task in tasks if sender_of(task.labels)])
-        assert sum(task.kind in BEHAVIOURS for task in tasks) == 5 * len(BEHAVIOURS)
+        assert sum(task.kind in BEHAVIOURS for task in tasks) == self._workdays * len(BEHAVIOURS)
         wakes = Counter()
         for agent in self._machine.agents.values():
             wakes.update(task.task_id for task in tasks for prompt in agent.prompts if task.task_id in prompt)
@@ -115,11 +134,11 @@ class Week:
 
     def _check_delegated(self, tasks):
         listed = {each.task_id: each for each in self._store.sent_tasks().tasks}  # what `status` shows
-        assert len(tasks) == 5 * (4 + 2 + 2)  # no attempt has delegated a part again
+        assert len(tasks) == self._workdays * (4 + 2 + 2)  # no attempt has delegated a part again
         for task in tasks:
             assert (task.task_id in self._heard) != (task.task_id in listed), task
         unread = [each.sender for each in listed.values() if each.state == "done"]
-        assert unread == ["pc.api-visitor-1"] * 5
+        assert unread == ["pc.api-visitor-1"] * self._workdays
 
     def _lead(self, day):
         """Have an agent delegate, also to an absent program. Another delegates, and exits for good."""
@@ -151,7 +170,7 @@ class Week:
                 else:
                     assert self._cluster.now - since < IDLE_SECONDS_MAX, f"{task_id} stays with an idle agent"
             self._check_stalls()
-            if self._random.random() < 0.02:
+            if self._random.random() < 0.02 * HOUR / self._hour:
                 for question in self._store.questions(open=True).questions:
                     if question.kind == "asks" or question.purpose == "session":
                         self._store.answer(question.question_id, "Yes.")
@@ -232,7 +251,7 @@ class Week:
             agent.call("release", **lease, reason="Not possible.")
             return True
         if task_id in self._started or kind in ("task", "quick", "long", "hours"):
-            self._finish(agent, lease, {"long": 12 * MINUTE, "hours": 2 * HOUR}.get(kind, MINUTE))
+            self._finish(agent, lease, {"long": 12 * MINUTE, "hours": 2 * self._hour}.get(kind, MINUTE))
             return True
         self._started.add(task_id)
         if kind == "asks":
@@ -249,8 +268,8 @@ class Week:
             self._finish(agent, lease, MINUTE)
             return True
         if kind == "limit":
-            self._limited_until[agent] = self._cluster.now + HOUR
-            agent.transcript.limit(HOUR)
+            self._limited_until[agent] = self._cluster.now + self._hour
+            agent.transcript.limit(self._hour)
             self._stall(agent, "has reached its usage limit")
         if kind == "cleared":
             agent.clear()
