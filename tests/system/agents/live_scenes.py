@@ -206,7 +206,7 @@ class LiveScenes:
         screen.until("it is waiting for an answer in its terminal")
         screen.press("PageUp", "o")
         screen.until(f"(?s){QUESTIONS[swarm.program]}.*F12")
-        screen.press("Enter")
+        screen.close_dialog("Enter", QUESTIONS[swarm.program])
         screen.wait(lambda: swarm.has_landed("asked"), "the branch to land")
         assert swarm.store.questions(open=True).questions == []
         screen.press("F12")

@@ -32,6 +32,8 @@ DIALOGS = {
     "Hooks need review": ("Down", "\u203a 2. Trust all"),
     "New MCP server found": ("Up", "\u276f Use this"),
 }
+PRESSES_MAX = 10
+REACTION_SECONDS = 15  # after which a key counts as dropped; one that is only delayed would act twice
 # Environment variables that reveal tmux to a program.
 TMUX_VARIABLES = ("TMUX", "TMUX_PANE", "TERM_PROGRAM", "TERM_PROGRAM_VERSION")
 
@@ -100,6 +102,24 @@ class Terminal:
     def press(self, *keys: str) -> None:
         """Press keys by their tmux names, such as Enter, Escape or C-c."""
         self.tmux("send-keys", "-t", self.pane, *keys)
+
+    def press_until(self, key: str, pattern: str) -> None:
+        """Press a key in a dialog, and wait until the screen matches `pattern`.
+
+        A dialog can drop a key that arrives just after it was drawn, or after its focus has moved. So the key
+        is repeated if it has no effect. `pattern` must match its immediate effect, and no later one.
+        """
+        for _ in range(PRESSES_MAX):
+            self.press(key)
+            with contextlib.suppress(AssertionError):
+                until(lambda: re.search(pattern, self.screen()), pattern, REACTION_SECONDS)
+                return
+        self.until(pattern)
+
+    def close_dialog(self, key: str, dialog: str) -> None:
+        """Wait until the screen matches `dialog`, and press a key that closes it."""
+        self.until(dialog)
+        self.press_until(key, rf"\A(?![\s\S]*(?:{dialog}))")
 
     def type(self, text: str) -> None:
         """Paste text at the cursor.

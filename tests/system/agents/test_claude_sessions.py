@@ -65,7 +65,7 @@ def test_a_session_reports_its_status(terminal: Terminals, home: Home, model: Mo
     model.script = call("Bash", command="touch asked", description="Touch a file")
     screen.enter("Run the command, please.")
     until(lambda: status(home) == "blocked", "the question")
-    screen.press("Escape")
+    screen.close_dialog("Escape", "Do you want to proceed")
     until(lambda: status(home) == "idle", "the question to be over")
     screen.leave()
     assert sessions(home) == []

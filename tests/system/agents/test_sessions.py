@@ -83,8 +83,7 @@ def test_codex_after_an_interrupted_turn(terminal: Terminals, home: Home, model:
     screen.type("/new")
     screen.until("start a new")
     screen.press("Enter")
-    screen.until("Use current Git worktree")
-    screen.press("Enter")
+    screen.close_dialog("Enter", "Use current Git worktree")
     until(lambda: sessions(home)[0].session_id != session.session_id, "the new conversation")
     assert len(sessions(home)) == 1
     screen.leave()

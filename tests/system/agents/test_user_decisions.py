@@ -17,7 +17,6 @@ from tests.system.agents import tool_calls
 from tests.system.agents.homes import Home
 from tests.system.agents.scripts import Call, Say, say
 from tests.system.agents.terminals import Terminal
-from tests.system.agents.waiting import until
 
 DIALOG = r"requests your input|Field 1/"
 PROMPT = r"Do you want to proceed|Permission required|Would you like to run"
@@ -85,23 +84,9 @@ class Lead:
     def ask(self, question_id=None):
         return self.turn(Call("answer", {"question_id": question_id or self.question_id}))
 
-    def press(self, key, pattern):
-        """Press a key, and wait for its effect. A new dialog ignores keys at first."""
-        for _ in range(10):
-            self.terminal.press(key)
-            if self._shows(pattern):
-                return
-        self.terminal.until(pattern)
-
     def _has_endpoint(self):
         is_running = self.home.path.joinpath("run/tessera-wake/wake.sock").exists()
         return is_running and "api" in self.home.run("tessera", "wake", "endpoints")
-
-    def _shows(self, pattern):
-        try:
-            return until(lambda: re.search(pattern, self.terminal.screen()), pattern, 5)
-        except AssertionError:
-            return None
 
     def answer(self):
         asked = self.store.question(self.question_id)
@@ -119,8 +104,7 @@ class Lead:
         """Return the mode that a call of `tell` sees, after the user has confirmed these dialogs."""
         result = self.turn(*calls, Call("tell", {"task_id": "t", "text": "Go"}), by_wake=by_wake)
         for dialog in confirms:
-            self.terminal.until(dialog)
-            self.press("Enter", rf"\A(?![\s\S]*{dialog})")
+            self.terminal.close_dialog("Enter", dialog)
         return json.loads(re.search("read-only: (True|False)", result())[1].lower())
 
 
@@ -140,7 +124,7 @@ def test_the_user_dismisses_one_dialog_and_requests_changes_in_another(lead, com
     result = lead.ask()
     assert "May it run make?" in lead.terminal.until(DIALOG)
     # Codex submits its first choice on Enter.
-    lead.press("Enter" if command.startswith("codex") else "Escape", "Ended turn")
+    lead.terminal.close_dialog("Enter" if command.startswith("codex") else "Escape", DIALOG)
     assert "Nothing was answered" in result()
     assert lead.answer() == (None, None)
 
@@ -151,19 +135,20 @@ def test_the_user_dismisses_one_dialog_and_requests_changes_in_another(lead, com
     assert "Files: src/parser.py" in screen
     if command.startswith("claude"):
         assert f"[Cut. See all: tessera answer {question_id}]" in screen
-        lead.press("Right", "◯ approve")
-        lead.press("Down", "\u276f ◯ approve")
-        lead.press("Down", "\u276f ◯ reject")
-        lead.press("Down", "\u276f ◯ request-changes")
-        lead.press("Space", "▸ request-changes")
-        lead.press("Down", "\u276f Comment")
+        lead.terminal.press_until("Right", "◯ approve")
+        lead.terminal.press_until("Down", "\u276f ◯ approve")
+        lead.terminal.press_until("Down", "\u276f ◯ reject")
+        lead.terminal.press_until("Down", "\u276f ◯ request-changes")
+        lead.terminal.press_until("Space", "▸ request-changes")
+        lead.terminal.press_until("Down", "\u276f Comment")
     else:
         assert "-    header = lines[0]" in screen
-        lead.press("4", "Field 2/2")
-    lead.terminal.enter("Make it smaller")
+        lead.terminal.press_until("4", "Field 2/2")
+    lead.terminal.type("Make it smaller")
+    lead.terminal.until("Make it smaller")
     if command.startswith("claude"):
-        lead.terminal.until("\u276f Accept")
-        lead.terminal.press("Enter")
+        lead.terminal.press_until("Enter", "\u276f Accept")
+    lead.terminal.close_dialog("Enter", "\u276f Accept|Field 2/2")
 
     assert "The user has answered" in result()
     asked = lead.store.question(question_id)
@@ -176,8 +161,7 @@ def test_without_a_dialog_the_user_enters_the_command_in_the_prompt(lead, comman
     lead.start(command)
     result = lead.ask()
     if command == "claude":
-        lead.terminal.until(DIALOG)
-        lead.press("Escape", "Ended turn")
+        lead.terminal.close_dialog("Escape", DIALOG)
     entered = re.search("`! (.*?)`", result())[1].replace("ANSWER", "allow")
     assert lead.answer() == (None, None)
     lead.model.script = say("Noted.")
@@ -217,14 +201,14 @@ def test_claude_codes_plan_mode(lead):
     lead.start("claude")
     assert not lead.mode()
     for mode in ("manual mode", "accept edits", "plan mode"):
-        lead.press("BTab", f"{mode} on")
+        lead.terminal.press_until("BTab", f"{mode} on")
     assert lead.mode(confirms=["Do you want to proceed"])
     assert not lead.mode(Call("ExitPlanMode"), confirms=["Exit plan mode"])
     assert lead.mode(Call("EnterPlanMode"), confirms=["Do you want to proceed"])
-    lead.press("BTab", "auto mode on")
+    lead.terminal.press_until("BTab", "auto mode on")
     assert not lead.mode(by_wake=True)
     for mode in ("manual mode", "accept edits", "plan mode"):
-        lead.press("BTab", f"{mode} on")
+        lead.terminal.press_until("BTab", f"{mode} on")
     assert lead.mode(confirms=["Do you want to proceed"], by_wake=True)
 
 
@@ -233,10 +217,10 @@ def test_codexs_plan_mode(lead):
     lead.report_modes()
     lead.start("codex")
     assert not lead.mode()
-    lead.press("BTab", r"Plan mode \(")
+    lead.terminal.press_until("BTab", r"Plan mode \(")
     assert lead.mode(by_wake=True)
     assert lead.mode()
-    lead.press("BTab", r"\A(?![\s\S]*Plan mode \()")
+    lead.terminal.press_until("BTab", r"\A(?![\s\S]*Plan mode \()")
     assert not lead.mode()
 
 
@@ -252,7 +236,7 @@ def test_codexs_sandbox(lead, command):
 def test_opencodes_plan_agent(lead):
     lead.report_modes()
     lead.start("opencode")
-    lead.press("Tab", "Plan ·")
+    lead.terminal.press_until("Tab", "Plan ·")
     assert lead.mode()
-    lead.press("Tab", "Build ·")
+    lead.terminal.press_until("Tab", "Build ·")
     assert not lead.mode()

@@ -171,7 +171,7 @@ class Scenes:
         agent.until_waiting(wake)
         assert agent.model.times_seen(wake) == 0
         assert re.search(QUESTIONS[agent.program], agent.terminal.screen())
-        agent.terminal.press("Escape")
+        agent.terminal.close_dialog("Escape", QUESTIONS[agent.program])
         agent.until_taken(wake)
         assert not (agent.home.project / "asked").exists()
 
