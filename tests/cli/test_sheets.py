@@ -244,6 +244,7 @@ def test_an_answer_that_is_too_long_for_a_cell_is_shortened_visibly(cli, store):
     assert answers(cli, "--raw") == [whole]
 
 
+@pytest.mark.costly
 def test_a_sheet_of_several_batches_and_pages(cli, store):
     add(cli, "prompt,priority\n" + "".join(f"row {n},{n // 2099}\n" for n in range(2_100)))
     finish(store, "the last")

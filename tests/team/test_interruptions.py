@@ -31,7 +31,7 @@ def interrupted(cluster, machine, turn=ignores, **options):
     return agent
 
 
-@pytest.mark.parametrize("program", ["claude", "codex"])
+@pytest.mark.parametrize("program", ["claude", pytest.param("codex", marks=pytest.mark.costly)])
 def test_the_agent_keeps_its_task_is_not_prompted_and_can_submit(cluster, store, machine, program):
     agent = interrupted(cluster, machine, program=program)
     other = machine.start(works())
@@ -106,6 +106,7 @@ def test_other_work_can_be_delegated_while_the_task_waits(cluster, store, machin
     assert (store.task("t").state, len(store.questions(open=True).questions)) == ("leased", 1)
 
 
+@pytest.mark.costly
 def test_a_correction_holds_the_task_without_waking_the_sender(cluster, store, machine):
     lead = machine.start(reads)
     agent = machine.start(ignores)
@@ -158,7 +159,7 @@ def test_the_sender_hears_of_it_once_and_cannot_decide(cluster, store, machine):
     assert "> done" in lead.reports[1]  # it holds back no other result
 
 
-@pytest.mark.parametrize("ending", ["kill", "clear", "night"])
+@pytest.mark.parametrize("ending", ["kill", "clear", pytest.param("night", marks=pytest.mark.costly)])
 def test_nobody_else_gets_the_task_until_the_user_decides(cluster, store, machine, ending):
     agent = interrupted(cluster, machine)
     if ending == "night":
@@ -212,6 +213,7 @@ def test_a_worker_does_not_run_an_interrupted_task_in_words(cluster, store, mach
     assert (runs, store.task(task_id).wait_reason) == ([], "input")
 
 
+@pytest.mark.costly
 def test_escape_on_a_wake_does_not_bring_it_back_but_a_new_task_does(cluster, store, machine):
     agent = machine.start(lambda agent, prompt: agent.transcript.interrupt())
     enqueue(store)

@@ -51,6 +51,7 @@ def test_borrowed_helpers_are_found(source: str, borrowed: list[str]) -> None:
     assert borrowed_helpers(source) == borrowed
 
 
+@pytest.mark.costly
 def test_no_module_takes_helpers_from_a_test_module() -> None:
     found = [
         f"{path.relative_to(ROOT)}: {name}"
@@ -63,6 +64,7 @@ def test_no_module_takes_helpers_from_a_test_module() -> None:
     assert found == [], "move each to a support module beside its tests, or to conftest.py"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("generator", sorted(set(GENERATORS) - PARTIAL_GENERATORS))
 def test_generated_files_are_marked(generator: str) -> None:
     names = [str(path.relative_to(ROOT)) for path in import_module(f"generators.{generator}").files()]
