@@ -76,6 +76,11 @@ def sentences_in(page):
     return re.findall(r"(?m)^> (.*)", page)
 
 
+def unnumbered(text):
+    """Give every agent the number 1, because any free agent may take a task."""
+    return re.sub(r"\b(claude|codex)-\d\b", r"\1-1", text)
+
+
 def run(home, example):
     """Run a transcript's command, and return its output with the names that the manual uses."""
     env = home.env | {"PAGER": "cat", "COLUMNS": "200"}
@@ -94,7 +99,7 @@ def test_the_readme_quick_start():
         assert team.git("log", "-1", "--format=%s") == "Add CSV export"
 
 
-def test_the_team_tutorial():
+def test_the_team_tutorial_and_the_guide_that_follows_it():
     page = (ROOT / "docs/tutorials/team.md").read_text()
     reports = re.findall(r"(?m)^    delegated-.*\n(?:    .*\n)+", page)
     _, log = transcripts_in(page)  # tests/cli/test_team.py compares the first
@@ -103,12 +108,18 @@ def test_the_team_tutorial():
 
         for number, (sentence, shown) in enumerate(zip(sentences_in(page), reports, strict=True), 1):
             team.terminal.enter(sentence)
-            wake = re.sub(r"(claude|codex)-\d", r"\1-1", team.wake(number))  # any free agent may take a task
+            wake = unnumbered(team.wake(number))
             assert matches(f"...\n{shown}...", wake), wake
 
         subjects = [sorted(re.findall("Add .*", text)) for text in (log.output, run(team.home, log))]
         assert subjects[0] == subjects[1]
         assert len(team.wakes()) == 2
+
+        task_id = re.search(r"(delegated-\w+) \| Add CSV export", wake)[1]
+        for example in transcripts_in((ROOT / "docs/guides/team-activity.md").read_text()):
+            example.code = re.sub(r"delegated-\w+", task_id, example.code)
+            printed = unnumbered(run(team.home, example))
+            assert matches(example.output, printed), printed
 
 
 def work():
