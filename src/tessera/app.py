@@ -6,7 +6,7 @@ This is the only module that chooses a storage engine and a runtime (the source 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, closing
 from functools import cache
 from importlib.util import find_spec
@@ -125,6 +125,7 @@ def serve(
     beside: Iterable[Callable[[], Iterable[Any]]] = (),
     show_link: Callable[[str], None] | None = None,
     port_fallback: bool = False,
+    user_mail: Callable[[], Sequence[Any]] | None = None,
     **given: Any,
 ) -> None:
     """Serve a store over HTTP until SIGTERM.
@@ -141,11 +142,15 @@ def serve(
             runs alongside the service.
         show_link: Called with a sign-in link for the web UI, which must not be logged.
         port_fallback: Pick a free port if the configured one is in use.
+        user_mail: Returns the unread messages of the user who runs the service, as `Mail.ls` does with
+            `include_body`. The web UI shows them only to that user.
         **given: Settings that override the environment. None values are ignored.
 
     Raises:
         InvalidRequest: A setting is invalid.
     """
+    from msgspec.structs import replace
+
     from tessera.core.settings import from_environ
     from tessera.service import lifecycle  # imported lazily: only `serve` needs the server
 
@@ -153,7 +158,7 @@ def serve(
         given["store"] = resolve_store_url(None)
     settings = from_environ(os.environ, **given)
     parts = _service_parts(settings, runtime or real_runtime(), owns_loop=True, gauge_sources=beside)
-    lifecycle.serve(parts, started, tls, insecure, show_link, port_fallback)
+    lifecycle.serve(replace(parts, user_mail=user_mail), started, tls, insecure, show_link, port_fallback)
 
 
 def asgi_app(

@@ -56,6 +56,7 @@ from tessera.service.http.responses import Response
 from tessera.service.http.routes import BATCHES, RoutedOperation, Routes
 from tessera.service.mcp_endpoint.mcp import ALLOW, PATHS, Mcp
 from tessera.service.mcp_endpoint.mcp_calls import Calls
+from tessera.service.pages.access.user_mail import MailReader
 from tessera.service.pages.routes import Pages
 from tessera.service.telemetry import tracing
 from tessera.service.telemetry.metrics import GONE, OK, Metrics
@@ -86,6 +87,7 @@ class Service(Application):
         alerts: AlertNotifier | None = None,
         *,
         public_status: bool = True,
+        user_mail: MailReader | None = None,
     ) -> None:
         self._public_status = public_status
         self._spans = spans
@@ -101,7 +103,14 @@ class Service(Application):
         self._bodies = BodyReader()
         self._blobs = BlobRoutes(engine, self._bodies)
         self._pages = Pages(
-            engine, self._keys, self._bodies, settings, runtime, alerts, public_status=public_status
+            engine,
+            self._keys,
+            self._bodies,
+            settings,
+            runtime,
+            alerts,
+            public_status=public_status,
+            user_mail=user_mail,
         )
         self._notifier = Notifier()
         self._followers = EventStreams(engine, self._notifier)

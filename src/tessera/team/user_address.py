@@ -5,8 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.core.errors import InvalidRequest, InvalidState, NotFound, TesseraError
 from tessera.messages import AgentId, Mail
+from tessera.messages.default_catalog import default_catalog
 from tessera.messages.json_rows import MessageRow
 
 NAME: Final = "operator"  # which also signs wakes
@@ -42,3 +43,10 @@ def unread(mail: Mail) -> list[MessageRow]:
         return mail.ls(ID, include_body=True)
     except NotFound:
         return []
+
+
+def unread_or_nothing() -> list[MessageRow]:
+    """Return the unread messages in the default catalog, for views that its errors must not interrupt."""
+    with suppress(TesseraError, OSError), Mail(default_catalog()) as mail:
+        return unread(mail)
+    return []

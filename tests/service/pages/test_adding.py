@@ -10,6 +10,7 @@ import pytest
 
 import tessera
 from tessera.core import text_tasks
+from tessera.features.triage.agent_list import PROGRAMS
 from tests.service.pages.every_page import signed_in
 
 ADD = "/admin/add-task"
@@ -27,7 +28,7 @@ def offers(ui, path):
 def test_a_form_adds_one_task_however_often_it_is_sent(service, queue, ui_client):
     ui = ui_client(service.key(queues=[queue]))
     assert all(offers(ui, path) for path in ("/admin", "/admin/tasks", f"/admin/queues/{queue}"))
-    assert [option["value"] for option in ui.get(ADD).named("option")] == [queue]
+    assert [option["value"] for option in ui.get(ADD).named("option")] == ["", *PROGRAMS, queue]
     form = {**ui.get(ADD).form(ADD), "queue": queue, "text": "Summarise\r\n第三季度"}
     (path,) = {ui.post(ADD, form).headers["location"] for _ in range(2)}
 

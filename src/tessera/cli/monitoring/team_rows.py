@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from tessera.cli.monitoring.rows import ROWS_MAX, Row, Section
 from tessera.core.credentials.redaction import redact
-from tessera.core.errors import TesseraError
 from tessera.library.attention import Finding, advice, short
-from tessera.messages import Mail
-from tessera.messages.default_catalog import default_catalog
 from tessera.team import user_address
 
 if TYPE_CHECKING:
@@ -53,10 +49,7 @@ def joined(agents: AgentList, workers: Sequence[models.WorkerView]) -> Iterator[
 
 def unread_mail() -> Iterator[Finding]:
     """Yield the user's unread mail as one problem, if there is any."""
-    messages = []
-    with suppress(TesseraError, OSError), Mail(default_catalog()) as mail:  # it must not hide the store
-        messages = user_address.unread(mail)
-    if messages:
+    if messages := user_address.unread_or_nothing():
         *earlier, latest = messages
         text = short(redact(f"{latest.from_}: {latest.subject or latest.body}"))
         more = f" (and {len(earlier):,} more)" if earlier else ""

@@ -73,6 +73,7 @@ def serve(
     """
     from tessera import app
     from tessera.cli.service.wake_metrics import wake_gauges
+    from tessera.team import user_address
 
     if (tls_cert is None) != (tls_key is None):
         raise InvalidRequest("--tls-cert and --tls-key must be used together")
@@ -86,6 +87,7 @@ def serve(
         port_fallback=port_fallback,
         beside=[wake_gauges],
         show_link=_show_link if is_terminal else None,
+        user_mail=user_address.unread_or_nothing,
         **settings,
     )
 

@@ -68,6 +68,11 @@ def current_user(url: str, *, any_user: bool = False) -> Recipient:
     return Recipient(user_name(), os.getuid() if is_local and not any_user else None)
 
 
+def key_name(user: str) -> str:
+    """Return the name of the API key that a user's sign-in links act as."""
+    return f"{user} (web UI)"
+
+
 def is_page(path: str) -> bool:
     """Return True if `path` is a web UI page, and so a safe redirect target after sign-in."""
     return _PAGE.fullmatch(path) is not None
@@ -121,7 +126,7 @@ def redeem(tx: Transaction, runtime: Runtime, attempt: Redemption) -> Caller:
             "This link was created by another user of this machine, and only that user can open it. "
             "For a link that anyone can open, run `tessera sign-in --any-user`."
         )
-    name = f"{recipient.user} (web UI)"
+    name = key_name(recipient.user)
     grant_json = msgspec.json.encode(_GRANT).decode()
     until = tx.now + SESSION_SECONDS * SECOND_US
     key: KeyRow | None = tx.one("key_of_links", name=name, grant_json=grant_json, until=until)

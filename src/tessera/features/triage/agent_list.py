@@ -8,6 +8,7 @@ from typing import Final
 
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
+from tessera.core.task_addresses import WORKTREE_PREFIX, is_reserved
 from tessera.features.triage.models import AgentView, RunningWorker
 
 GONE: Final = "gone"
@@ -58,6 +59,31 @@ class AgentList:
             if names := {agent.name for agent in agents if wanted in _addresses(agent)}:
                 return only_name(to, names)
         return wanted if wanted in worker_addresses or wanted.rpartition("-")[0].endswith(PROGRAMS) else to
+
+    def short_name(self, name: str | None) -> str:
+        """Return a name for people, such as `codex-1`, or the full name if that would be ambiguous."""
+        if name and is_reserved(name):
+            return name.removeprefix(WORKTREE_PREFIX).partition("@")[0] + " in a worktree"
+        if not (name and self.has_joined(name) and name.rpartition("-")[2].isdecimal()):
+            return name or ""
+        return min((each for each in addresses(name, name) if self._named(each) == {name}), key=len)
+
+    def full_name(self, worker: str) -> str:
+        """Return the agent that a short name stands for. Any other worker's name is returned as it is.
+
+        Raises:
+            InvalidRequest: It stands for several agents.
+        """
+        return only_name(worker, self._named(worker) or {worker}, "worker")
+
+    def has_joined(self, name: str | None) -> bool:
+        """Return True if a worker is a joined agent. Such an agent reports no usage."""
+        return any(agent.name == name for agent in self.known)
+
+    def _named(self, name: str) -> set[str]:
+        if self.has_joined(name) or any(worker.name == name for worker in self.workers):
+            return {name}
+        return {agent.name for agent in self.known if name in addresses(agent.name, agent.name)}
 
     def takers(self, queue: str, recipient: str | None = None, sender: str | None = None) -> list[AgentView]:
         """Return the running agents that are meant to be woken for a task."""
@@ -121,12 +147,12 @@ def addresses(name: str, program: str) -> list[str]:
     return [name, name.rpartition(".")[2], "-".join(name.split("-")[-2:]), program]
 
 
-def only_name(to: str, matches: set[str]) -> str:
+def only_name(to: str, matches: set[str], field: str = "to") -> str:
     """Return the one name that matches `to`. Raise `InvalidRequest` if there are several."""
     first, *others = names = sorted(matches)
     if others:
         shown = ", ".join(names[:NAMES_SHOWN_MAX])
-        raise InvalidRequest(f"to: {to!r} matches {len(names)} agents. Use a full name: {shown}")
+        raise InvalidRequest(f"{field}: {to!r} matches {len(names)} agents. Use a full name: {shown}")
     return first
 
 

@@ -37,6 +37,7 @@ _POLICY: Final = (
 SECURITY_HEADERS: Final[Pairs] = [
     NOSNIFF,
     (b"referrer-policy", b"no-referrer"),
+    (b"x-dns-prefetch-control", b"off"),  # agents write links
     (b"x-frame-options", b"DENY"),
     (b"cross-origin-opener-policy", b"same-origin"),
     (b"cross-origin-resource-policy", b"same-origin"),

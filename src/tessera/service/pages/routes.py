@@ -32,6 +32,7 @@ from tessera.service.pages import base_path
 from tessera.service.pages.access.cookies import Cookies
 from tessera.service.pages.access.sessions import form_token, split_prefix
 from tessera.service.pages.access.sign_in import SignIn
+from tessera.service.pages.access.user_mail import MailReader
 from tessera.service.pages.api_docs import Docs
 from tessera.service.pages.drawing.palette import Palette
 from tessera.service.pages.live import LiveUpdates
@@ -117,11 +118,13 @@ class Pages:
         notifier: Notifier | None = None,
         *,
         public_status: bool = True,
+        user_mail: MailReader | None = None,
     ) -> None:
         actions = self._actions = PageActions(engine, keys, bodies, runtime)
         self._has_edge = bool(settings.edge_secret)
         self._sign_in = SignIn(actions, settings.store)
-        self._attention = AttentionCache(actions)
+        # Behind a proxy, the connection does not reveal who is asking.
+        self._attention = AttentionCache(actions, None if self._has_edge else user_mail)
         self.live = LiveUpdates(actions)
         board = Board(actions)
         docs = Docs(actions)

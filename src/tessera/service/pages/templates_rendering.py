@@ -20,7 +20,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.core.task_addresses import addresses_of, shown_labels, without_warning
-from tessera.core.text.money import amount_text, measured_text, total_text
+from tessera.core.text.money import NOT_MEASURED, amount_text, measured_text, total_text
 from tessera.core.times.durations import UNITS, format_duration
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.reviews import display, highlighting
@@ -159,6 +159,8 @@ def plural(count: int, noun: str) -> str:
 
 def money(dollars: float, unpriced: int = 0, *, short: bool = False) -> str:
     """Format US dollars with two decimals, or four below a cent, and mark a total that is partial."""
+    if unpriced and not dollars:
+        return NOT_MEASURED
     return total_text(f"${amount_text(dollars)}", unpriced, short=short)
 
 
@@ -189,10 +191,12 @@ def duration(seconds: float) -> str:
 def revealed(content: str) -> Markup:
     """Escape text for HTML, and make hidden characters visible.
 
-    Control, bidirectional and invisible characters are shown as highlighted escape sequences.
+    Control, bidirectional and invisible characters are shown as highlighted escape sequences. `content` may
+    already be HTML.
     """
+    keep = Markup if isinstance(content, Markup) else escape
     return Markup("").join(
-        Markup("<mark>{}</mark>").format(part) if is_escape else escape(part)
+        Markup("<mark>{}</mark>").format(part) if is_escape else keep(part)
         for part, is_escape in display.segments(content)
     )
 

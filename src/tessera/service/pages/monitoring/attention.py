@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
@@ -26,6 +27,7 @@ from tessera.features.user_tasks.names import with_landings
 from tessera.library import attention
 from tessera.library.agent_reasons import AgentReasons
 from tessera.service.http.responses import Response
+from tessera.service.pages.access import user_mail
 from tessera.service.pages.monitoring.joined_agents import read_agents
 from tessera.service.pages.page_request import PageActions, PageRequest, render
 from tessera.service.pages.page_store import with_store
@@ -51,6 +53,7 @@ class Attention(attention.Report, frozen=True):
     more_failures: bool
     questions: dashboard_queries.ParkedTasks
     open_questions: list[models.Question]  # non-blocking questions, whose workers keep running
+    askers: dict[str, str | None]  # by the id of a parked task
     unlisted_parks: int  # parked tasks whose question was not read, or was not stored by an early release
     busy_workers: list[models.WorkerView]
     paused: set[str]
@@ -60,6 +63,7 @@ class Attention(attention.Report, frozen=True):
     agents: AgentList
     as_of: str
     swarms: tuple[str, ...] = ()  # the names of the swarms that the key can see
+    mail: Sequence[Any] = ()  # never cached, because it depends on the connection as well as the key
 
     @property
     def dead(self) -> int:
@@ -91,14 +95,15 @@ class Attention(attention.Report, frozen=True):
         The navigation bar shows this number as a badge. It equals the sum of the counts in the headings of
         the overview page.
         """
-        return self.count + self.unlisted_parks
+        return self.count + self.unlisted_parks + len(self.mail)
 
 
 class AttentionCache:
     """Caches, for a short time, the summary of what needs attention. Each API key has its own entry."""
 
-    def __init__(self, actions: PageActions) -> None:
+    def __init__(self, actions: PageActions, read_mail: user_mail.MailReader | None = None) -> None:
         self._actions = actions
+        self._read_mail = read_mail
         self._cache: dict[str | None, tuple[int, str, Attention]] = {}
 
     def invalidate(self, request: PageRequest) -> None:
@@ -114,6 +119,9 @@ class AttentionCache:
         navigation bar. `now` is the current time, unless `context` already sets it.
         """
         summary = await self.summary(request)
+        if self._read_mail and user_mail.may_be_owner(request):
+            mail = await self._actions.engine.compute(partial(user_mail.unread, request, self._read_mail))
+            summary = replace(summary, mail=mail)
         context.setdefault("now", rfc3339(self._actions.runtime.now_us()))
         rendering = partial(render, request, template, status, attention=summary, **context)
         return await self._actions.engine.compute(rendering)
@@ -181,6 +189,7 @@ class AttentionCache:
             more_failures=failures.next is not None,
             questions=parked,
             open_questions=running,
+            askers={each.task_id: each.asked_by for each in stopped},
             unlisted_parks=len(parks) - len(stopped),
             paused=paused,
             busy_workers=[worker for worker in workers.workers if worker.tasks],

@@ -13,6 +13,7 @@ from tessera.service.http.responses import Response
 from tessera.service.pages.drawing.chart_data import Chart, Link, Split, bucket_name, buckets, chart
 from tessera.service.pages.drawing.palette import Palette
 from tessera.service.pages.handlers import Handlers
+from tessera.service.pages.monitoring.joined_agents import read_agents
 from tessera.service.pages.page_request import PageRequest, check_query
 from tessera.service.pages.periods import Period, read_statistics, requested, stamp
 from tessera.service.pages.templates_rendering import path_of
@@ -28,6 +29,8 @@ class ChartsPage(Handlers):
         check_query(request.fields, "within", "since", "until", *_VIEW)
         period = requested(request.fields, self._actions.runtime.now_us())
         view = {name: request.fields[name] for name in _VIEW if request.fields.get(name)}
+        if "worker" in view:
+            view["worker"] = (await read_agents(self._actions, request)).full_name(view["worker"])
         order = "cost" if _has_only_jobs(view) else "attempts"
         found = await read_statistics(self._actions, request, period, **{"order": order, **view})
         return await self._attention.page(

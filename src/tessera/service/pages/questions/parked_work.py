@@ -76,9 +76,8 @@ class Work(Handlers):
             raise InvalidState(
                 "the task has asked a new question, so your answer was not sent; reload the page"
             )
-        unanswered = models.ListQuestions(task_id=found.view.task_id, open=True)
-        asked: models.Questions = await self._actions.read(request, "questions", unanswered)
-        question_id = next((each.question_id for each in asked.questions if each.park == park), None)
+        question = await self._question_of(request, found.view)
+        question_id = question.question_id if question else None
         try:
             answer = await self._actions.engine.compute(partial(_answer_json, request, found.schema))
             params = Resume(task_id=found.view.task_id, input=Raw(answer), park=park)
@@ -126,6 +125,11 @@ class Work(Handlers):
                     return question_list.answer_text(question)
         return ""
 
+    async def _question_of(self, request: PageRequest, task: models.TaskView) -> models.Question | None:
+        unanswered = models.ListQuestions(task_id=task.task_id, open=True)
+        asked: models.Questions = await self._actions.read(request, "questions", unanswered)
+        return next((each for each in asked.questions if each.park == task.parks), None)
+
     async def _load_question(self, request: PageRequest) -> models.Question:
         params = models.convert(request.path_params, models.QuestionRef)
         return await self._actions.read(request, "question", params)
@@ -149,8 +153,9 @@ class Work(Handlers):
         task = found.view
         left = None if found.due is None else seconds_between(found.due, found.now)
         asked = task.task_id, task.park_reason or "", found.schema
+        question = await self._question_of(request, task)
         return await self._form(
-            request, "parked.html", *asked, mode, error, found=found, task=task, left=left
+            request, "parked.html", *asked, mode, error, found=found, task=task, left=left, question=question
         )
 
     async def _form(

@@ -25,6 +25,7 @@ class Row(Struct, frozen=True):
         park: How many times the task has stopped for input, including this time. None if the task keeps
             running while the question is open.
         buttons: Set if the user can answer with one click, directly in the list.
+        question: None if the task was parked by a release that stored no questions.
         is_budget: True if a workflow has stopped to ask for more budget.
     """
 
@@ -38,6 +39,7 @@ class Row(Struct, frozen=True):
     due: int | None
     is_review: bool
     buttons: schema_form.Field | None
+    question: models.Question | None
     is_budget: bool = False
 
 
@@ -56,10 +58,12 @@ def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[mod
         question = of_park.get((task.task_id, task.parks))
         text = (task.reason or "") if question is None else question.question
         place = path, task.task_id, task.queue
-        rows.append(Row(*place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *ways(question)))
+        times: tuple[str, int | None, int | None] = rfc3339(task.parked_at), task.parks, task.due
+        rows.append(Row(*place, *_cut(text), *times, *ways(question), question))
     for question in running:
         place = path_of("work", "questions", question.question_id), question.task_id, question.queue
-        row = Row(*place, *_cut(question.question), question.asked_at, question.park, None, *ways(question))
+        times = question.asked_at, question.park, None
+        row = Row(*place, *_cut(question.question), *times, *ways(question), question)
         rows.append(structs.replace(row, is_budget=schema_of(question) == _BUDGET_SCHEMA))
     return rows
 

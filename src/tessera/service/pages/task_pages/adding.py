@@ -9,6 +9,8 @@ from tessera import models
 from tessera.core import text_tasks
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
+from tessera.core.task_addresses import is_reserved
+from tessera.features.triage.agent_list import PROGRAMS, AgentList
 from tessera.features.user_tasks.destinations import CODING_KIND, Destinations
 from tessera.service.http.responses import Response
 from tessera.service.pages.handlers import Handlers
@@ -31,7 +33,10 @@ class AddTask(Handlers):
         new_queue = request.form_value("new_queue").strip()
         queue = new_queue or request.form_value("queue")
         try:
-            task = _task(request, queue, allowed.kinds.get(queue, text_tasks.DEFAULT_KIND))
+            recipient = await self._recipient(request)
+            # The swarm's workers take no task that is for an agent, so that is a task in words.
+            kind = None if recipient else allowed.kinds.get(queue)
+            task = _task(request, queue, kind or text_tasks.DEFAULT_KIND, recipient)
             if queue not in allowed.kinds:
                 existing = (await self._attention.summary(request)).health.queues
                 if not (new_queue and allowed.may_create) or queue in existing:
@@ -54,6 +59,14 @@ class AddTask(Handlers):
             )
         return allowed
 
+    async def _recipient(self, request: PageRequest) -> str | None:
+        agents = (await self._attention.summary(request)).agents
+        to = request.form_value("to")
+        recipient = agents.resolve(to) if to else None
+        if to and not any(recipient in names for names in _recipients(agents).values()):
+            raise InvalidRequest(f"no agent or program is called {to}: choose one from the list")
+        return recipient
+
     async def _form(self, request: PageRequest, error: TesseraError | None = None) -> Response:
         return await self._attention.page(
             request,
@@ -63,11 +76,26 @@ class AddTask(Handlers):
             seen=request.form_value("seen") or self._actions.runtime.now_us(),
             queue=request.form_value("queue") or request.fields.get("queue"),
             new_queue=request.form_value("new_queue"),
+            to=request.form_value("to"),
+            recipients=_recipients((await self._attention.summary(request)).agents),
             words=request.form_value("text"),
         )
 
 
-def _task(request: PageRequest, queue: str, kind: str) -> models.TaskSpec:
+def _recipients(agents: AgentList) -> dict[str, list[str]]:
+    """Return the recipients that the form offers, under their headings."""
+    programs = {*PROGRAMS, *(agent.program for agent in agents.known)}
+    running = {agent.name for agent in agents.running}
+    workers = {name for worker in agents.workers for name in worker.addresses if not is_reserved(name)}
+    return {
+        "Agents": sorted(running),
+        "Any agent of a program": sorted(programs),
+        "Workers": sorted(workers - programs - running),
+        "Agents that are not running": sorted({agent.name for agent in agents.known} - running),
+    }
+
+
+def _task(request: PageRequest, queue: str, kind: str, recipient: str | None) -> models.TaskSpec:
     """Build the form's task. Its id is derived from the form, so submitting a form twice adds one task."""
     if not queue:
         raise InvalidRequest("choose a queue for the task")
@@ -75,7 +103,7 @@ def _task(request: PageRequest, queue: str, kind: str) -> models.TaskSpec:
     fields = text_tasks.fields(words)
     if kind == CODING_KIND:
         del fields["labels"]  # a swarm's runners read JSON
-    submitted = strict_json([request.form_value("form"), request.form_value("seen"), queue, words])
+    submitted = strict_json([request.form_value("form"), request.form_value("seen"), queue, words, recipient])
     task_id = f"web-{hashlib.sha256(submitted).hexdigest()[:12]}"
-    body = strict_json({"queue": queue, "kind": kind, "task_id": task_id, **fields})
+    body = strict_json({"queue": queue, "kind": kind, "task_id": task_id, "recipient": recipient, **fields})
     return models.decode(body, models.TaskSpec)

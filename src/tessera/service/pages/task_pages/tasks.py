@@ -28,6 +28,7 @@ from tessera.features.triage.ui_changes import Progress
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, original_id
 from tessera.service.http.responses import Response
 from tessera.service.pages.monitoring.attention import totals_by_state
+from tessera.service.pages.monitoring.joined_agents import read_agents
 from tessera.service.pages.page_request import PageRequest, check_query, redirect
 from tessera.service.pages.periods import SPANS, since
 from tessera.service.pages.task_pages.changes import FIND_ONCE, UNFINISHED
@@ -81,7 +82,7 @@ class Tasks(RetryHandlers):
         total = changeable = models.TaskCount(count=0, looked=0, next=None)
         counts: dict[str, int] = {}
         try:
-            filters = self._filters(given)
+            filters = await self._filters(request, given)
             has_counters = filters.keys() <= {"queue", "state", "as_shown"} and not has_history
             if given.get("state") == "dead" and not has_history:
                 filters["unresolved"] = "true"
@@ -233,7 +234,7 @@ class Tasks(RetryHandlers):
             given = {
                 name: request.form_value(name) for name in (*_FILTERS, *_TIMES) if request.form_value(name)
             }
-            filters = self._filters(given)
+            filters = await self._filters(request, given)
             ends = [request.form_value("until"), *([filters["until"]] if "until" in filters else [])]
             filters["until"] = min(ends, key=_instant)
             selection = models.convert(filters, models.TaskFilter)
@@ -266,9 +267,11 @@ class Tasks(RetryHandlers):
         params = models.convert(request.path_params, models.AskChange)
         return self._redirect_back(request, await self._changes.undo(request, params.change_id))
 
-    def _filters(self, given: dict[str, str]) -> dict[str, str]:
+    async def _filters(self, request: PageRequest, given: dict[str, str]) -> dict[str, str]:
         """Convert the page's query parameters to the fields of a task filter."""
         filters: dict[str, str] = {name: given[name] for name in _FILTERS if name in given}
+        if "worker" in given:
+            filters["worker"] = (await read_agents(self._actions, request)).full_name(given["worker"])
         if "state" in given:
             filters["as_shown"] = "true"
         begins = [since(given.get("within"), self._actions.runtime.now_us()), given.get("since")]
