@@ -16,7 +16,7 @@ from tessera.features.triage.models import AgentView
 from tessera.service.pages.access import local_peers, user_mail
 from tests.service.pages.page_parts import table
 from tests.service.pages.team_sample import ANSWER, CLAUDE, CODEX, serving_team
-from tests.service.pages.ui_client import Page, parked
+from tests.service.pages.ui_client import Page, UiClient, parked
 
 pytestmark = pytest.mark.costly
 
@@ -80,7 +80,7 @@ def test_hidden_characters_of_a_question_are_revealed(service, queue, ui):
 def test_the_overview_lists_a_running_task_once_and_before_the_charts(ui):
     shown = main_view(ui, "/admin")
     assert shown.count("Fix the discount") == 1
-    assert shown.index("Fix the discount") < shown.index("Throughput")
+    assert shown.index("Fix the discount") < shown.index("per hour")
 
 
 def test_the_form_addresses_a_task(service, queue, ui):
@@ -117,13 +117,12 @@ def test_joined_agents_never_cost_zero(ui, page):
 
 
 def test_a_total_says_what_it_leaves_out(tmp_path):
-    from tests.service.pages.ui_client import UiClient
-
     with serving_team(tmp_path) as service:
         with tessera.open(service.store) as store:
             store.enqueue("team", "Summarise")
             lease = store.claim("team", "script")
-            store.record_cost(lease.task_id, lease.fencing_token, 0.25)
+            store.record_costs(lease.task_id, lease.fencing_token, [{"key": "call", "cost_usd": 0.25}])
+            store.update_statistics()
         ui = UiClient(service)
         ui.sign_in(service.admin, "/admin")
         rows = {row[1]: row[-1] for row in table(ui, "/admin/costs", "Costs by worker")}

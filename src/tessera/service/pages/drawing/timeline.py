@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec import Struct
@@ -134,7 +134,9 @@ class Timeline:
         ]
 
 
-def of_task(task_id: str, history: History, errors: Mapping[int, str]) -> Timeline:
+def of_task(
+    task_id: str, history: History, errors: Mapping[int, str], name_of: Callable[[str], str] = str
+) -> Timeline:
     """Return a task's timeline. `errors` maps an attempt's fencing token to its error."""
     steps = [step for step in history.steps if step.kind == "step"]
     rows = []
@@ -146,7 +148,7 @@ def of_task(task_id: str, history: History, errors: Mapping[int, str]) -> Timeli
         for phase in history.phases:
             by_kind[phase.kind].append(phase)
         for kind, alike in by_kind.items():
-            rows.append(_phase_row(alike, history, "Running"))
+            rows.append(_phase_row(alike, history, "Running", name_of))
             rows += _step_rows(task_id, own) if kind == "attempt" else []
         return Timeline(rows)
     holders = [phase for phase in history.phases if phase.kind in ("attempt", "unknown")]
@@ -164,7 +166,7 @@ def of_task(task_id: str, history: History, errors: Mapping[int, str]) -> Timeli
             has_waited = phase.ended_by in _PAUSES
         if phase.kind == "queued" and phase.ended_by and phase.end - phase.start < SECOND_US:
             continue
-        row = _phase_row([phase], history, label)
+        row = _phase_row([phase], history, label, name_of)
         row.error = next((error_summary(errors[token]) for token in phase.tokens if token in errors), "")
         rows.append(row)
         if phase in holders:
@@ -263,7 +265,9 @@ def _bar(phase: Phase) -> Bar:
     return Bar(phase.start, phase.end, _WAITS[phase.kind][1], is_wait=True)
 
 
-def _phase_row(phases: Sequence[Phase], history: History, attempt_label: str) -> Row:
+def _phase_row(
+    phases: Sequence[Phase], history: History, attempt_label: str, name_of: Callable[[str], str]
+) -> Row:
     first = phases[0]
     is_wait = phases[0].kind != "attempt"
     seconds = sum(phase.end - phase.start for phase in phases) / SECOND_US
@@ -273,7 +277,7 @@ def _phase_row(phases: Sequence[Phase], history: History, attempt_label: str) ->
     label = _WAITS[first.kind][0] if is_wait else attempt_label
     if first.kind == "delay" and not history.steps:
         label = "Delayed"
-    note = "" if is_wait else f"{_ENDS.get(first.ended_by, _ENDS[''])[0]} · {first.worker}"
+    note = "" if is_wait else f"{_ENDS.get(first.ended_by, _ENDS[''])[0]} · {name_of(first.worker)}"
     note = plural(len(phases), "time") if phases[1:] else note
     return Row(label, [_bar(phase) for phase in phases], seconds, *cost, note, is_wait=is_wait)
 

@@ -62,6 +62,7 @@ class TaskPage(Handlers):
             result = None  # the worker wrote this output, not the handler
         traceback = _traceback(recent, task) if error else None
         errors = {each.fencing_token: each.error for each in results if each.error and each.error != error}
+        agents = (await self._attention.summary(request)).agents
         parks = {question.park for question in asked.questions}
         return await self._attention.page(
             request,
@@ -81,7 +82,7 @@ class TaskPage(Handlers):
             total=await read(request, "workflow_cost", models.WorkflowRef(ref.task_id)),
             rerun_of=_rerun_of(story.events),
             is_rerunnable=task.kind not in (LITE, LANDING_KIND),
-            timeline=timeline.of_task(task.task_id, history, errors),
+            timeline=timeline.of_task(task.task_id, history, errors, agents.short_name),
             transcripts=[
                 (step, by_attempt(e for e in step.entries if e.text != traceback)) for step in recent
             ],
