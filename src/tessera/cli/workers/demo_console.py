@@ -20,7 +20,7 @@ import click
 from tessera.cli.review import lookup
 from tessera.core.errors import InvalidState, NotFound
 from tessera.features.queue.models import Question
-from tessera.features.user_tasks.reviews.verdicts import APPROVE, REJECT, Verdict
+from tessera.features.user_tasks.reviews.verdicts import APPROVE, REJECT, Decision, Verdict
 from tessera.swarm.demo import agent, scratch
 from tessera.swarm.demo.story import Story, labelled
 from tessera.swarm.runners.launching.programs import TESSERA
@@ -28,7 +28,7 @@ from tessera.swarm.supervisor.processes import Signals
 
 PAUSE_SECONDS: Final = 1.0  # after each line
 _COLORS: Final = {"+": "green", "-": "red"}
-_DECISIONS: Final = {"y": APPROVE, "yes": APPROVE, "n": REJECT, "no": REJECT}
+_DECISIONS: Final[dict[str, Decision]] = {"y": APPROVE, "yes": APPROVE, "n": REJECT, "no": REJECT}
 _OPENING: Final = "Scripts take the place of the models. Everything else is real. Ctrl-C stops the demo.\n"
 _NEXT_STEPS: Final = """
 To see this job in the web UI, where the scripted lead is listed as claude-1:
