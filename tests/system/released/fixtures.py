@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import tarfile
+from contextlib import closing
 from pathlib import Path
 
 import psycopg
 
 from tessera.core.names import VERSION
+from tests.support import raw_sql
 
 HERE = Path(__file__).parent
 VERSIONS = sorted(path.name.removesuffix(".tar.xz") for path in HERE.glob("*.tar.xz"))
@@ -32,3 +34,18 @@ def load_dump(dump: Path, dsn: str) -> str:
     with psycopg.connect(dsn) as connection:
         connection.execute(dump.read_bytes())
     return dsn
+
+
+def relocate(released: Path, store: str = "tessera.db") -> None:
+    """Update the absolute paths in worktrees and checkpoints to the directory that now holds the data."""
+    old = (released / "folder.txt").read_text()
+    project = released / "project"
+    for path in [*project.rglob("*"), *released.glob("xdg-state/**/*")]:
+        if path.is_symlink():
+            target = os.readlink(path)
+            path.unlink()
+            path.symlink_to(target.replace(old, str(released)))
+        elif path.is_file() and b"\0" not in (content := path.read_bytes()) and old.encode() in content:
+            path.write_bytes(content.replace(old.encode(), bytes(released)))
+    with closing(raw_sql.connect(str(project / store))) as connection:
+        connection.execute("update progress set checkpoint = replace(checkpoint, ?, ?)", (old, str(released)))

@@ -9,7 +9,6 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -21,10 +20,9 @@ from tessera import Tessera
 from tessera.cli.main import main
 from tessera.models import Lease
 from tessera.swarm.runners.launching.programs import TESSERA
-from tests.support import raw_sql
 from tests.swarm.conftest import fork_python  # noqa: F401
 from tests.swarm.project import AGENT, IDENTITY
-from tests.system.released.fixtures import VERSIONS, load_dump, thorough
+from tests.system.released.fixtures import VERSIONS, load_dump, relocate, thorough
 
 pytestmark = [pytest.mark.empty_database, pytest.mark.costly]
 
@@ -132,7 +130,7 @@ def test_workflows_continue(workflows: tuple[str, Tessera], released: Path) -> N
     assert len(store.task("parent").children) == 2
 
 
-@pytest.mark.parametrize("released", ["0.6.0", "0.7.0"], indirect=True)
+@pytest.mark.parametrize("released", ["0.6.0", "0.7.0", "0.8.0"], indirect=True)
 @pytest.mark.parametrize("workflows", ["store", "backup", "export", "postgres"], indirect=True)
 def test_turns_and_erasures_are_kept(workflows: tuple[str, Tessera]) -> None:
     _, store = workflows
@@ -170,20 +168,6 @@ def test_a_released_client_gets_the_entries_that_it_got_before(released: Path) -
         entry for entry in released_lines(released)[1:-1] if entry["type"] not in ("queue", "blob")
     ]
     assert first.next == first.entries[0]["task_id"]
-
-
-def relocate(released: Path) -> None:
-    """Update the absolute paths in worktrees and checkpoints to the directory that now holds the data."""
-    old, project = (released / "folder.txt").read_text(), released / "project"
-    for path in [*project.rglob("*"), *released.glob("xdg-state/**/*")]:
-        if path.is_symlink():
-            target = os.readlink(path)
-            path.unlink()
-            path.symlink_to(target.replace(old, str(released)))
-        elif path.is_file() and b"\0" not in (content := path.read_bytes()) and old.encode() in content:
-            path.write_bytes(content.replace(old.encode(), bytes(released)))
-    with closing(raw_sql.connect(str(project / "tessera.db"))) as connection:
-        connection.execute("update progress set checkpoint = replace(checkpoint, ?, ?)", (old, str(released)))
 
 
 @pytest.mark.parametrize("released", LATER, indirect=True)

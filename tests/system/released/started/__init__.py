@@ -1,0 +1,1 @@
+"""Teams whose started agents a release left in the middle of their work."""
