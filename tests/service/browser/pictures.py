@@ -11,6 +11,7 @@ from playwright.sync_api import Browser, Page, expect
 
 from tests.service.browser.conftest import chromium, sign_in, visit
 from tests.service.browser.sample import fill
+from tests.service.browser.sample_job import sample_job
 from tests.service.running import HOST, serving
 
 DIRECTORY = Path(__file__).parents[3] / "docs" / "pictures"
@@ -41,6 +42,21 @@ def main() -> None:
             paths = ["/admin", "/admin/tasks?state=dead", f"/work/tasks/{task}", "/admin/workers"]
             phones = _take_screenshots(browser, address, service.admin, paths, PHONE)
             (DIRECTORY / "phone.webp").write_bytes(_side_by_side(browser, phones))
+        (DIRECTORY / "job.webp").write_bytes(job_picture(browser))
+
+
+def job_picture(browser: Browser) -> bytes:
+    """Photograph a job's tree, and its conversation up to the first review."""
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        sample_job(Path(directory)) as job,
+        serving(Path(directory)) as service,
+    ):
+        CROPPED[job.path] = (1_100, ".job-messages > li:has-text('requested changes')")
+        (picture,) = _take_screenshots(
+            browser, f"http://{HOST}:{service.port}", service.admin, [job.path], DESKTOP
+        )
+    return picture
 
 
 def _take_screenshots(

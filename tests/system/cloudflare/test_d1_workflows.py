@@ -9,6 +9,7 @@ import pytest
 import tessera
 from tessera.features.workflows import details
 from tessera.testing import World
+from tests.features.workflows.job_checks import check_a_job_is_read_from_each_task
 from tests.features.workflows.workflow_queries import read, workflow
 from tests.service.pages.every_page import check_lifetime, signed_in
 from tests.service.pages.retried_tasks import check_counts
@@ -52,3 +53,9 @@ def test_every_page_renders(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> 
     monkeypatch.setenv("TESSERA_D1_SECRET", SECRET)
     with Databases(1) as started:
         check_lifetime(started.urls[0], tmp_path)
+
+
+def test_a_job_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TESSERA_D1_SECRET", SECRET)
+    with Databases(1) as started, tessera.open(started.urls[0]) as store:
+        check_a_job_is_read_from_each_task(StoreHarness(World(), Path(), store))

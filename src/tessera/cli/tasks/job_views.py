@@ -8,6 +8,8 @@ from msgspec import structs
 
 from tessera.cli.common import options, text_layout
 from tessera.cli.monitoring import job_rows
+from tessera.cli.tasks import retries
+from tessera.features.workflows.jobs import UNFINISHED
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -22,13 +24,11 @@ def show_job(store: Tessera, task_id: str) -> None:
 
 
 def show_parts(store: Tessera, task_id: str) -> bool:
-    """Print a task's delegated parts, unless the command was given `--json`. Return True if it has any."""
+    """Print a task's parts, unless the command was given `--json`. Return True if any is unfinished."""
     for job in () if options.wants_json() else job_rows.read(store, TASKS_MAX, task_id):
-        current = store.task(task_id, follow=True).task_id
-        if parts := [task for task in job.tasks if task.parent_id == current]:
-            tree = job_rows.section(
-                structs.replace(job, tasks=[structs.replace(each, depth=0) for each in parts])
-            )
-            text_layout.write(structs.replace(tree, title="Delegated parts").table())
-            return True
+        current = retries.current(store, store.task(task_id)).task_id
+        if parts := [structs.replace(task, depth=0) for task in job.tasks if task.parent_id == current]:
+            tree = job_rows.section(structs.replace(job, tasks=parts))
+            text_layout.write(structs.replace(tree, title="Parts of this task").table())
+            return any(task.stage in UNFINISHED for task in parts)
     return False

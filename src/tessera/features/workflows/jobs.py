@@ -84,8 +84,8 @@ class Job:
         cards = self.maker.cards([(chain, stages.position(chain)) for chain in self.chains.values()])
         self.cards = dict(zip(self.chains, cards, strict=True))
         self._questions = stages.questions
-        self._unreadable = {*with_landings({row.name for row in tx.all("all_queues")})}
-        self._unreadable.difference_update(swarm_queues(tx, caller))
+        swarms = with_landings({row.name for row in tx.all("all_queues")})
+        self._unreadable = {*swarms} - {*swarm_queues(tx, caller)}  # the key cannot read their landings
         senders = [value_of(step.row.labels, SENDER) for _, step in sorted(self.loader.steps.items())]
         self.lead = next(filter(None, senders), "")
         names = {*filter(None, senders), *(card.worker for card in cards)}
@@ -131,7 +131,7 @@ class Job:
         chain = self.chains[member]
         card = self.cards[member]
         ask = card.position.ask
-        asked = (row for row in self._questions.get(chain.last.row.serial, ()) if ask)
+        asked = self._questions.get(chain.last.row.serial, ())
         question = next((row for row in asked if ask and row.question_id == ask.question_id), None)
         outcomes = [self.loader.outcomes.get(each.task_id) for each in chain.landings]
         recipient = value_of(chain.tasks[-1].row.labels, RECIPIENT) or ""
@@ -153,7 +153,7 @@ class Job:
         )
 
     def _stage(self, chain: Chain[CardTask], card: Card) -> str:
-        if card.position.stage is Stage.UNCHANGED and not chain.landings:
+        if card.position.stage is Stage.UNCHANGED and chain.outcome in (None, stored.Accepted(None)):
             return "submitted" if card.queue in self._unreadable else "done"
         return card.position.stage.value
 

@@ -131,7 +131,9 @@ def workflow(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
         cost_usd=sum(row.cost_usd or 0.0 for row in rows),
         is_truncated=len(found) > MEMBERS_MAX or len(links) > LINKS_MAX,
         has_hidden=bool(hidden),
-        is_job=caller.workspace_id is None and any(row.origin for row in rows),
+        is_job=any(row.origin for row in rows)
+        and caller.workspace_id is None
+        and all(caller.kinds is None or row.kind in caller.kinds for row in rows),
     )
 
 
