@@ -1,20 +1,26 @@
-"""The trees of delegated tasks that `status`, `top` and `show` print."""
+"""The trees of delegated tasks that `status`, `top`, `show`, `logs` and `tasks waits` print."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from msgspec import structs
+
+from tessera.cli.common import options, text_layout
 from tessera.cli.monitoring.rows import Row, Section
+from tessera.cli.tasks import retries
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line, shortened
 from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
+from tessera.features.workflows.jobs import UNFINISHED
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.models import TeamJob, TeamTask
 
+SHOWN_TASKS_MAX: Final = 30  # more than a task may delegate
 _DETAILS_CHARS_MAX: Final = 120
 _STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes"}
 
@@ -25,6 +31,23 @@ def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob
         return store.team_jobs(task_id, limit=limit).jobs
     except TesseraError:  # the tree only adds to a command's output
         return []
+
+
+def show_job(store: Tessera, task_id: str) -> None:
+    """Print the tree that a task belongs to, unless the command was given `--json`."""
+    for job in () if options.wants_json() else read(store, SHOWN_TASKS_MAX, task_id):
+        text_layout.write(section(job).table())
+
+
+def show_parts(store: Tessera, task_id: str) -> bool:
+    """Print a task's parts, unless the command was given `--json`. Return True if any is unfinished."""
+    for job in () if options.wants_json() else read(store, SHOWN_TASKS_MAX, task_id):
+        current = retries.current(store, store.task(task_id)).task_id
+        if parts := [structs.replace(task, depth=0) for task in job.tasks if task.parent_id == current]:
+            tree = section(structs.replace(job, tasks=parts))
+            text_layout.write(structs.replace(tree, title="Parts of this task").table())
+            return any(task.stage in UNFINISHED for task in parts)
+    return False
 
 
 def section(job: TeamJob) -> Section:

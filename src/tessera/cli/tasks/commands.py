@@ -122,7 +122,7 @@ def waits(store: Tessera, emit: Any, task_id: str, limit: int, after: str | None
     Example:
       tessera tasks waits t_0198c2
     """
-    from tessera.cli.tasks.job_views import show_parts
+    from tessera.cli.monitoring.job_rows import show_parts
 
     found = store.workflow_waits(task_id, limit=limit, after=after)
     if not show_parts(store, task_id) or found.waits:
@@ -143,7 +143,7 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     Example:
       tessera tasks show t_0198c2
     """
-    from tessera.cli.tasks.job_views import show_job
+    from tessera.cli.monitoring.job_rows import show_job
     from tessera.cli.tasks.message_views import show_messages
     from tessera.cli.tasks.step_views import show_doubts
 

@@ -61,7 +61,7 @@ def logs(
       tessera tasks logs t_0198c2 --follow
     """
     from tessera.cli.common import text_layout
-    from tessera.cli.tasks.job_views import show_parts
+    from tessera.cli.monitoring.job_rows import show_parts
     from tessera.cli.tasks.timeline import Printer, TimelineReader
 
     is_alone = follow and options.wants_json() and not is_complete

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
-from tessera.core import text_tasks
+from tessera.core import old_markers, text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
@@ -91,7 +91,7 @@ def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob)
             job.cards[members[task_id]].title,
             verb,
             job.short_name(author),
-            author == job.lead,
+            bool(author) and author == job.lead,
             redact(text)[:TEXT_CHARS_MAX],
             len(text) > TEXT_CHARS_MAX,
         )
@@ -121,8 +121,8 @@ def _requests(job: Job, steps: list[CardTask]) -> Iterator[_Said]:
 
 def _notes(tx: Transaction, page: dict[str, Any]) -> Iterator[_Said]:
     for note in tx.all("newest_notes", queue=0, **page):
-        words = without_warning(note.text, note.worker)
-        yield note.created_at, note.task_id, "wrote about", note.worker, words
+        author = (note.worker or "").removesuffix(old_markers.person(""))  # a lead's messages have it too
+        yield note.created_at, note.task_id, "wrote about", author, without_warning(note.text, author)
 
 
 def _questions(questions: list[Question]) -> Iterator[_Said]:

@@ -53,8 +53,13 @@ def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTe
         flows = [workflow(tx, runtime, caller, TaskRef(request.task_id))]
     else:
         flows = _latest(tx, runtime, caller)
-    focus = bool(request.task_id)
-    return TeamJobs([Job(tx, caller, flow).view(request.limit, focus=focus) for flow in flows if flow.is_job])
+    return TeamJobs(
+        [
+            Job(tx, caller, flow).view(request.limit, focus=bool(request.task_id))
+            for flow in flows
+            if flow.is_job
+        ]
+    )
 
 
 def _latest(tx: Transaction, runtime: Runtime, caller: Caller) -> list[Workflow]:
