@@ -53,13 +53,8 @@ def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTe
         flows = [workflow(tx, runtime, caller, TaskRef(request.task_id))]
     else:
         flows = _latest(tx, runtime, caller)
-    return TeamJobs(
-        [
-            Job(tx, caller, flow).view(request.limit, focus=bool(request.task_id))
-            for flow in flows
-            if flow.is_job
-        ]
-    )
+    jobs = (Job(tx, caller, flow) for flow in flows if flow.is_job)
+    return TeamJobs([job.view(request.limit, focus=bool(request.task_id)) for job in jobs])
 
 
 def _latest(tx: Transaction, runtime: Runtime, caller: Caller) -> list[Workflow]:
