@@ -2,12 +2,13 @@
 
 import html
 import re
+from contextvars import copy_context
 
 import pytest
 
 from tessera.core.task_addresses import without_warning
 from tessera.library.briefing.untrusted import attributed
-from tessera.service.pages.markdown import markdown
+from tessera.service.pages.markdown import MARKS_MAX, PAGE_MARKS_MAX, markdown, start_page
 from tessera.service.pages.templates_rendering import cost
 
 STAT = " src/__init__.py |  2 +-\n src/b_*.py      | 10 +++++-----\n 2 files changed"
@@ -91,6 +92,15 @@ def test_a_commands_output_keeps_its_layout():
 )
 def test_costly_text_is_shown_whole_and_as_it_is(text):
     assert blocks(text) == [text]
+
+
+def test_the_texts_of_a_page_share_one_allowance():
+    def render_page():
+        start_page()
+        return [bool(blocks("#" * MARKS_MAX)) for _ in range(PAGE_MARKS_MAX // MARKS_MAX + 1)]
+
+    *first, last = copy_context().run(render_page)
+    assert (any(first), last) == (False, True)
 
 
 def test_only_the_exact_warning_of_a_sender_is_removed():

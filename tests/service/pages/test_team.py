@@ -2,17 +2,21 @@
 
 import os
 import re
+import shlex
 from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
 import tessera
+from tessera.cli.message.mail import reply
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.user_name import user_name
 from tessera.core.task_addresses import recipient_of
 from tessera.features.access import sign_in_links
 from tessera.features.triage.agent_list import AgentList
 from tessera.features.triage.models import AgentView
+from tessera.messages import Mail
 from tessera.service.pages.access import local_peers, user_mail
 from tests.service.pages.page_parts import table
 from tests.service.pages.team_sample import ANSWER, CLAUDE, CODEX, serving_team
@@ -142,6 +146,16 @@ def test_mail_is_shown_only_to_the_user_who_runs_the_service(service, ui_client,
     for key in (service.admin, namesake, service.key(scopes=["view"]), link_of(service, "another-user")):
         page = ui_client(key).get(path).text
         assert not any(word in page for word in ("staging", "Disk space", "Mail for you"))
+
+
+def test_the_shown_command_replies(service, ui_client):
+    shown = ui_client(link_of(service, user_name())).get("/admin").text
+    arguments = shlex.split(re.search(r'tessera mail (reply \S+ ".*")', shown)[1])
+    catalog = str(service.store.parent / "catalog")
+    result = CliRunner().invoke(reply, arguments[1:], env={"TESSERA_CATALOG": catalog})
+    assert result.exit_code == 0, result.output
+    with Mail(catalog) as mail:
+        assert [each.subject for each in mail.ls(CLAUDE)] == ["re: Disk space"]
 
 
 def test_mail_is_not_sent_to_another_machine_or_user(monkeypatch):

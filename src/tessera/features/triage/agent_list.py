@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from typing import Final
 
 from tessera.core.credentials.redaction import redact
@@ -78,12 +79,20 @@ class AgentList:
 
     def has_joined(self, name: str | None) -> bool:
         """Return True if a worker is a joined agent. Such an agent reports no usage."""
-        return any(agent.name == name for agent in self.known)
+        return name in self._names_by_ending.get(name or "", ())
 
     def _named(self, name: str) -> set[str]:
         if self.has_joined(name) or any(worker.name == name for worker in self.workers):
             return {name}
-        return {agent.name for agent in self.known if name in addresses(agent.name, agent.name)}
+        return self._names_by_ending.get(name, set())
+
+    @cached_property
+    def _names_by_ending(self) -> dict[str, set[str]]:
+        names: dict[str, set[str]] = {}
+        for agent in self.known:
+            for ending in addresses(agent.name, agent.name):
+                names.setdefault(ending, set()).add(agent.name)
+        return names
 
     def takers(self, queue: str, recipient: str | None = None, sender: str | None = None) -> list[AgentView]:
         """Return the running agents that are meant to be woken for a task."""

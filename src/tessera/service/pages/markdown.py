@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextvars import ContextVar
 from functools import cache, lru_cache
 from typing import Any, Final
 
@@ -19,7 +20,7 @@ from tessera.core.limits import SHOWN_CHARS_MAX
 from tessera.service.pages.documents import prose
 
 MARKS_MAX: Final = 10_000  # of the characters that make the parser work
-CELLS_MAX: Final = 20_000  # that a text's tables could have, once their short rows are filled
+PAGE_MARKS_MAX: Final = 60_000
 LEVELS_MAX: Final = 16  # the parser drops whatever is nested more deeply
 _MARKS: Final = re.compile(r"[-\n!#$%&*+:<=>@\\\]^_`{|}~]|\d[.)]")
 _BRACKET_MARKS: Final = 8  # the parser searches for the end of each `[`
@@ -27,24 +28,34 @@ _SAFE_LINK: Final = re.compile(r"https?://|mailto:", re.IGNORECASE)
 _PATCH: Final = re.compile(r"^(?:diff --git |@@ -\d)", re.MULTILINE)
 _LAID_OUT: Final = re.compile(r"^[ \t]+\S|\S(?:\t| {3})[ \t]*\S|\w  \w", re.MULTILINE)
 _VERBATIM: Final = Markup('<pre tabindex="0">\n{}</pre>')
+_marks_left: Final[ContextVar[float]] = ContextVar("marks_left", default=float("inf"))
 
 
 def markdown(content: str | None) -> Markup:
     """Return text as a block of HTML, without its secrets. Raw HTML stays text, and images become links."""
     source = prose(content or "")
-    html = _rendered(source) if _is_affordable(source) else None
+    html = _rendered(source) if _reserve_work(source) else None
     if html is None:
         html = Markup('<pre class="whole">\n{}</pre>').format(source)
     return Markup('<div class="markdown">{}</div>').format(html)
 
 
-def _is_affordable(source: str) -> bool:
+def start_page() -> None:
+    """Limit the parsing for the page that this thread renders next. Further texts are shown as they are."""
+    _marks_left.set(PAGE_MARKS_MAX)
+
+
+def _reserve_work(source: str) -> bool:
+    """Deduct the work of parsing `source` from the page's allowance. Return False if it is too much."""
     if len(source) > SHOWN_CHARS_MAX:
         return False
     lines = source.split("\n")
-    cells = len(lines) * max(line.count("|") for line in lines)
-    marks = len(_MARKS.findall(source)) + _BRACKET_MARKS * source.count("[")
-    return marks <= MARKS_MAX and cells <= CELLS_MAX
+    cells = len(lines) * max(line.count("|") for line in lines)  # a table's short rows are filled
+    marks = len(_MARKS.findall(source)) + _BRACKET_MARKS * source.count("[") + cells // 2
+    if marks > min(MARKS_MAX, _marks_left.get()):
+        return False
+    _marks_left.set(_marks_left.get() - marks)
+    return True
 
 
 @lru_cache(maxsize=128)  # a live page shows the same texts again and again

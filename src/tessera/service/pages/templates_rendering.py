@@ -28,7 +28,7 @@ from tessera.features.user_tasks.work import work_in
 from tessera.service.pages.documents import document, reading, text
 from tessera.service.pages.drawing.charts import sparkline
 from tessera.service.pages.drawing.time_axis import span
-from tessera.service.pages.markdown import markdown
+from tessera.service.pages.markdown import markdown, start_page
 from tessera.service.pages.wording import kind_hint, readable_title, state_name, yes_or_no
 
 HERE: Final = Path(__file__).parent
@@ -37,6 +37,7 @@ _JUST_NOW_SECONDS: Final = 5
 
 def page(template: str, **context: Any) -> bytes:
     """Render a template to bytes. An undefined variable raises an error."""
+    start_page()
     return _environment().get_template(template).render(**context).encode(errors="replace")
 
 

@@ -277,7 +277,7 @@ def _phase_row(
     label = _WAITS[first.kind][0] if is_wait else attempt_label
     if first.kind == "delay" and not history.steps:
         label = "Delayed"
-    note = "" if is_wait else f"{_ENDS.get(first.ended_by, _ENDS[''])[0]} · {name_of(first.worker)}"
+    note = "" if is_wait else f"{_ENDS.get(first.ended_by, _ENDS[''])[0]} · {name_of(first.worker or '')}"
     note = plural(len(phases), "time") if phases[1:] else note
     return Row(label, [_bar(phase) for phase in phases], seconds, *cost, note, is_wait=is_wait)
 

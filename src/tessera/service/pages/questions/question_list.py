@@ -39,7 +39,7 @@ class Row(Struct, frozen=True):
     due: int | None
     is_review: bool
     buttons: schema_form.Field | None
-    question: models.Question | None
+    question: models.Question | None = None
     is_budget: bool = False
 
 
@@ -58,13 +58,12 @@ def rows_of(parked: ParkedTasks, running: list[models.Question], known: list[mod
         question = of_park.get((task.task_id, task.parks))
         text = (task.reason or "") if question is None else question.question
         place = path, task.task_id, task.queue
-        times: tuple[str, int | None, int | None] = rfc3339(task.parked_at), task.parks, task.due
-        rows.append(Row(*place, *_cut(text), *times, *ways(question), question))
+        row = Row(*place, *_cut(text), rfc3339(task.parked_at), task.parks, task.due, *ways(question))
+        rows.append(structs.replace(row, question=question))
     for question in running:
         place = path_of("work", "questions", question.question_id), question.task_id, question.queue
-        times = question.asked_at, question.park, None
-        row = Row(*place, *_cut(question.question), *times, *ways(question), question)
-        rows.append(structs.replace(row, is_budget=schema_of(question) == _BUDGET_SCHEMA))
+        row = Row(*place, *_cut(question.question), question.asked_at, question.park, None, *ways(question))
+        rows.append(structs.replace(row, question=question, is_budget=schema_of(question) == _BUDGET_SCHEMA))
     return rows
 
 
