@@ -52,7 +52,7 @@ def job_picture(browser: Browser) -> bytes:
         sample_job(Path(directory)) as job,
         serving(Path(directory)) as service,
     ):
-        CROPPED[job.path] = (1_100, ".job-messages > li:has-text('requested changes')")
+        CROPPED[job.path] = (1_100, ".job-messages > li:has-text('requested changes') .words")
         (picture,) = _take_screenshots(
             browser, f"http://{HOST}:{service.port}", service.admin, [job.path], DESKTOP
         )

@@ -15,7 +15,7 @@ from tessera.team.delegation.new_tasks import PER_TASK_MAX
 from tests.swarm.project import AGENT, Project
 from tests.swarm.started_team import Lead, Team
 
-QUESTION = "The old export wrote dates as `DD/MM/YYYY`. Should the guide still describe that format?"
+QUESTION = "The old export wrote dates as DD/MM/YYYY. Should the guide still describe that format?"
 # An MCP server that takes its client for the named program, so that agents have their usual names.
 _SERVER = """
 import runpy
