@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _HEADING_LINES: Final = 3  # lines above a section's first row: a blank line, the title and the column names
 _COLUMN_WIDTH: Final = 10  # terminal width needed per column; columns that do not fit are dropped
 _CELL_WIDTH_MAX: Final = 24  # maximum cell width, except in the column that fills the remaining space
-_DETAILS: Final = ("queues", "directory")  # columns that only a wide terminal shows
+_DETAILS: Final = ("queues", "directory", "details")  # columns that only a wide terminal shows
 _DETAILS_WIDTH_MIN: Final = 120
 _COLOURS: Final = {**STYLES, "asks": "yellow", "review": "yellow", "blocked": "yellow", "stalled": "yellow"}
 
