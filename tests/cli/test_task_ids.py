@@ -86,7 +86,7 @@ def test_an_exact_id_costs_no_extra_request(cli: Cli, monkeypatch: pytest.Monkey
     # `queues` finds swarms, whose tasks have later stages, and `questions` finds blocked tasks.
     advice = ["steps", "steps"]  # whether a replay can help, and whether a write was lost
     retry = ["requeue_tasks", "queues", "requeue_tasks", "queues", "questions"]  # the first is a preview
-    assert operations == ["task", "task_messages", "doubts", "queues", "cancel", *advice, *retry]
+    assert operations == ["task", "task_messages", "doubts", "team_jobs", "queues", "cancel", *advice, *retry]
 
 
 def test_a_plan_item_is_found_by_its_name_unless_two_plans_use_it(cli, store, tmp_path) -> None:
