@@ -27,7 +27,7 @@ printf '=%s\\nRespuesta' "$words"
 
 @pytest.mark.parametrize("rows", long_runs.costly_after(1, [100, 2_000]))
 def test_a_sheet_of_prompts_survives_a_night(cli, store, rows) -> None:
-    store.define_queue("q", miss_limit=5, backoff_base_seconds=5)
+    store.define_queue("q", miss_limit=10, backoff_base_seconds=5)
     sheet = [
         ["n\u00famero", "prompt", "expected"],
         *([str(n), f"Qu\u00e9 es {n}?", "a;b"] for n in range(rows)),
@@ -40,7 +40,7 @@ def test_a_sheet_of_prompts_survives_a_night(cli, store, rows) -> None:
     with cli.process("work", "q", *options, "--", script("claude", CLAUDE)) as worker:
         until(Path("seen-80").exists, "the row during which the laptop sleeps")
         os.kill(worker.pid, signal.SIGSTOP)
-        time.sleep(8)  # longer than the leases
+        time.sleep(13)  # longer than the leases
         os.kill(worker.pid, signal.SIGCONT)
         Path("morning").touch()
         _, stderr = worker.communicate(timeout=600)

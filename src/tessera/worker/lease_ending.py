@@ -23,6 +23,7 @@ from tessera.worker.reports import log
 END_SECONDS_MIN: Final = 5.0  # minimum time allowed for ending a lease, even one that may have expired
 WARN_AFTER_SECONDS: Final = 1.0  # delay before warning that the store has not accepted a result
 CHECKS_BEFORE_WARNING: Final = 10  # spread over that delay; a blocked event loop uses up only one
+CHECK_SECONDS: Final = WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING
 T = TypeVar("T")
 
 
@@ -219,7 +220,7 @@ class LeaseEnding:
         self._sender = task
         self._end_by = task.get_loop().time() + seconds
         self._checks = 0
-        held.link.timer.schedule(self._check_delay, WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING)
+        held.link.timer.schedule(self._check_delay, CHECK_SECONDS)
         try:
             return await held.request(action, is_verdict)
         except (asyncio.CancelledError, TimeoutError) as error:
@@ -247,10 +248,11 @@ class LeaseEnding:
         self._checks += 1
         if self._checks == CHECKS_BEFORE_WARNING and held.state.phase is Phase.SUBMITTING:
             loop.call_soon(held.link.on_submit_delayed, held.lease, max(0.0, seconds))
-        if seconds > 0 or (
-            not self._is_hurried and lease_state.awaits_ending(held.state, held.lenient_now_us)
-        ):
-            held.link.timer.schedule(self._check_delay, WARN_AFTER_SECONDS / CHECKS_BEFORE_WARNING)
+        # The loop's clock also runs while the process is stopped or starved, when no response can be read.
+        is_early = self._checks * CHECK_SECONDS < END_SECONDS_MIN
+        is_awaited = is_early or lease_state.awaits_ending(held.state, held.lenient_now_us)
+        if seconds > 0 or (is_awaited and not self._is_hurried):
+            held.link.timer.schedule(self._check_delay, CHECK_SECONDS)
         else:
             self._sender.cancel()
             self._sender = None

@@ -362,8 +362,7 @@ class WorkerRun:
         self._listener.cannot_claim(error)
         seconds = (error.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
         await _wait(self._stopping, seconds)
-        # A new claim could take the task whose finished result this worker is about to submit.
-        while not self._stopping.is_set() and any(each.held.has_overdue_result for each in self._attempts):
+        while not self._stopping.is_set() and self._has_overdue_result():
             await _wait(self._stopping, RETRY_SECONDS)
 
     async def _sync_clock(self) -> None:
@@ -428,7 +427,12 @@ class WorkerRun:
 
     def _pause_seconds(self) -> float:
         assert self._settings.pause_seconds is not None
-        return self._settings.pause_seconds() or self._claim_delay.seconds()
+        seconds = self._settings.pause_seconds() or self._claim_delay.seconds()
+        return seconds or (RETRY_SECONDS if self._has_overdue_result() else 0)
+
+    def _has_overdue_result(self) -> bool:
+        """Return True if a claim could take a task whose finished result this worker is about to submit."""
+        return any(each.held.has_overdue_result for each in self._attempts)
 
     def _wanted_kinds(self) -> list[str] | None:
         """Return the kinds of task to claim now, or None for all."""

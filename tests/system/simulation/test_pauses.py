@@ -9,7 +9,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.times import awake_time
 from tessera.swarm.supervisor.queues import CRASHES_MAX, LEASE_SECONDS, define_queues
 from tessera.testing import World
-from tessera.worker.worker import survive_pauses
+from tessera.worker.worker import run_unattended, survive_pauses
 
 NIGHT_SECONDS = 8 * 3_600
 
@@ -147,6 +147,50 @@ def test_a_task_that_kills_its_workers_fails(cluster, machine):
             cluster.store.reap()
 
     assert machine.task.state == "dead"
+
+
+def runs_of_a_command(cluster, node, miss_limit):
+    """Have a worker like `tessera work`, with a spare slot, finish one task. Return how often that ran."""
+    cluster.store.define_queue("q", heartbeat_seconds=1, miss_limit=miss_limit, backoff_base_seconds=1)
+    cluster.store.enqueue(queue="q", kind="k", brief={}, task_id="t")
+    runs = []
+
+    async def command(lease, context):
+        context.shows_life(lambda: True)
+        runs.append(lease.task_id)
+
+    def main():
+        with awake_time.without_pauses(node.runtime) as runtime:
+            worker = tessera.Worker("q", node.store, parallel=2, **{**node.settings, "runtime": runtime})
+            worker.handles()(command)
+            run_unattended(worker, lambda: 0)
+            worker.run()
+
+    node.spawn(main)
+    cluster.until(lambda: cluster.store.task("t").state == "done")
+    return len(runs)
+
+
+def test_a_stop_does_not_use_up_the_time_for_submitting_a_commands_result(cluster, node):
+    def stop(operation, _):
+        if operation.startswith("submit") and not node.frozen_until:
+            node.disconnect(63, is_silent=True)  # the first responses after the stop are slow
+            node.freeze(60)
+
+    node.on_send = stop
+
+    assert runs_of_a_command(cluster, node, miss_limit=3) == 1
+
+
+def test_a_worker_does_not_claim_the_task_whose_late_result_it_is_submitting(cluster, node):
+    def lose_heartbeats(operation, _):
+        if operation.startswith("heartbeat"):
+            raise tessera.errors.Unavailable("the request was lost")
+
+    node.on_send = lose_heartbeats
+    node.throttle(1, upload_seconds=4)
+
+    assert runs_of_a_command(cluster, node, miss_limit=2) == 1
 
 
 def test_time_limits_omit_a_pause(cluster, node):
