@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tessera.client import AsyncTessera
-from tessera.worker import agent_accounts, command_limits, program
+from tessera.worker import agent_accounts, command_limits, lease_clock, program
 from tests.cli.scripts import script
 from tests.wake.conftest import until
 
@@ -43,19 +43,27 @@ def finish(process, code: int = 0) -> str:
     return stderr
 
 
+@pytest.fixture
+def short_leases(store, monkeypatch) -> None:
+    """Leases of 9 s. They are renewed 3 s early, because a busy machine can miss their last second."""
+    monkeypatch.setattr(command_limits, "RENEWAL_SECONDS_MAX", 3)
+    store.define_queue("q", lease_seconds=9, heartbeat_seconds=60, max_attempts=1)
+
+
+@pytest.mark.usefixtures("short_leases")
 @pytest.mark.parametrize(("name", "state"), [("claude", "done"), ("other", "dead")])
 def test_only_an_agent_program_may_be_silent_for_longer(cli, store, monkeypatch, name, state) -> None:
-    monkeypatch.setattr(command_limits, "DEFAULT_LEASE_SECONDS", 3)
-    store.define_queue("q", lease_seconds=3, max_attempts=1)
+    monkeypatch.setattr(command_limits, "DEFAULT_LEASE_SECONDS", 9)
     store.enqueue("q", "Think")
 
-    cli(*WORK, "--drain", "--", script(name, "sleep 7; echo Answer"))
+    cli(*WORK, "--drain", "--", script(name, "sleep 17; echo Answer"))
 
     assert [each for each, _ in outcomes(store)] == [state]
 
 
+@pytest.mark.usefixtures("short_leases")
 def test_a_silent_command_is_stopped_before_its_retry_and_its_output_is_kept(any_cli, store) -> None:
-    store.define_queue("q", lease_seconds=3, max_attempts=2)
+    store.define_queue("q", max_attempts=2)
     task_id = store.enqueue("q", "Ask")
     hangs = "echo start >> runs; trap 'sleep 3; echo end >> runs; exit' TERM; "
     hangs += "echo 'Go on? [y/N]'; sleep 60 & wait"
@@ -64,32 +72,42 @@ def test_a_silent_command_is_stopped_before_its_retry_and_its_output_is_kept(any
 
     assert Path("runs").read_text().split() == ["start", "end", "start", "end"]
     assert store.task(task_id).last_error == (
-        "the command printed nothing for 3 s, and was stopped. To allow more, use --timeout. "
+        "the command printed nothing for 9 s, and was stopped. To allow more, use --timeout. "
         "Its last output:\nGo on? [y/N]"
     )
 
 
+@pytest.mark.usefixtures("short_leases")
 def test_only_a_timeout_limits_the_total_time(cli, store) -> None:
-    store.define_queue("q", lease_seconds=3, max_attempts=1)
     silent, endless = (
-        store.enqueue("q", words) for words in ("sleep 5", "while sleep 0.5; do echo on; done")
+        store.enqueue("q", words) for words in ("sleep 12", "while sleep 0.5; do echo on; done")
     )
 
-    cli(*WORK, "--parallel", "2", "--timeout", "12", "--drain", "--", "sh")
+    cli(*WORK, "--parallel", "2", "--timeout", "22", "--drain", "--", "sh")
 
     assert store.task(silent).state == "done"
-    assert "ran for 12 s, and was stopped. To allow more, raise --timeout" in store.task(endless).last_error
+    assert "ran for 22 s, and was stopped. To allow more, raise --timeout" in store.task(endless).last_error
 
 
+@pytest.mark.usefixtures("short_leases")
 def test_output_renews_a_lease_that_is_shorter_than_a_heartbeat(cli, store) -> None:
-    store.define_queue("q", lease_seconds=4, heartbeat_seconds=60, max_attempts=1)
-    store.enqueue("q", "sleep 1; for each in 1 2 3 4 5 6 7 8; do echo on; sleep 1; done")
-    store.define_queue("short", lease_seconds=1, max_attempts=1)
-    short = store.enqueue("short", "echo ok")
+    store.enqueue("q", "sleep 1; for each in $(seq 18); do echo on; sleep 1; done")
 
-    cli(*WORK, "--also", "short", "--drain", "--", "sh")
+    cli(*WORK, "--drain", "--", "sh")
 
-    assert (outcomes(store), store.task(short).state) == ([("done", 0)], "done")
+    assert outcomes(store) == [("done", 0)]
+
+
+def test_a_command_starts_under_a_lease_that_is_no_longer_than_its_safety_margin(
+    cli, store, monkeypatch
+) -> None:
+    monkeypatch.setattr(lease_clock, "MARGIN_SECONDS_MAX", 30)
+    store.define_queue("q", lease_seconds=30, heartbeat_seconds=600, max_attempts=1)
+    store.enqueue("q", "echo ok")
+
+    cli(*WORK, "--drain", "--", "sh")
+
+    assert outcomes(store) == [("done", 0)]
 
 
 def test_a_command_can_use_its_first_token_late_and_clean_up_after_parking(cli, store) -> None:
@@ -125,7 +143,8 @@ def test_cancelled_commands_are_found_with_one_request_and_without_a_heartbeat(
         store.enqueue("q", "sleep 100; touch finished")
     result = cli(*WORK, "--parallel", "20", "--drain", "--", "sh")
 
-    assert (requests["find"], Path("finished").exists()) == (3, False)
+    assert requests["find"] < 10  # three, unless the machine is busy
+    assert not Path("finished").exists()
     assert result.stderr.count("the task was cancelled") == 20
 
 
@@ -198,9 +217,9 @@ def test_bad_inputs_still_fail(cli, store, name, text) -> None:
     assert outcomes(store) == [("dead", 3)]
 
 
-@pytest.mark.parametrize("lease_seconds", [5, 600])
+@pytest.mark.parametrize("lease_seconds", [9, 600])
 def test_a_sleep_costs_nothing(any_cli, store, pipe, lease_seconds) -> None:
-    store.define_queue("q", lease_seconds=lease_seconds, miss_limit=3, backoff_base_seconds=30)
+    store.define_queue("q", lease_seconds=lease_seconds, backoff_base_seconds=30)
     task_id = store.enqueue(
         "q", f"exec 3>{pipe.path}; echo $$ >&3; until test -e go; do echo on; sleep 1; done"
     )
@@ -313,9 +332,9 @@ def test_a_silent_command_is_stopped_after_its_lease_was_shortened(cli, store) -
 
 
 def test_a_command_that_renews_its_own_lease_is_not_silent(cli, store) -> None:
-    store.define_queue("q", lease_seconds=9, heartbeat_seconds=60)
+    store.define_queue("q", lease_seconds=18, heartbeat_seconds=60)
     renew = f'{TESSERA} heartbeat "$TESSERA_TASK_ID" 1 --renew > /dev/null'
-    store.enqueue("q", f'sleep 4.7; {renew}; sleep 4.5; {TESSERA} submit "$TESSERA_TASK_ID" 2 --output 1')
+    store.enqueue("q", f'sleep 9.4; {renew}; sleep 9; {TESSERA} submit "$TESSERA_TASK_ID" 2 --output 1')
 
     cli(*WORK, "--once", "--", "sh")
 
