@@ -145,7 +145,9 @@ def test_other_commands_show_the_users_tasks(night: Night, cli: InProcess) -> No
     ]
     assert "land:again1:parser" in cli.run("tasks", "list", "--queue", "work.landing")
     assert "work 0 0 2 1 3 1.50" in rows("status")
-    assert {"1.50 USD for 6 agent runs, with 0 tokens.", "parser 0.50 2 parser"} <= set(rows("costs"))
+    assert {"1.50 USD for 6 agent runs, with tokens not measured.", "parser 0.50 2 parser"} <= set(
+        rows("costs")
+    )
     night.store.edit_tasks(["prices"], title="Show prices")
     assert "Show prices" in rows("answer")
     assert "Show prices: Which currency?" in cli.run("top")

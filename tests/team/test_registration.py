@@ -6,6 +6,7 @@ from contextlib import closing
 
 import psutil
 import pytest
+from msgspec.structs import replace
 
 from tessera.bridge.recipients import recipients
 from tessera.core.runtime import real_runtime
@@ -15,7 +16,7 @@ from tessera.team.sessions.conversation import Host
 from tessera.team.sessions.joined_session import Team
 from tessera.team.sessions.programs.claude import Claude
 from tessera.wake import protocol
-from tessera.wake.reporting.presence import Member, Presence, Process
+from tessera.wake.reporting.presence import Member, Presence, Process, store_id
 from tessera.wake.sessions import codex
 from tessera.wake.system.processes import started
 from tests.wake.conftest import daemon, until  # noqa: F401
@@ -172,6 +173,24 @@ def test_only_a_plain_detach_stops_all_wakes(join, daemon):
 
     assert not server.own.wake("second", "You have mail.")
     assert "new conversation" in daemon.run("detach", "pc.c-1", "--undo", code=1).stderr
+
+
+def test_wake_commands_take_a_short_name(join, daemon, presence):
+    members = [join(conversation).own.member for conversation in "ab"]
+    endpoint_id = members[1].endpoint_id
+    daemon.env["TESSERA_STORE"] = url = str(daemon.directory / "team.db")
+    assert "no repository" in daemon.run("send", "c-2", "-m", "From another team", code=1).stderr
+    for member in members:
+        presence.save(replace(member, store=store_id(url)))
+
+    daemon.run("send", "c-2", "-m", "By name")
+    daemon.run("send", "api", "--endpoint", "c-2", "-m", "By repository")
+    daemon.run("alias", "reviewer", "--endpoint", "c-2")
+    daemon.run("send", "reviewer", "-m", "By alias")
+    assert [each["endpoint_id"] for each in daemon.client.call("history")["messages"]] == [endpoint_id] * 3
+    assert "pc.c-1, pc.c-2" in daemon.run("detach", "claude", code=1).stderr
+    daemon.run("detach", "c-2", "--keep-mail")
+    assert [each.name for each in presence.running(Member) if each.is_mail_only] == ["pc.c-2"]
 
 
 @pytest.mark.parametrize("flags", [[], ["--keep-mail"]])

@@ -78,13 +78,14 @@ SYNONYMS: Final = {
     "work": "worker, worker start, worker run, run?, start?, consume?, process?, pipelines run?, "
     "pipelines start?, workflows run?",
     "workers": "worker list, worker status, agents?, agents list?",
-    "claim": "tasks claim, lease?, take?, next?, pop?, pull?, dequeue?, acquire?, tasks wait?",
+    "claim": "tasks claim, lease?, take?, next?, pop?, pull?, dequeue?, acquire?",
     "heartbeat": "renew?, extend?",
     "submit": "complete?, finish?, done?, ack?, tasks submit?",
     "submit --failed": "fail?, nack?",
     "verify": "receipts verify?, receipts check?, verify-receipt?",
     # Agents
     "message": "mail, msg",
+    "message log": "message thread?, message history?, conversation?, chat?",
     "message ls": "inbox, message read?",
     "message agents add": "register?, agents add?, agents register?, message register?",
     "message send --wake": "request send?",

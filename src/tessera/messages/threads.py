@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from tessera.core.errors import NotFound
 from tessera.messages import mailboxes
 from tessera.messages.address_book import Catalog
+from tessera.messages.agents import Subject
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.mailboxes import Boxes
+from tessera.messages.message_text import Parsed
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,13 +41,10 @@ class Thread:
 def gather(catalog: Catalog, filename: str) -> Thread:
     """Return the conversation that contains a message. Raises `NotFound` if no mailbox has the message."""
     thread = Thread()
-    posts: dict[str, Post] = {}
-    for subject in catalog.book().subjects:
-        try:
-            with catalog.directory(subject) as home, Boxes.open(home) as boxes:
-                _read_all(boxes, posts, thread.unreadable, subject.place)
-        except (OSError, LedgerDamaged) as error:
-            thread.unreadable.append(f"{subject.place}: {error}")
+    posts = {
+        name: Post(name, parsed.from_, parsed.subject, parsed.in_reply_to)
+        for _, name, parsed in every_message(catalog, thread.unreadable)
+    }
     if filename not in posts:
         raise NotFound(f"message {filename!r} is not in any mailbox")
     replies: dict[str | None, list[Post]] = defaultdict(list)
@@ -55,16 +55,25 @@ def gather(catalog: Catalog, filename: str) -> Thread:
     return thread
 
 
-def _read_all(boxes: Boxes, posts: dict[str, Post], unreadable: list[str], place: str) -> None:
+def every_message(catalog: Catalog, unreadable: list[str]) -> Iterator[tuple[str, str, Parsed]]:
+    """Yield each delivered message's recipient, filename and content. Add read errors to `unreadable`."""
+    for subject in catalog.book().subjects:
+        try:
+            with catalog.directory(subject) as home, Boxes.open(home) as boxes:
+                yield from _read_all(boxes, subject, unreadable)
+        except (OSError, LedgerDamaged) as error:
+            unreadable.append(f"{subject.place}: {error}")
+
+
+def _read_all(boxes: Boxes, subject: Subject, unreadable: list[str]) -> Iterator[tuple[str, str, Parsed]]:
     for archive in (False, True):
         for filename in boxes.listed(archive=archive):
             try:
                 content = boxes.message(filename, archive=archive)
                 if content is not None:
-                    parsed = mailboxes.parsed(content, filename)
-                    posts[filename] = Post(filename, parsed.from_, parsed.subject, parsed.in_reply_to)
+                    yield subject.agent.shown, filename, mailboxes.parsed(content, filename)
             except (OSError, LedgerDamaged) as error:
-                unreadable.append(f"{place}: {error}")
+                unreadable.append(f"{subject.place}: {error}")
 
 
 def _root(posts: dict[str, Post], filename: str) -> str:

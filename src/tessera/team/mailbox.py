@@ -40,6 +40,11 @@ class Mailbox:
         if naming.is_filename(request.to):
             self._mail.reply(self.address, request.to, request.text, subject=request.subject)
             return self._outlook(self._mail.author(self.address, request.to))
+        if mail_recipients.is_everyone(self._mail, request.to):
+            names, remarks = mail_recipients.everyone(self._mail, self.address, self._roster.agents())
+            for name in names:
+                self._mail.send(self.address, name, request.text, subject=request.subject)
+            return "; ".join([f"Sent to {', '.join(names)}", *remarks]) + ". A reply will wake you."
         recipient = mail_recipients.find(self._mail, request.to, self.address, self._roster.agents)
         if recipient is None:
             raise NotFound("to: no agent has this name", next="Call peers, and copy a name.")

@@ -10,6 +10,7 @@ from tessera.cli.command_table import Headings, Table
 
 COMMANDS: Final[Headings] = {
     "Mail": {
+        "log": ("message.team", "Print what the agents have written to each other."),
         "send": ("message.mail", "Send a message."),
         "reply": ("message.mail", "Reply to a message in your inbox or archive."),
         "unread": ("message.team", "Print your own unread mail, and archive it."),
@@ -35,10 +36,12 @@ def message() -> None:
     """Send, read and verify mail between agents.
 
     Messages are stored as files in a directory called the catalog. Each sender keeps a verifiable ledger of
-    the messages it has sent. `tessera mail` is an alias.
+    the messages it has sent. `tessera mail` is an alias. A joined agent's name can be shortened, as in
+    `codex-1`.
 
     \b
     Example:
+      tessera message log
       tessera message send codex-1 'Leave tax.py alone'
       tessera message unread
       tessera message agents add dev3.builder

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from tessera.cli.common.command_lines import command
 from tessera.cli.common.options import SECONDS, hint
-from tessera.cli.message import options
+from tessera.cli.message import options, views
 from tessera.core.errors import NotFound
-
-if TYPE_CHECKING:
-    from tessera.messages import Mail
+from tessera.messages import AgentId, Mail, naming, threads
+from tessera.messages.errors import AmbiguousAgent
 
 
 @click.command()
@@ -41,7 +40,9 @@ def send(
     """Send a message.
 
     Unless you specify an agent to act as, the message is from you, `operator`. A joined agent's name can be
-    shortened, as in `codex-1`, and mail wakes it.
+    shortened, as in `codex-1`, and mail wakes it. TO can also be `all`, for each running agent that has
+    joined this repository's team. Agents that a lead has started take no mail: use `tessera tell` or
+    `tessera down`.
 
     Prints the message's filename once it is delivered and recorded in the sender's sent-message ledger. With
     --wake, any other recipient's running session gets a prompt through `tessera wake`. The message is sent
@@ -50,18 +51,23 @@ def send(
     \b
     Example:
       tessera message send codex-1 'Leave tax.py alone'
+      tessera message send all 'Stop, and commit what you have'
       tessera message send dev4.reviewer --as dev3.builder -m 'please look at pull 7'
       git diff | tessera message send dev4.reviewer --subject 'the diff' --idempotency-key diff-7
     """
     from tessera.cli.message import team
+    from tessera.team import mail_recipients
 
     if (to is None) == (to_id is None):
         raise click.UsageError("pass exactly one of TO and --to-id")
     actor = options.optional_actor(as_)
     body = options.body_text(text, message)
-    recipient = team.recipient(mail, to or "", actor) if to_id is None else options.agent_id(to_id)
-    tag_list = [tag.strip() for tag in (tags or "").split(",") if tag.strip()]
-    filename = mail.send(actor or team.user(mail, as_), recipient, body, tags=tag_list, **draft)
+    draft["tags"] = [tag.strip() for tag in (tags or "").split(",") if tag.strip()]
+    if to and mail_recipients.is_everyone(mail, to):
+        team.send_to_all(mail, emit, actor or team.user(mail, as_), body, draft)
+        return
+    recipient = team.recipient(mail, to or "", actor) if to_id is None else AgentId(to_id)
+    filename = mail.send(actor or team.user(mail, as_), recipient, body, **draft)
     emit({"filename": filename}, filename)
     team.warn_of_delay(mail, recipient)
     if wake:
@@ -113,7 +119,7 @@ def reply(
 @click.option("--count", is_flag=True, help="Print only the count. Fails if the history is incomplete.")
 @click.option("--include-body", is_flag=True, help="Include message bodies in --json output.")
 @options.since
-@click.option("--to", metavar="ID", help="Only messages to the recipient with this id.")
+@click.option("--to", metavar="ID", help="Only messages to the recipient with this id or short name.")
 @options.acting
 @options.takes_catalog
 def sent(
@@ -134,34 +140,32 @@ def sent(
       tessera message sent dev3.builder
       tessera message sent --id 0199b8f4-8d3a-7c21-9a44-6f85b7320ea1 --json --include-body
     """
-    from tessera.cli.message import views
-
     agent = options.subject(address, id_, as_)
     history = mail.sent(agent, **filters)
     if filters["to"] is not None and not history.messages:
-        _check_recipient(mail, agent, filters["to"])
+        history = mail.sent(agent, **filters | {"to": _recipient_id(mail, agent, filters["to"])})
     if count:
         click.echo(views.certain_count(history))
         return
     emit(history, views.sent(mail.find(agent).agent.shown, history))
 
 
-def _check_recipient(mail: Mail, sender: str, to: str) -> None:
-    """Check that `to`, the recipient used to filter a list of sent mail, is an agent id.
+def _recipient_id(mail: Mail, sender: str, to: str) -> str:
+    """Return the id for `to`, the recipient that filters a list of sent mail: an id or a short name.
 
     Raise `UsageError` for an address such as `dev4.reviewer`, which would silently match nothing. Print a
     warning if `to` identifies no agent at all.
     """
-    from tessera.messages.errors import AmbiguousAgent
-
     ids = {subject.agent.known_id for subject in mail.agents().subjects}
     if to in ids or any(row.to == to for row in mail.sent(sender).messages):
-        return
+        return to
     try:
+        if (address := options.expanded(mail, to)) != to:
+            return mail.find(address).agent.known_id
         hint = f"it is the address of {mail.find(to).agent.known_id}"
     except (NotFound, AmbiguousAgent):
         click.echo(f"warning: no agent has the id {to!r}: see `tessera message agents list`", err=True)
-        return
+        return to
     raise click.UsageError(f"--to takes a recipient's id, not {to!r}: {hint}")
 
 
@@ -201,12 +205,14 @@ def ls(
       tessera message ls --as dev4.reviewer --archive --json
       tessera message ls dev3.builder --from dev4.reviewer --wait 600
     """
-    from tessera.cli.message import views
-    from tessera.messages import AgentId
-
     if address is None and id_ is None and options.optional_actor(as_) is None:
-        raise click.UsageError(f"{options.NO_ACTOR}\nFor your own mail: {command('mail', 'unread')}")
+        raise click.UsageError(
+            f"{options.NO_ACTOR}\nFor your own mail: {command('mail', 'unread')}\n"
+            f"For the whole team's: {command('mail', 'log')}"
+        )
     agent = options.subject(address, id_, as_)
+    if (sender := filters["from_"]) and not _is_exact_sender(mail, agent, sender, archive):
+        filters["from_"] = options.expanded(mail, sender)
     rows = mail.ls(agent, archive=archive, wait_seconds=wait, **filters)
     if count:
         click.echo(len(rows))
@@ -216,6 +222,12 @@ def ls(
         reader = ["--id", agent] if isinstance(agent, AgentId) else [agent]
         place = ["--archive"] if archive else []
         hint(f"Read one: {command('mail', 'read', *reader, rows[-1].filename, *place)}")
+
+
+def _is_exact_sender(mail: Mail, agent: str, sender: str, archive: bool) -> bool:
+    """Return True if `sender` is an agent's id, or the sender that one of the messages names."""
+    is_id = any(each.agent.known_id == sender for each in mail.agents().subjects)
+    return is_id or bool(mail.ls(agent, archive=archive, from_=sender))
 
 
 @click.command()
@@ -236,8 +248,6 @@ def read(
     Example:
       tessera message read dev4.reviewer 1786550000123-abc123.md
     """
-    from tessera.cli.message import views
-
     message = mail.read(*options.subject_and_file(names, id_, as_), archive=archive)
     if raw:
         click.echo(message.raw, nl=False)
@@ -278,15 +288,17 @@ def thread(
 ) -> None:
     """Show the conversation that a message belongs to.
 
-    Searches the inbox and archive of every agent.
+    Searches the inbox and archive of every agent, so FILENAME is enough. To read all of an agent's
+    conversations, use `tessera message log`.
 
     \b
     Example:
       tessera message thread dev4.reviewer 1786550000123-abc123.md --tree
     """
-    from tessera.cli.message import views
-
-    found = mail.thread(*options.subject_and_file(names, id_, as_))
+    if len(names) == 1 and id_ is None and not options.optional_actor(as_) and naming.is_filename(names[0]):
+        found = threads.gather(mail.catalog, names[0])
+    else:
+        found = mail.thread(*options.subject_and_file(names, id_, as_))
     posts = found.tree if tree else found.posts
     emit(views.thread_rows(posts), views.thread(posts, indent=tree))
     for problem in found.unreadable:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-from tessera.cli.message import options
-
-if TYPE_CHECKING:
-    from tessera.messages import Mail
+from tessera.cli.message import options, views
+from tessera.messages import AgentId, Mail
+from tessera.messages.verify import Report
 
 bus_address = click.argument("bus_address", metavar="HOST.ADDRESS")
 
@@ -38,9 +37,6 @@ def verify(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
       tessera message verify
       tessera message verify dev3.builder --json
     """
-    from tessera.cli.message import views
-    from tessera.messages.verify import Report
-
     chosen = None
     total = 1
     faults = list[str]()
@@ -75,8 +71,6 @@ def abandon(mail: Mail, emit: Any, as_: str | None, yes: bool) -> None:
     Example:
       tessera message abandon --as dev3.builder --yes
     """
-    from tessera.cli.message import views
-
     sender = options.actor(as_)
     if not yes:
         click.echo(views.lost(mail.stuck(sender)), err=True)
@@ -98,8 +92,6 @@ def migrate_ids(mail: Mail, emit: Any) -> None:
     Example:
       tessera message migrate-ids
     """
-    from tessera.cli.message import views
-
     changed = [entry.agent for entry in mail.migrate_ids()]
     lines = [views.agent_line(agent) for agent in changed]
     emit(changed, "\n".join([*lines, f"# {len(changed)} agent(s) changed"]))
@@ -142,8 +134,6 @@ def list_(mail: Mail, emit: Any) -> None:
     Example:
       tessera message agents list --json
     """
-    from tessera.cli.message import views
-
     book = mail.agents()
     _warn_about(book.foreign)
     found = [entry.agent for entry in book.subjects]
@@ -167,8 +157,6 @@ def show(mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str |
     Example:
       tessera message agents show dev3.builder
     """
-    from tessera.cli.message import views
-
     entry = mail.find(options.subject(address, id_, as_))
     emit(entry.agent, views.agent_details(entry))
 
@@ -187,8 +175,6 @@ def move(mail: Mail, emit: Any, address: str, bus_address: str) -> None:
     Example:
       tessera message agents move dev3.builder dev3.ci.builder
     """
-    from tessera.cli.message import views
-
     agent = mail.move_agent(address, bus_address).agent
     emit(agent, views.agent_line(agent))
 
@@ -206,9 +192,7 @@ def retire(mail: Mail, emit: Any, address: str | None, id_: str | None) -> None:
     Example:
       tessera message agents retire dev3.builder
     """
-    from tessera.cli.message import views
-
     if (address is None) == (id_ is None):
         raise click.UsageError("pass exactly one of ADDRESS and --id", click.get_current_context())
-    agent = mail.retire_agent(address if address is not None else options.agent_id(str(id_))).agent
+    agent = mail.retire_agent(address if address is not None else AgentId(str(id_))).agent
     emit(agent, views.agent_line(agent))

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import functools
 import os
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
+from contextlib import suppress
+from typing import Any, BinaryIO, Final, cast
 
 import click
 from click.core import ParameterSource
 
 from tessera.cli.common.options import Body, Instant, combined, json_option
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import MESSAGE_BODY_BYTES_MAX
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import NotText, TooLong, read
-
-if TYPE_CHECKING:
-    from tessera.messages import AgentId
+from tessera.messages import AgentId, Mail
+from tessera.messages.default_catalog import default_catalog
 
 NO_ACTOR: Final = "no agent specified: give its address (such as dev3.builder) with --as or in TESSERA_AGENT"
 
@@ -55,13 +55,13 @@ def takes_catalog(command: Body) -> Body:
     """Add `--json` and `--catalog` to a command, and pass an open `Mail` as its first argument.
 
     The command also receives a function `emit(result, text)`. It prints `result` if the user gave `--json`,
-    and `text` otherwise.
+    and `text` otherwise. Short names in ADDRESS and `--as` arrive as full addresses.
     """
 
     @json_option(_print_json, _print_text)
     @click.option(
         "--catalog",
-        default=_default_catalog,
+        default=default_catalog,
         envvar="TESSERA_CATALOG",
         metavar="PATH",
         show_envvar=True,
@@ -70,12 +70,24 @@ def takes_catalog(command: Body) -> Body:
     )
     @functools.wraps(command)
     def wrapped(*args: Any, catalog: str, **options: Any) -> None:
-        from tessera import messages
-
-        with messages.open(catalog, external=os.environ.get("TESSERA_EVAL_REQUESTER")) as mail:
+        with Mail(catalog, external=os.environ.get("TESSERA_EVAL_REQUESTER")) as mail:
+            if len(names := options.get("names", ())) == 2:
+                options["names"] = (expanded(mail, names[0]), names[1])
+            options |= {key: expanded(mail, options[key]) for key in ("address", "as_") if options.get(key)}
             command(mail, *args, **options)
 
     return wrapped
+
+
+def expanded(mail: Mail, name: str) -> str:
+    """Return the address for a name, which may be short. An exact or unknown name is returned as it is."""
+    with suppress(NotFound):
+        mail.shown(name)
+        return name
+    from tessera.cli.common import agent_names
+    from tessera.team import mail_recipients
+
+    return mail_recipients.of_agent(mail, name, None, agent_names.nearby()) or name
 
 
 def _print_json(result: object, _text: str) -> None:
@@ -86,12 +98,6 @@ def _print_json(result: object, _text: str) -> None:
 
 def _print_text(_result: object, text: str) -> None:
     click.echo(visible(text))
-
-
-def _default_catalog() -> str:
-    from tessera.messages.default_catalog import default_catalog
-
-    return default_catalog()
 
 
 def actor(as_: str | None) -> str:
@@ -109,7 +115,7 @@ def actor(as_: str | None) -> str:
 def optional_actor(as_: str | None) -> str | None:
     """Return the agent that `--as`, TESSERA_AGENT or ST_AGENT names, or None."""
     exact = os.environ.get("ST_AGENT")
-    return as_ or (agent_id(exact) if exact else None)
+    return as_ or (AgentId(exact) if exact else None)
 
 
 def subject(address: str | None, id_: str | None, as_: str | None) -> str:
@@ -122,7 +128,7 @@ def subject(address: str | None, id_: str | None, as_: str | None) -> str:
     if id_ is not None and (address is not None or has_as):
         raise click.UsageError("--id cannot be combined with an address or --as", ctx)
     if id_ is not None:
-        return agent_id(id_)
+        return AgentId(id_)
     return address if address is not None else actor(as_)
 
 
@@ -132,13 +138,6 @@ def subject_and_file(names: tuple[str, ...], id_: str | None, as_: str | None) -
         raise click.UsageError(f"unexpected argument {names[2]!r}", click.get_current_context())
     *addresses, filename = names
     return subject(addresses[0] if addresses else None, id_, as_), filename
-
-
-def agent_id(text: str) -> AgentId:
-    """Mark `text` as an agent's id, so that it is not looked up as an address."""
-    from tessera.messages import AgentId
-
-    return AgentId(text)
 
 
 def body_text(argument: str | None, message: str | None) -> str:

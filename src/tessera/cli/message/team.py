@@ -3,23 +3,20 @@
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack
 from typing import Any
 
 import click
 
+from tessera.cli.common import agent_names
 from tessera.cli.common.command_lines import command
-from tessera.cli.common.options import hint, opened
+from tessera.cli.common.options import hint
 from tessera.cli.message import options, views
 from tessera.core.errors import NotFound
-from tessera.core.locations.store_urls import resolve_store_url
 from tessera.core.text.safe_text import visible
-from tessera.features.triage.agent_list import NAMES_SHOWN_MAX, AgentList
-from tessera.messages import AgentId, Mail
-from tessera.team import known_agents, mail_recipients, user_address
+from tessera.features.triage.agent_list import NAMES_SHOWN_MAX
+from tessera.messages import AgentId, Mail, threads
+from tessera.team import mail_recipients, user_address
 from tessera.team.calling_agent import calling_agent
-from tessera.wake.paths import state_directory
-from tessera.wake.reporting.presence import Presence, store_id
 
 
 @click.command()
@@ -42,6 +39,40 @@ def unread(mail: Mail, emit: Any) -> None:
         hint(f"\nTo reply: {command('mail', 'reply', rows[-1].filename, 'Thank you')}")
 
 
+@click.command()
+@options.address
+@click.option(
+    "--limit", type=click.IntRange(min=1), default=50, metavar="N", help="Only the newest N. Default: 50."
+)
+@options.takes_catalog
+def log(mail: Mail, emit: Any, address: str | None, limit: int) -> None:
+    """Print the mail that agents have sent and received, oldest first.
+
+    Without ADDRESS, it covers the agents of this repository's team, or all agents if there is no team.
+    Nothing is archived. The tasks that agents gave each other are in `tessera status` and the web UI.
+
+    \b
+    Example:
+      tessera message log
+      tessera message log claude-2
+    """
+    names = {mail.shown(address)} if address else {each.name for each in agent_names.of_team().known}
+    unreadable: list[str] = []
+    found = (
+        [
+            views.log_row(filename, recipient, message)
+            for recipient, filename, message in threads.every_message(mail.catalog, unreadable)
+            if not names or names & {recipient, message.from_}
+        ]
+        if os.path.exists(mail.catalog.path)
+        else []
+    )
+    rows = sorted(found, key=lambda row: row["filename"])[-limit:]
+    emit(rows, views.log(rows, len(found)))
+    for problem in unreadable:
+        click.echo(f"could not read {problem}", err=True)
+
+
 def user(mail: Mail, as_: str | None) -> AgentId:
     """Return the sender of a message without an agent. An empty name or a task's command is not the user."""
     if as_ is not None or os.environ.keys() & {"TESSERA_AGENT", "ST_AGENT", "TESSERA_TASK_ID"}:
@@ -52,31 +83,28 @@ def user(mail: Mail, as_: str | None) -> AgentId:
 
 def recipient(mail: Mail, to: str, sender: str | None) -> str:
     """Return the address for a name, which may be short. Raise `NotFound` if there is none."""
-    found = mail_recipients.find(mail, to, sender, _agents)
+    found = mail_recipients.find(mail, to, sender, agent_names.nearby)
     if found is not None:
         return found
     problem = f"no agent {to!r} found in catalog {mail.catalog.path}"
-    if names := [agent.name for agent in _agents().running]:
+    if names := [agent.name for agent in agent_names.nearby().running]:
         raise NotFound(f"{problem}\nThese agents are running: {', '.join(names[:NAMES_SHOWN_MAX])}")
     raise NotFound(f"{problem}\nNo joined agent is running. For other addresses: tessera mail agents --help")
 
 
+def send_to_all(mail: Mail, emit: Any, sender: str, body: str, draft: dict[str, Any]) -> None:
+    """Send a copy of a message to each running agent of the team."""
+    names, remarks = mail_recipients.everyone(mail, sender, agent_names.of_team())
+    sent = {name: mail.send(sender, name, body, **draft) for name in names}
+    emit({"filenames": sent}, "\n".join(f"{filename}  to {name}" for name, filename in sent.items()))
+    for remark in remarks:
+        click.echo(visible(f"message sent, but {remark}"), err=True)
+
+
 def warn_of_delay(mail: Mail, to: str) -> None:
     """Report it if a message has gone to a joined agent that it does not wake."""
-    local = known_agents.on_this_machine(Presence(state_directory()))
-    if reason := mail_recipients.delay(mail.shown(to), local):
+    if reason := mail_recipients.delay(mail.shown(to), agent_names.on_this_machine()):
         click.echo(visible(f"message sent, but {reason}"), err=True)
-
-
-def _agents() -> AgentList:
-    """List the agents of the default store. If it has none, list all agents on this machine."""
-    url = click.get_current_context().find_root().params.get("store") or resolve_store_url(None)
-    presence = Presence(state_directory())
-    with ExitStack() as stack:
-        agents = known_agents.read(
-            presence, store_id(url), lambda: stack.enter_context(opened(url, None, makes=False, retries=1))
-        )
-    return agents if agents.known else known_agents.on_this_machine(presence)
 
 
 def _refuse_agents() -> None:

@@ -5,10 +5,12 @@ Keep the wording stable: other tools that use the same mailbox files print the s
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Sequence
 from typing import Any
 
-from tessera.messages import agents, json_rows, threads, verify
+from tessera.core.times.timestamps import moment, rfc3339
+from tessera.messages import agents, json_rows, message_text, naming, threads, verify
 from tessera.messages.abandon import AbandonedMessage
 from tessera.messages.errors import IncompleteCoverage
 
@@ -103,6 +105,30 @@ def thread_rows(posts: Sequence[threads.Post]) -> list[dict[str, Any]]:
         }
         for post in posts
     ]
+
+
+def log_row(filename: str, recipient: str, parsed: message_text.Parsed) -> dict[str, Any]:
+    """Convert a delivered message to a JSON row."""
+    return {
+        "filename": filename,
+        "ts": naming.filename_ms(filename),
+        "from": parsed.from_,
+        "to": recipient,
+        "subject": parsed.subject,
+        "inReplyTo": parsed.in_reply_to,
+        "body": parsed.body,
+    }
+
+
+def log(rows: Sequence[dict[str, Any]], total: int) -> str:
+    """Format the newest of `total` messages. Bodies are indented, so that none can forge a heading."""
+    entries = (
+        f"{moment(rfc3339(row['ts'] * 1_000))}  {_line(row['from'] or '<unknown>')} -> {row['to']}"
+        f"  {row['filename']}\n"
+        + textwrap.indent("\n".join(filter(None, (row["subject"], row["body"]))).rstrip(), "    ")
+        for row in rows
+    )
+    return "\n\n".join([f"# {len(rows)} of {total} message(s)", *entries])
 
 
 def lost(abandoned: AbandonedMessage) -> str:

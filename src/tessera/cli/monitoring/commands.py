@@ -10,13 +10,14 @@ import click
 from tessera import models
 from tessera.cli.common import options
 from tessera.cli.tasks.swarm_queues import swarm_queues
-from tessera.core.limits import EVENTS_PAGE_MAX
+from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.runtime import Runtime, real_runtime
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
 POLL_SECONDS: Final = 0.2  # between polls of `events --follow`
+NAMES_SHOWN_MAX: Final = 5
 
 
 @click.command()
@@ -167,6 +168,9 @@ def costs(
     the same date, the command shows that whole day. Without a period or a label, it also lists a swarm's
     most expensive tasks.
 
+    Leads, other joined agents and plain commands report no usage. Their work is not measured, and is named
+    below the total.
+
     \b
     Example:
       tessera costs --day yesterday
@@ -184,10 +188,28 @@ def costs(
         show_costs(store, swarms, found, by_task=not (since or until or labels["labels"]))
     else:
         emit(found)
+    if not options.wants_json():
+        _show_unmeasured(store, found, queue=queue, since=since, until=until, labels=labels["labels"])
     if since or until:
         start = _local_time(since, "the beginning")
         end = _local_time(until, "now")
         options.hint(f"Period: {start} to {end}")
+
+
+def _show_unmeasured(store: Tessera, found: models.Costs, **filters: Any) -> None:
+    """Name the joined agents, and the workers of the newest matching tasks that have reported no usage."""
+    from tessera.cli.tasks.waiting_hints import agents_of
+    from tessera.core.text.safe_text import one_line
+    from tessera.features.user_tasks.names import helper_queues
+
+    own_queues = helper_queues(swarm_queues(store, None))  # landing a change calls no model
+    tasks = store.find_tasks(limit=PAGE_MAX, **options.given(**filters)).tasks
+    names = {task.worker for task in tasks if task.worker and task.queue not in own_queues}
+    names |= {agent.name for agent in agents_of(store).listed.known}
+    if missing := sorted(names - {each.name for each in found.workers}):
+        more = f" and {len(missing) - NAMES_SHOWN_MAX:,} more" if len(missing) > NAMES_SHOWN_MAX else ""
+        shown = one_line(", ".join(missing[:NAMES_SHOWN_MAX]))
+        click.echo(f"\nNot measured, and so not included: the work of {shown}{more}.")
 
 
 def _local_time(time: str | None, default: str) -> str:

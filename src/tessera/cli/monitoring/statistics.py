@@ -9,8 +9,9 @@ import click
 from tessera import models
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.cli.tasks.search import worker_named
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
-from tessera.core.text.money import amount_text, total_text
+from tessera.core.text.money import amount_text, measured_text
 from tessera.core.times.durations import UNITS
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ def stats(store: Tessera, emit: Any, by: str, since: str | None, order: str | No
       tessera stats
       tessera stats --by time --queue builds --since 7d
     """
+    filters["worker"] = worker_named(store, filters["worker"])
     if since is None:
         since = _day_before(filters["until"] or store.health().time)
     if by != "time":
@@ -114,10 +116,7 @@ def _statistics(answer: models.Statistics) -> Renderable:
             name,
             *(_attempts(totals) if has_attempts else ()),
             *(
-                (
-                    total_text(f"${amount_text(totals.cost_usd)}", totals.unpriced, short=True),
-                    f"{totals.tokens:,}",
-                )
+                (_cost(totals.cost_usd, totals.unpriced), f"{totals.tokens:,}" if totals.tokens else None)
                 if total.jobs
                 else ()
             ),
@@ -151,7 +150,7 @@ def _by_time(answer: models.Statistics) -> Renderable:
             total.dead[index],
             total.backlog[index],
             *(_duration(values[index]) for values in (total.run_p50, total.run_p95, total.wait_p50)),
-            total_text(f"${amount_text(total.cost_usd[index])}", unpriced[index], short=True),
+            _cost(total.cost_usd[index], unpriced[index]),
         )
         for index, start in enumerate(answer.starts)
         if any(values[index] for values in (total.done, total.failed, total.dead, total.cost_usd, unpriced))
@@ -160,6 +159,10 @@ def _by_time(answer: models.Statistics) -> Renderable:
     ]
     columns = "from, done, errors, failed, unfinished, run median, run p95, wait median, cost"
     return text_layout.table(columns, rows, none="No activity in this period.")
+
+
+def _cost(dollars: float, unpriced: int) -> str:
+    return measured_text(dollars, f"${amount_text(dollars)}", unmeasured=unpriced > 0, short=True)
 
 
 def _duration(seconds: float | None) -> str | None:

@@ -15,7 +15,7 @@ from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
 from tessera.cli.tasks import handled_failures, landing_hints
 from tessera.cli.tasks.child_hints import hint_at_children
-from tessera.cli.tasks.search import filter_options
+from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
@@ -329,7 +329,7 @@ def _change(
 
     Filters also match the done tasks in `continued`, which maps each to its unfinished round or landing.
     """
-    filters = options.given(**filters)
+    filters = options.given(**filters | {"worker": worker_named(store, filters["worker"])})
     if preview and not (filters or dry_run):
         preview(task_ids, not yes)
     result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from tessera import models
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import flags_of
-from tessera.cli.tasks import best_matches, retries
+from tessera.cli.tasks import best_matches, retries, waiting_hints
 from tessera.cli.tasks.landing_hints import hint_at_redo
 from tessera.core.errors import NotFound
-from tessera.core.limits import SCENTS_MAX
+from tessera.core.limits import PAGE_MAX, SCENTS_MAX
 from tessera.core.names import LAPSED
 
 if TYPE_CHECKING:
@@ -41,6 +41,19 @@ filter_options = options.combined(
     ),
     click.option("--until", type=options.TIMESTAMP, help="Only tasks last changed up to then."),
 )
+
+
+def worker_named(store: Tessera, name: str | None) -> str | None:
+    """Return the joined or started agent that a filter's short name stands for. An exact name wins."""
+    if name is None or not name.rpartition("-")[2].isdigit() or store.count_tasks(worker=name):
+        return name
+    from tessera.features.triage.agent_list import only_name
+
+    agents = waiting_hints.agents_of(store).listed
+    recent = {task.worker for task in store.find_tasks(limit=PAGE_MAX).tasks if task.worker}
+    workers = recent | {each.name for each in agents.workers}
+    started = {each for each in workers if each.startswith(f"{name}@") and ":/" in each}
+    return name if name in workers else only_name(name, agents.matching(name) | started or {name}, "worker")
 
 
 @click.command()
@@ -103,7 +116,7 @@ def find(
         return
     if words:
         filters["text"] = " ".join(filter(None, (*words, filters["text"])))
-    filters = options.given(**filters)
+    filters = options.given(**filters | {"worker": worker_named(store, filters["worker"])})
     if count:
         number = store.count_tasks(**filters)
         emit(models.TaskCount(count=number, looked=number, next=None))

@@ -11,7 +11,7 @@ from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import shown_state
 from tessera.core.failures.causes import error_summary
-from tessera.core.text.money import amount_text, total_text
+from tessera.core.text.money import NOT_MEASURED, amount_text, total_text
 from tessera.core.text.safe_text import one_line, visible
 
 NEW_IDS_MAX: Final = 10
@@ -145,7 +145,14 @@ def cost_tables(answer: models.Costs, unit: str, column: str) -> Renderable:
     """Render costs. `unit` names what one job records, and `column` is the heading of their number."""
     priced = answer.looked - answer.unpriced
     total = f"{amount_text(answer.total_usd)} USD for {priced:,} {unit}{'' if priced == 1 else 's'}"
-    parts: list[Renderable] = [Text(f"{total_text(total, answer.unpriced)}, with {answer.tokens:,} tokens.")]
+    tokens = f"with {answer.tokens:,} tokens" if answer.tokens else f"with tokens {NOT_MEASURED}"
+    unpriced = f"{answer.unpriced:,} {unit}{' has' if answer.unpriced == 1 else 's have'} no price, {tokens}"
+    summary = (
+        f"{total_text(total, answer.unpriced)}, {tokens}"
+        if priced
+        else f"Cost {NOT_MEASURED}: {unpriced if answer.unpriced else 'no usage was reported'}"
+    )
+    parts: list[Renderable] = [Text(f"{summary}.")]
     if not answer.whole:
         parts.append(Text("Older calls are not included. Select a shorter period or one queue."))
     for name, entries in (
@@ -157,7 +164,12 @@ def cost_tables(answer: models.Costs, unit: str, column: str) -> Renderable:
     ):
         if entries:
             rows = (
-                (cost.name or "(none)", amount_text(cost.cost_usd), cost.jobs, cost.unpriced or None)
+                (
+                    cost.name or "(none)",
+                    amount_text(cost.cost_usd) if cost.jobs > cost.unpriced else NOT_MEASURED,
+                    cost.jobs,
+                    cost.unpriced or None,
+                )
                 for cost in entries
             )
             parts += (Text(), text_layout.table(f"{name}, USD, {column}, without a price?", rows, none=""))

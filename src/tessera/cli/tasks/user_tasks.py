@@ -10,7 +10,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable
 from tessera.cli.tasks.search_views import cost_tables
-from tessera.core.text.money import amount_text, total_text
+from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
 from tessera.features.user_tasks.names import helper_queues
 from tessera.swarm.dependencies.task_status import Status, UserTask
@@ -65,7 +65,9 @@ def _cost_table(store: Tessera, swarms: Sequence[str]) -> Renderable:
     cells = (
         (
             task_id,
-            total_text(amount_text(totals[task_id]), costs[task_id].count(None), short=True),
+            measured_text(
+                totals[task_id], amount_text(totals[task_id]), unmeasured=None in costs[task_id], short=True
+            ),
             len(costs[task_id]),
             one_line(titles[task_id]),
         )

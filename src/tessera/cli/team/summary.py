@@ -11,7 +11,7 @@ from typing import Final
 import click
 
 from tessera.core.errors import NotFound
-from tessera.core.text.money import amount_text
+from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
 from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.library import Tessera
@@ -76,7 +76,8 @@ def state(records: Records, store: Tessera) -> Rows:
         rows["tasks"] = f"{tasks.leased} running, {tasks.ready + tasks.waiting + tasks.parked} waiting"
         if unlanded := landings.leased + landings.ready + landings.parked:
             rows["tasks"] += f", {unlanded} not landed yet"
-        rows["today"] = f"{used.dollars}, {used.tokens:,} tokens"
+        tokens = f", {used.tokens:,} tokens" if used.tokens else ""
+        rows["today"] = measured_text(used.usd, used.dollars, unmeasured=True) + tokens
     return rows | {"log": _short(records.log) if records.log.exists() else "", "web UI": WEB_UI}
 
 

@@ -41,6 +41,8 @@ _ADVICE: Final = {
     **dict.fromkeys(("merge", "merges", "merge-queue"), _MERGE_QUEUE),
     **dict.fromkeys(("pipeline", "pipelines", "workflow", "workflows"), _PIPELINE),
     **dict.fromkeys(("delegate", "assign"), _DELEGATE),
+    "tasks wait --queue": "This command takes task ids. To watch a whole queue:\n  tessera top\n\n"
+    "To add tasks and wait for them:\n  tessera enqueue jobs --file tasks.csv --wait",
     "python": _PYTHON,
 }
 
@@ -128,7 +130,8 @@ def _for_command(line: CommandLine, error: click.UsageError) -> list[str]:
     corrected = suggestions.completed(guess)
     if corrected and corrected != line.words and not (guess.takes_lease and " " in guess.arguments[0]):
         return [_suggestion("Did you mean", guess, corrected)]
-    paragraphs = [_ADVICE[flag] for flag in line.unknown[:1] if flag in _ADVICE]
+    keys = [key for flag in line.unknown[:1] for key in (flag, f"{line.name} {flag}")]
+    paragraphs = [_ADVICE[key] for key in keys if key in _ADVICE]
     if corrected != line.words:
         paragraphs += _offers(other for other in command_names.mistaken_for(line) if _is_better(other, line))
     if line.takes_lease and not paragraphs:

@@ -86,7 +86,7 @@ def _suffice(line: CommandLine, arguments: list[str]) -> bool:
     match line.path:
         case ["up"]:
             return all(map(os.path.exists, arguments))
-        case ["message", "read"]:
+        case ["message", "read" | "thread"]:
             return arguments[-1].endswith(".md")
         case ["work"]:
             is_app = ":" in arguments[0] or arguments[0].endswith(".py")

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
+from tessera.cli.common import agent_names
 from tessera.cli.common.options import WholeSeconds, combined
 from tessera.cli.wake import common
-
-if TYPE_CHECKING:
-    from tessera.core.runtime import Runtime
-    from tessera.wake.client import Client
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.wake.client import Client
 
 HARNESSES = ["claude", "codex", "other"]
 
@@ -135,7 +134,6 @@ def attach(client: Client, emit: Any, **options: Any) -> None:
       tessera wake attach --repo api --harness claude
       tessera wake attach --repo api --command codex --command queue --command --thread=ID
     """
-    from tessera.core.runtime import real_runtime
     from tessera.wake.system.processes import started
 
     kind, target, name = _target(options)
@@ -199,12 +197,12 @@ def alias(client: Client, emit: Any, name: str, endpoint: str | None, repo: str 
       tessera wake alias dev4.reviewer
       tessera wake alias dev4.reviewer --endpoint e_0123456789abcdef
     """
-    from tessera.core.runtime import real_runtime
-    from tessera.wake.addressing import id_of
 
     if endpoint is None and repo is None:
         repo = common.current_repo(real_runtime())
-    response = client.call("alias", name=name, endpoint_id=id_of(client, endpoint), repo=repo)
+    response = client.call(
+        "alias", name=name, endpoint_id=agent_names.endpoint_id(client, endpoint), repo=repo
+    )
     emit(response, f"{name} now stands for {endpoint or f'the agent in the repository {repo}'}")
 
 
@@ -220,8 +218,9 @@ def detach(
 ) -> None:
     """Stop sending wake-up prompts to a registered session.
 
-    ENDPOINT is an id or name from `tessera wake endpoints`. Undelivered prompts are kept. To move a prompt
-    to another session, use `tessera wake retry`, or send the prompt again with the same --key.
+    ENDPOINT is an id or name from `tessera wake endpoints`, or a short name such as claude-2. Undelivered
+    prompts are kept. To move a prompt to another session, use `tessera wake retry`, or send the prompt
+    again with the same --key.
 
     An agent that has joined a queue gets no tasks until you pass --undo, even if its conversation is cleared
     or resumed.
@@ -232,6 +231,7 @@ def detach(
     """
     from tessera.team.sessions import detaching
 
+    endpoint_id = agent_names.endpoint(client, endpoint_id)
     if keep_mail or undo:
         response = detaching.switch_tasks(client, endpoint_id, is_on=undo)
     else:
@@ -256,7 +256,6 @@ def run(client: Client, command: tuple[str, ...], plain: bool, allow_shell: bool
     Example:
       tessera wake run --repo api --harness claude -- claude
     """
-    from tessera.core.runtime import real_runtime
     from tessera.wake.terminals import run_terminal
 
     runtime = real_runtime()

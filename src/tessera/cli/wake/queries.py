@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from tessera.cli.wake import common
-
-if TYPE_CHECKING:
-    from tessera.wake.client import Client
+from tessera.core.text.safe_text import visible
+from tessera.wake.client import Client
+from tessera.wake.delay_reasons import SENTENCES, explained, why, word
 
 STATES = ["pending", "awaiting_ack", "injected", "acknowledged", "failed"]
 
@@ -80,7 +80,6 @@ def history(client: Client, emit: Any, states: tuple[str, ...], oldest_first: bo
     Example:
       tessera wake history --repo api --state failed
     """
-    from tessera.wake.delay_reasons import why
 
     response = client.call("history", state=list(states), order="asc" if oldest_first else "desc", **filters)
     rows = (
@@ -105,7 +104,6 @@ def _legend(messages: list[dict[str, Any]]) -> str:
 
     Each code says why a prompt has not been delivered. The text is printed below the table.
     """
-    from tessera.wake.delay_reasons import SENTENCES, why, word
 
     codes = dict.fromkeys(word(reason) for item in messages if (reason := why(item)) is not None)
     lines = [f"{name}: {SENTENCES[name]}" for name in codes if name in SENTENCES]
@@ -128,8 +126,6 @@ def show(client: Client, emit: Any, message_id: str) -> None:
 
 
 def _format_wake(message: dict[str, Any]) -> str:
-    from tessera.core.text.safe_text import visible
-    from tessera.wake.delay_reasons import explained
 
     reason_fields = ("deferred_reason", "last_failure_reason")
     values = message | {name: explained(message[name]) for name in reason_fields if message[name]}
@@ -152,8 +148,6 @@ def _format_wake(message: dict[str, Any]) -> str:
 
 
 def _format_attempt(item: dict[str, Any]) -> str:
-    from tessera.core.text.safe_text import visible
-    from tessera.wake.delay_reasons import explained
 
     reason = f" ({visible(explained(item['reason']))})" if item["reason"] else ""
     return f"{item['outcome'] or 'in progress'}{reason} at {common.moment(item['started_at'])}"

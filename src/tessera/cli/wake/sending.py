@@ -4,17 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from tessera.cli.common.options import SECONDS
 from tessera.cli.wake import common
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import NotText, TooLong, read
-
-if TYPE_CHECKING:
-    from tessera.core.runtime import Runtime
-    from tessera.wake.client import Client
+from tessera.wake import addressing, delay_reasons
+from tessera.wake.client import Client
+from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
+from tessera.wake.gita.gita_registry import user_registry
+from tessera.wake.limits import BODY_BYTES_MAX
 
 REACHED: Final = {
     "written": ("awaiting_ack", "injected", "acknowledged", "failed"),
@@ -59,16 +62,14 @@ def send(
 ) -> None:
     """Send a wake-up prompt to the agent working in a repository.
 
+    If no repository has the name REPO, it can also name an agent, such as claude-2.
+
     Prints the reason and exits 1 if delivery has failed, the agent's session has ended, or --wait times out.
 
     \b
     Example:
       tessera wake send api -m "The review of pr-7 is in." --key pr-7 --wait acked
     """
-    from tessera.core.runtime import real_runtime
-    from tessera.wake.addressing import id_of
-    from tessera.wake.errors import BodyTooLarge, NoService, UnknownRepo
-    from tessera.wake.limits import BODY_BYTES_MAX
 
     if (text is None) == (file is None):
         raise click.UsageError("pass exactly one of -m TEXT and -f FILE")
@@ -85,10 +86,9 @@ def send(
             client_id="cli",
             idempotency_key=key or runtime.new_id("cli_"),
             sender_repo=sender,
-            target_repo=repo,
             body=body,
-            endpoint_id=id_of(client, endpoint_id),
             provenance="cli",
+            **_target(client, repo, endpoint_id, runtime),
         )
     except (NoService, UnknownRepo) as error:
         if error.extra.get("repo", repo) == repo and (advice := _advice_for_agent(repo, runtime)):
@@ -104,6 +104,18 @@ def send(
         raise click.exceptions.Exit(1)
 
 
+def _target(client: Client, name: str, endpoint: str | None, runtime: Runtime) -> dict[str, Any]:
+    """Return the fields that address a wake to the repository `name`, or else to the agent of that name."""
+
+    if endpoint is None and user_registry(runtime).paths(name):
+        return {"target_repo": name, "endpoint_id": None}
+    from tessera.cli.common import agent_names
+
+    if endpoint is None and (found := addressing.find(client, agent_names.endpoint(client, name))):
+        return {"target_repo": found["repos"][0], "endpoint_id": found["endpoint_id"]}
+    return {"target_repo": name, "endpoint_id": agent_names.endpoint_id(client, endpoint)}
+
+
 def _advice_for_agent(name: str, runtime: Runtime) -> str | None:
     """Return advice for a user who gave `tessera wake send` an agent's name by mistake.
 
@@ -111,7 +123,6 @@ def _advice_for_agent(name: str, runtime: Runtime) -> str | None:
     repository's coding agents and no repository has that name. Otherwise the result is None.
     """
     from tessera.swarm.agent_names import how_to_reach
-    from tessera.wake.gita.gita_registry import user_registry
 
     if user_registry(runtime).paths(name):
         return None
@@ -123,8 +134,6 @@ def _require_deliverable(message_id: str, response: dict[str, Any]) -> None:
 
     In both cases, the prompt will not be delivered unless the user retries it.
     """
-    from tessera.core.text.safe_text import visible
-    from tessera.wake import delay_reasons
 
     if response["state"] == "failed":
         why = delay_reasons.explained(response.get("last_failure_reason") or "failed")
@@ -141,8 +150,6 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
 
     If the prompt is queued behind an earlier one, give the reason why the earlier prompt is delayed.
     """
-    from tessera.core.text.safe_text import visible
-    from tessera.wake import delay_reasons
 
     reason = delay_reasons.why(message)
     behind = ""
@@ -158,13 +165,15 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
 
 def _wait(client: Client, message_id: str, wait_for: str, within: float, runtime: Runtime) -> dict[str, Any]:
     from tessera.cli.common.wait_until import poll_until
-    from tessera.wake.delay_reasons import ENDPOINT_ENDED
 
     def fetch() -> dict[str, Any]:
         return client.call("message", message_id=message_id, include_body=False)["message"]
 
     def next_delay(message: dict[str, Any]) -> float | None:
-        is_over = message["state"] in REACHED[wait_for] or message["deferred_reason"] in ENDPOINT_ENDED
+        is_over = (
+            message["state"] in REACHED[wait_for]
+            or message["deferred_reason"] in delay_reasons.ENDPOINT_ENDED
+        )
         return None if is_over else POLL_SECONDS
 
     return poll_until(fetch, next_delay, within, runtime)
@@ -186,7 +195,6 @@ def ack(client: Client, emit: Any, message_ids: tuple[str, ...], note: str | Non
     Example:
       tessera wake ack m_0123456789abcdef
     """
-    from tessera.wake.errors import NoService
     from tessera.wake.reporting import ack_files
 
     for message_id in message_ids:
@@ -218,10 +226,13 @@ def retry(client: Client, emit: Any, message_id: str, endpoint_id: str | None, r
     Example:
       tessera wake retry m_0123456789abcdef
     """
-    from tessera.wake.addressing import id_of
+    from tessera.cli.common import agent_names
 
     response = client.call(
-        "retry", message_id=message_id, endpoint_id=id_of(client, endpoint_id), reason=reason
+        "retry",
+        message_id=message_id,
+        endpoint_id=agent_names.endpoint_id(client, endpoint_id),
+        reason=reason,
     )
     emit(response, f"{message_id} {response['state']}")
     _require_deliverable(message_id, response)

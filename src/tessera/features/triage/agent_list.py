@@ -54,11 +54,8 @@ class AgentList:
         wanted = normalized(to)
         if self._is_program(wanted):
             return wanted
-        if any(agent.name == to for agent in self.known):
-            return to
-        for agents in (self.running, self.known):
-            if names := {agent.name for agent in agents if wanted in _addresses(agent)}:
-                return only_name(to, names)
+        if names := self.matching(to):
+            return only_name(to, names)
         return wanted if wanted in worker_addresses or wanted.rpartition("-")[0].endswith(PROGRAMS) else to
 
     def short_name(self, name: str | None) -> str:
@@ -93,6 +90,15 @@ class AgentList:
             for ending in addresses(agent.name, agent.name):
                 names.setdefault(ending, set()).add(agent.name)
         return names
+
+    def matching(self, name: str) -> set[str]:
+        """Return the agents with this full name, short name or program. Running ones are searched first."""
+        if self.has_joined(name):
+            return {name}
+        for agents in (self.running, self.known):
+            if names := {agent.name for agent in agents if normalized(name) in _addresses(agent)}:
+                return names
+        return set()
 
     def takers(self, queue: str, recipient: str | None = None, sender: str | None = None) -> list[AgentView]:
         """Return the running agents that are meant to be woken for a task."""

@@ -48,7 +48,7 @@ TOOLS: Final = (
         SendMail,
         lambda session, request: Result(session.mailbox.send(request)),
         "Send mail, which wakes its recipient.",
-        to="a name from peers, operator (the user), or the filename of mail to reply to",
+        to="a name from peers, all, operator (the user), or the filename of mail to reply to",
     ),
     own_tool(
         "read_mail",

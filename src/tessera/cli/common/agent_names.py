@@ -1,0 +1,52 @@
+"""Find the agents that short names such as `claude-2` stand for, in commands that open no store."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+import click
+
+from tessera.cli.common.options import opened
+from tessera.core.locations.store_urls import resolve_store_url
+from tessera.features.triage.agent_list import AgentList, only_name
+from tessera.team import known_agents
+from tessera.wake import addressing
+from tessera.wake.client import Client
+from tessera.wake.paths import state_directory
+from tessera.wake.reporting.presence import Presence, store_id
+
+
+def of_team() -> AgentList:
+    """List the agents of the default store."""
+    url = click.get_current_context().find_root().params.get("store") or resolve_store_url(None)
+    with ExitStack() as stack:
+        return known_agents.read(
+            Presence(state_directory()),
+            store_id(url),
+            lambda: stack.enter_context(opened(url, None, makes=False, retries=1)),
+        )
+
+
+def on_this_machine() -> AgentList:
+    """List this machine's agents, whichever store they have joined."""
+    return known_agents.on_this_machine(Presence(state_directory()))
+
+
+def nearby() -> AgentList:
+    """List the agents of the default store. If it has none, list all agents on this machine."""
+    agents = of_team()
+    return agents if agents.known else on_this_machine()
+
+
+def endpoint(client: Client, name: str) -> str:
+    """Return the name of the wake endpoint that `name` stands for in this team. An exact name or id wins."""
+    return (
+        name
+        if addressing.find(client, name)
+        else only_name(name, of_team().matching(name) or {name}, "endpoint")
+    )
+
+
+def endpoint_id(client: Client, name: str | None) -> str | None:
+    """Return the id of the live endpoint that `name` stands for, or else `name`."""
+    return addressing.id_of(client, name and endpoint(client, name))
