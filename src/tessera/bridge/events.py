@@ -19,7 +19,7 @@ from tessera.bridge.recipients import recipients, reports_busy
 from tessera.bridge.rules import SENDER, Rule
 from tessera.core.errors import NotFound
 from tessera.core.loggers import get_logger
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.features.queue.models import Event
 from tessera.library import Tessera
 from tessera.wake.client import Client
@@ -95,8 +95,7 @@ class EventWakes:
             log.warning("dropping the %d oldest wakes: too many are waiting", len(waiting) - WAITING_MAX)
         state = BridgeState(events[-1].seq if events else after, waiting[-WAITING_MAX:])
         if state != before:
-            with atomic_write(self._path) as file:
-                file.write(msgspec.json.encode(state))
+            write_atomically(self._path, msgspec.json.encode(state))
         return bool(events)
 
     def _first_position(self) -> int:

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import SET_UP, Repository, repository_of
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 
 CHECKOUT_FILES: Final = {"codex": Path(".codex/config.toml"), "opencode": Path(".opencode/opencode.json")}
 
@@ -73,8 +73,7 @@ def write(repository: Repository, set_up: SetUp) -> None:
         _path(repository).unlink(missing_ok=True)
         return
     repository.state.mkdir(exist_ok=True)
-    with atomic_write(_path(repository)) as file:
-        file.write(msgspec.json.encode(set_up))
+    write_atomically(_path(repository), msgspec.json.encode(set_up))
 
 
 def checkouts(repository: Repository) -> list[Path]:

@@ -10,7 +10,7 @@ from typing import Any
 from tessera.core.documents.exact_json import document
 from tessera.core.documents.json_editing import edited
 from tessera.core.errors import InvalidRequest
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.text.text_decoding import NotText, decoded, encoded_like
 
 
@@ -81,5 +81,4 @@ def write(path: Path, text: str) -> None:
     """Replace a file atomically, following symbolic links and keeping its permissions and encoding."""
     path = path.resolve()
     path.parent.mkdir(parents=True, exist_ok=True)
-    with atomic_write(path) as file:
-        file.write(encoded_like(text, path.read_bytes() if path.exists() else b""))
+    write_atomically(path, encoded_like(text, path.read_bytes() if path.exists() else b""))

@@ -79,15 +79,14 @@ def record(repository: Repository, location: str) -> None:
     `location` cannot name a store.
     """
     # imported lazily: commands that only read the record do not need them
-    from tessera.core.system.atomic_write import atomic_write
+    from tessera.core.system.atomic_write import write_atomically
     from tessera.core.system.disk_sync import sync_directory
 
     line = _portable(repository, Path(path_of(location))) if is_file(location) else location
     if not location or not _is_line(line):
         raise InvalidRequest("the store's path or URL must be one line of text, and cannot be empty")
     repository.state.mkdir(exist_ok=True)
-    with atomic_write(repository.state / _RECORD) as file:
-        file.write(os.fsencode(line + "\n"))
+    write_atomically(repository.state / _RECORD, os.fsencode(line + "\n"))
     sync_directory(repository.state)
     sync_directory(repository.state.parent)
 

@@ -34,3 +34,9 @@ def atomic_write(path: Path, *, mode: int = 0o600, sync: bool = True) -> Iterato
         temporary.replace(path)
     finally:
         temporary.unlink(missing_ok=True)
+
+
+def write_atomically(path: Path, content: bytes, *, sync: bool = True) -> None:
+    """Replace the file `path` with `content`. See `atomic_write` for its permissions and for `sync`."""
+    with atomic_write(path, sync=sync) as file:
+        file.write(content)

@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 
 _HOST_NAMESPACE: Final = "pid:[4026531836]"  # a constant of Linux
 _START_FIELD: Final = 19  # of /proc/PID/stat, counted from the end of the program's name
@@ -43,8 +43,7 @@ def _stored(path: Path) -> str:
             return name
     name = platform.node()
     path.parent.mkdir(parents=True, exist_ok=True)
-    with atomic_write(path) as file:
-        file.write(f"{name}\n".encode())
+    write_atomically(path, f"{name}\n".encode())
     return name
 
 

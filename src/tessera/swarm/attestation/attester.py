@@ -15,7 +15,7 @@ import msgspec
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.core.times.timestamps import rfc3339_uncached
 from tessera.swarm.attestation import archive, dsse, facts, keys
@@ -64,8 +64,7 @@ class Attester:
                 return
             self._outbox.mkdir(exist_ok=True)
             file = self._outbox / archive.file_name(landed.landed, statement.predicate.task.id)
-            with atomic_write(file) as output:
-                output.write(msgspec.json.encode(statement))
+            write_atomically(file, msgspec.json.encode(statement))
         except (GitError, OSError) as error:
             message = f"the work has landed as {landed.landed[:12]}, but its statement cannot be saved"
             raise Blocked(Kind.SETUP, f"{message}: {error}") from error

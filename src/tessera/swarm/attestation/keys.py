@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import atomic_write, write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.features.retention.signed_roots import new_secret
 from tessera.swarm.attestation import dsse
@@ -42,8 +42,7 @@ def secret(*, rotate: bool = False) -> bytes:
             key = dsse.public_key(value).encode()
             known = content_of(public).splitlines()
             if key not in known:
-                with atomic_write(public) as file:
-                    file.write(b"\n".join([*known, key, b""]))
+                write_atomically(public, b"\n".join([*known, key, b""]))
     except OSError as error:
         raise InvalidRequest(
             f"cannot use the signing key in {signing_directory()}: {error.strerror}"

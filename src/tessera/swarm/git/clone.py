@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.swarm.git import ref_files, settings, stale_locks, state_directory
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES, Checkout
@@ -199,8 +199,7 @@ class Clone:
                 copy.run("repack", "-adlq", "--window=0", "--no-write-bitmap-index", pass_fds=[lock])
                 copy.run("prune", "--expire=now", pass_fds=[lock])
         # `_write_config` drops the remote, and `core.bare`, which would apply to every worktree.
-        with atomic_write(partial / "config.worktree") as file:
-            file.write(settings.formatted([("core.bare", "true")]))
+        write_atomically(partial / "config.worktree", settings.formatted([("core.bare", "true")]))
         partial.rename(self.git_dir)
 
     def _copy_settings(self, config: Config) -> None:
@@ -252,8 +251,7 @@ class Clone:
             replace_file(directory / EARLIER_CONFIG, settings.formatted(e for e in local if e not in kept))
         for name in ("hooks", "worktrees/landing/modules"):
             state_directory.remove_tree(self.git_dir / name)
-        with atomic_write(self.git_dir / "config") as file:
-            file.write(settings.formatted(kept))
+        write_atomically(self.git_dir / "config", settings.formatted(kept))
 
     def _absolute(self, url: str) -> str:
         path = self.checkout.root / url  # a relative path starts at the checkout
@@ -295,5 +293,4 @@ def replace_file(file: Path, content: bytes) -> None:
     """
     if not file.exists() or file.read_bytes() != content:
         file.parent.mkdir(exist_ok=True)
-        with atomic_write(file, sync=False) as output:
-            output.write(content)
+        write_atomically(file, content, sync=False)

@@ -22,7 +22,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.swarm import untrusted_files
 from tessera.swarm.git import incoming_objects, ref_files
@@ -91,8 +91,7 @@ class Exchange:
             self._receive_excludes(record)
             content = msgspec.msgpack.encode(record)
             if content != stored:
-                with atomic_write(self._own / RECORD, sync=False) as file:
-                    file.write(content)
+                write_atomically(self._own / RECORD, content, sync=False)
         if problem:
             raise GitError(
                 f"the worktree's new commits are invalid, so Tessera dropped them: {problem}\n"

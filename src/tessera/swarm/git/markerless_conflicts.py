@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.swarm import untrusted_files
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.worktree import SCANNED_BYTES_MAX, Worktree, conflict_markers, mode_and_id
@@ -43,8 +43,7 @@ def record(worktree: Worktree) -> dict[str, str]:
         if not (_OURS in stages and _THEIRS in stages and conflict_markers(content)):
             descriptions[name] = _describe(worktree, name, stages, is_link=stat.S_ISLNK(status.st_mode))
             times[os.fsencode(name)] = status.st_mtime_ns
-    with atomic_write(worktree.git_dir / _RECORD, sync=False) as file:
-        file.write(msgspec.msgpack.encode(times))
+    write_atomically(worktree.git_dir / _RECORD, msgspec.msgpack.encode(times), sync=False)
     return descriptions
 
 

@@ -23,7 +23,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.swarm import untrusted_files
 from tessera.swarm.git.clone import content_of
@@ -87,8 +87,7 @@ class Mirror:
                     if place != self._path and listing.get(self._name(place)) != _DIRECTORY:
                         raise GitError(f"{directory} is not a directory")
                     if command not in _ONLY_READ_FILES:
-                        with atomic_write(self._journal, sync=False) as file:
-                            file.write(msgspec.msgpack.encode(listing))
+                        write_atomically(self._journal, msgspec.msgpack.encode(listing), sync=False)
                     yield place
                     self._copy_back()
             except OSError as error:

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.swarm import untrusted_files
 from tessera.swarm.git import ref_files
 from tessera.swarm.git.branches import Branches
@@ -47,8 +47,7 @@ class SideWork:
 def record_start(worktree: Worktree, branch: str) -> None:
     """Record HEAD, the other branches and the stash before an agent starts to work on `branch`."""
     start = _Start(branch, worktree.head(), set(local_commits(worktree)))
-    with atomic_write(worktree.git_dir / _RECORD, sync=False) as file:
-        file.write(msgspec.msgpack.encode(start))
+    write_atomically(worktree.git_dir / _RECORD, msgspec.msgpack.encode(start), sync=False)
 
 
 def is_unchanged(worktree: Worktree, branch: str) -> bool:

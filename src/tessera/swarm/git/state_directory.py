@@ -16,7 +16,7 @@ from typing import Final
 
 from tessera.core.locations.worktree_owner import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
 from tessera.core.runtime import Runtime
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.swarm.git.checkout import Checkout
 
@@ -146,5 +146,4 @@ def _read(file: Path) -> str:
 
 
 def _write(file: Path, text: str) -> None:
-    with atomic_write(file) as output:
-        output.write(os.fsencode(text))
+    write_atomically(file, os.fsencode(text))

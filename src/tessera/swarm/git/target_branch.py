@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct, field
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.swarm.git import stale_locks
 from tessera.swarm.git.checkout import HEADS, Checkout
@@ -84,8 +84,7 @@ class TargetBranch:
                 return f"{self.name} has moved"
             directory = self._checkout.checked_out_in(self.name)
             move = Move(self.name, str(directory) if directory else None, before, after)
-            with atomic_write(self._journal) as file:
-                file.write(msgspec.json.encode(move))
+            write_atomically(self._journal, msgspec.json.encode(move))
             try:
                 if directory is None:
                     git.run("update-ref", "-m", "tessera: fast-forward", HEADS + self.name, after, before)

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.swarm import untrusted_files
 from tessera.swarm.git import changelogs, exchange, ref_files, state_directory
 from tessera.swarm.git.agent_repository import AgentRepository
@@ -178,8 +178,7 @@ class Worktree:
         inside the block, call `recover_head`.
         """
         ref = self.git.text("symbolic-ref", "HEAD")
-        with atomic_write(self.git_dir / _REAL_HEAD, sync=False) as file:
-            file.write(ref.encode())
+        write_atomically(self.git_dir / _REAL_HEAD, ref.encode(), sync=False)
         try:
             self.git.run("update-ref", "--no-deref", "HEAD", base)
             yield
@@ -309,8 +308,7 @@ class Worktree:
         elif not (self.git_dir / _EARLIER_WORK).exists():
             self.repair_link()
             work = [*set(self._modified()).difference(self._untouched()), *self._untracked()]
-            with atomic_write(self.git_dir / _EARLIER_WORK, sync=False) as file:
-                file.write(joined(work))
+            write_atomically(self.git_dir / _EARLIER_WORK, joined(work), sync=False)
         try:
             yield
         finally:
@@ -345,8 +343,7 @@ class Worktree:
 
     def record_copied_files(self, names: Iterable[str]) -> None:
         """Record which git-ignored files, such as `.env`, were copied here and must not be committed."""
-        with atomic_write(self.git_dir / _COPIED, sync=False) as file:
-            file.write(joined(names))
+        write_atomically(self.git_dir / _COPIED, joined(names), sync=False)
 
     def copied_files(self) -> set[str]:
         """Return the paths of the git-ignored files that were copied here from the user's checkout."""

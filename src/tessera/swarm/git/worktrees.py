@@ -16,7 +16,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked, try_lock
 from tessera.swarm.git import markerless_conflicts, ref_files, submodules
 from tessera.swarm.git.branches import Branches
@@ -133,8 +133,9 @@ class Worktrees:
             worktree.git.run("reset", "--quiet", "--hard", commit, pass_fds=[lock])
             if branch is not None:
                 worktree.git.run("update-ref", HEADS + branch, commit, "")
-                with atomic_write(worktree.git_dir / "HEAD") as file:
-                    file.write(os.fsencode(f"{ref_files.SYMBOLIC}{HEADS}{branch}\n"))
+                write_atomically(
+                    worktree.git_dir / "HEAD", os.fsencode(f"{ref_files.SYMBOLIC}{HEADS}{branch}\n")
+                )
         return worktree
 
     @contextmanager

@@ -13,7 +13,7 @@ from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import SECOND_US
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.features.user_tasks.stored import Accepted
@@ -36,8 +36,7 @@ def offer(repository: Repository, task_id: str, commit: str, *, push: bool) -> N
     # Both files exist during a push, so that after a crash the commit is pushed again or deleted.
     for directory in (_PRIVATE, _SHARED) if push else (_PRIVATE,):
         (repository.clone.state / directory).mkdir(exist_ok=True)
-        with atomic_write(repository.clone.state / directory / commit) as file:
-            file.write(task_id.encode())
+        write_atomically(repository.clone.state / directory / commit, task_id.encode())
     if push:
         repository.remote.push_work(commit)
         (repository.clone.state / _PRIVATE / commit).unlink(missing_ok=True)

@@ -11,7 +11,7 @@ from typing import Final
 from tessera.core.errors import NotFound
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import ENDED_STATES
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.features.user_tasks.calls import UNLANDED_DAYS
@@ -25,8 +25,7 @@ _CALLS: Final = "calls"
 def record(repository: Repository, task_id: str) -> None:
     """Note that a call is about to get a branch."""
     (repository.clone.state / _CALLS).mkdir(exist_ok=True)
-    with atomic_write(repository.clone.state / _CALLS / f"{name_of(task_id)}.id") as file:
-        file.write(task_id.encode())
+    write_atomically(repository.clone.state / _CALLS / f"{name_of(task_id)}.id", task_id.encode())
 
 
 def may_continue(repository: Repository, call_id: str, task_id: str) -> bool:

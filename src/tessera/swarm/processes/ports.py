@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.swarm.git.state_directory import state_home
 from tessera.swarm.git.worktree import Worktree
@@ -44,8 +44,7 @@ def lease(worktree: Worktree, count: int) -> None:
     with locked(directory.with_suffix(".lock")):
         block = _free_block(count, _leased(directory), seed=zlib.crc32(bytes(worktree.path)))
         (directory / str(block.start)).symlink_to(worktree.git_dir / _LEASE)
-        with atomic_write(worktree.git_dir / _LEASE, sync=False) as file:
-            file.write(b"%d %d" % (block.start, block.stop))
+        write_atomically(worktree.git_dir / _LEASE, b"%d %d" % (block.start, block.stop), sync=False)
 
 
 def release(worktree: Worktree) -> None:

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.swarm import config
 from tessera.swarm.git.state_directory import SANDBOX_FILE
 from tessera.swarm.levels import Detail
@@ -58,8 +58,7 @@ def remember(state: Path, settings: config.Sandbox) -> None:
     if not settings.enabled:
         (state / SANDBOX_FILE).unlink(missing_ok=True)
     elif settings != last_used(state):
-        with atomic_write(state / SANDBOX_FILE) as file:
-            file.write(msgspec.json.encode(settings))
+        write_atomically(state / SANDBOX_FILE, msgspec.json.encode(settings))
 
 
 def last_used(state: Path) -> config.Sandbox | None:

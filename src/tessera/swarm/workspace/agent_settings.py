@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.swarm import untrusted_files
 from tessera.swarm.git.checkout import Checkout
@@ -219,5 +219,4 @@ def _replace(file: Path, content: bytes) -> None:
     if not content:
         file.unlink(missing_ok=True)
     elif content != content_of(file):  # running sandboxes lose access to a file that is replaced
-        with atomic_write(file, sync=False) as output:
-            output.write(content)
+        write_atomically(file, content, sync=False)

@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.text.safe_text import last_lines
 from tessera.swarm import config
 from tessera.swarm.config import Workspace
@@ -285,5 +285,4 @@ def _read(worktree: Worktree) -> _Preparation | None:
 
 
 def _write(worktree: Worktree, preparation: _Preparation) -> None:
-    with atomic_write(worktree.git_dir / _PREPARATION, sync=False) as file:
-        file.write(msgspec.json.encode(preparation))
+    write_atomically(worktree.git_dir / _PREPARATION, msgspec.json.encode(preparation), sync=False)

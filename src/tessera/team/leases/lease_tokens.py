@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 
 KEPT_SECONDS: Final = 7 * 86_400
 
@@ -70,8 +70,7 @@ class LeaseTokens:
 def write(file: Path, value: object) -> None:
     """Save a JSON file, and remove the old ones beside it."""
     file.parent.mkdir(parents=True, exist_ok=True)
-    with atomic_write(file) as opened:
-        opened.write(msgspec.json.encode(value))
+    write_atomically(file, msgspec.json.encode(value))
     _remove_older(file)
 
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.wake.reporting.presence import Member, Presence, Stake
 
 IDENTITIES_MAX: Final = 2_000  # beyond this, those that have been unused for longest are forgotten
@@ -42,8 +42,7 @@ def remember(presence: Presence, member: Member) -> None:
         return
     path = _path(presence, member.conversation)
     path.parent.mkdir(exist_ok=True)
-    with atomic_write(path, sync=False) as file:
-        file.write(msgspec.json.encode(of(member)))
+    write_atomically(path, msgspec.json.encode(of(member)), sync=False)
     by_age = sorted(path.parent.iterdir(), key=lambda each: each.stat().st_mtime_ns)
     for oldest in by_age[:-IDENTITIES_MAX]:
         oldest.unlink()

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.locations.repository_store import TEAM_CONSENT, Repository
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.task_addresses import reserved_address
 from tessera.features.user_tasks.calls import Call
 from tessera.wake.reporting.presence import Process
@@ -101,8 +101,9 @@ class Records:
     def save(self, record: Consent | Supervisor) -> None:
         """Replace the consent or the supervisor's report."""
         is_consent = isinstance(record, Consent)
-        with atomic_write(self._consent if is_consent else self._supervisor, sync=is_consent) as file:
-            file.write(msgspec.json.encode(record))
+        write_atomically(
+            self._consent if is_consent else self._supervisor, msgspec.json.encode(record), sync=is_consent
+        )
 
     def forget_supervisor(self) -> None:
         """Delete the report of a supervisor that has exited."""

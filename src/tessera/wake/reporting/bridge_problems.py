@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 
 AGE_SECONDS_MAX: Final = 120  # a bridge rewrites its file in every pass, so an older file has no bridge
 
@@ -22,8 +22,7 @@ def save(file: Path, problems: list[str]) -> None:
     """Replace a bridge's problems. They are also in its log, so a full disk is ignored."""
     with suppress(OSError):
         if problems:
-            with atomic_write(file, sync=False) as opened:
-                opened.write("\n".join(problems).encode())
+            write_atomically(file, "\n".join(problems).encode(), sync=False)
         else:
             file.unlink()
 

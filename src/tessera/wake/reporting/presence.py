@@ -19,7 +19,7 @@ import msgspec
 from msgspec import Struct
 
 from tessera.core.locations.store_paths import is_file, path_of
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
 from tessera.wake.paths import make_private
 from tessera.wake.system import processes
@@ -160,8 +160,7 @@ class Presence:
         """Write an entry, replacing the one with its name."""
         make_private(self.directory)
         self._directory_of(type(entry)).mkdir(exist_ok=True)
-        with atomic_write(self.path_of(entry), sync=False) as file:
-            file.write(msgspec.json.encode(entry))
+        write_atomically(self.path_of(entry), msgspec.json.encode(entry), sync=False)
 
     def remove(self, entry: Member | RunningBridge) -> None:
         """Delete an entry."""

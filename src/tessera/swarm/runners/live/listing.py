@@ -12,7 +12,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
-from tessera.core.system.atomic_write import atomic_write
+from tessera.core.system.atomic_write import write_atomically
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.processes import strays
 
@@ -42,5 +42,4 @@ def write(root: Path, entry: Entry) -> None:
     """Save an interactive agent session's `entry` as a JSON file in the checkout at `root`."""
     path = root / CONTROL_DIRECTORY / "live" / f"{entry.name}.json"
     path.parent.mkdir(exist_ok=True)
-    with atomic_write(path, sync=False) as file:
-        file.write(msgspec.json.encode(entry))
+    write_atomically(path, msgspec.json.encode(entry), sync=False)
