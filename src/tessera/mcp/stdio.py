@@ -12,6 +12,7 @@ from typing import Any, BinaryIO, Final
 
 from msgspec import UNSET
 
+from tessera.core.system.asyncio_waits import cancel_all
 from tessera.mcp import protocol
 from tessera.mcp.protocol import CALL, INTERNAL_ERROR, Call, Caller, Fault, Message, Result, Server
 
@@ -80,11 +81,8 @@ class _Session:
                 if line.strip():
                     await self._handle_line(line)
         finally:
-            tasks = list(self._open.values())
             unanswered = [id for id, task in self._open.items() if not task.cancelling()]
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await cancel_all(list(self._open.values()))
             for id in unanswered:
                 self._write_blocking(protocol.error(_ENDED, id))
 

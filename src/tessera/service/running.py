@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct
@@ -17,6 +17,7 @@ from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
+from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.features.access.grants import OWNER
 from tessera.features.lite.ordered_log import OrderedLog
 from tessera.service.endpoints.prometheus import GaugeSource
@@ -66,8 +67,7 @@ async def open_store(parts: ServiceParts, stop: asyncio.Event) -> AsyncEngine | 
             if not has_logged:
                 has_logged = True
                 log.warning("waiting up to %d s for the store: %s", START_SECONDS_MAX, error)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(stop.wait(), START_RETRY_SECONDS)
+        await wait_until_set(stop, START_RETRY_SECONDS)
     return None
 
 
@@ -127,9 +127,7 @@ async def in_background(*timers: Timer) -> AsyncIterator[None]:
     try:
         yield
     finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(tasks)
 
 
 async def every(seconds: float, action: Callable[[], Awaitable[Any]], *, immediately: bool = False) -> None:

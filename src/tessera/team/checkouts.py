@@ -14,6 +14,7 @@ from typing import Final, Literal
 import msgspec
 from msgspec import Struct
 
+from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.task_addresses import origin_of, sender_of
 from tessera.library import Tessera
@@ -103,9 +104,7 @@ class Checkouts:
         return [("tried this task", self._if_elsewhere(each)) for each in self._noted(task_id, "tried")]
 
     def _noted(self, task_id: str, role: Role) -> list[Checkout]:
-        with suppress(OSError, msgspec.MsgspecError):
-            return msgspec.json.decode(self._file(task_id, role).read_bytes(), type=list[Checkout])
-        return []
+        return lenient.read(self._file(task_id, role), list[Checkout]) or []
 
     def _remote_senders(self, task: TaskView) -> list[Checkout]:
         sender = sender_of(task.labels)

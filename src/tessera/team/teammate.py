@@ -15,6 +15,7 @@ from tessera.core.errors import InvalidState, NotFound, TesseraError
 from tessera.core.loggers import get_logger
 from tessera.core.models import decode
 from tessera.core.runtime import Runtime
+from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.mcp.declarations import Declaration
 from tessera.mcp.protocol import Caller, Result
 from tessera.mcp.short_tools import error_result
@@ -101,9 +102,7 @@ class Teammate:
     async def close(self) -> None:
         """Stop all polling and heartbeats."""
         self._session.on_change = lambda: None  # the event loop is about to close
-        for loop in self._loops:
-            loop.cancel()
-        await asyncio.gather(*self._loops, return_exceptions=True)
+        await cancel_all(self._loops)
         await self._next_tasks.close()
         await self._agent.close()
 
@@ -242,6 +241,4 @@ async def _repeat(
             await asyncio.sleep(joining.SEARCH_SECONDS)
         then()
         seconds = joining.QUIET_SECONDS if session.is_quiet else joining.POLL_SECONDS
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds + grace):
-                await due.wait()
+        await wait_until_set(due, seconds + grace)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from tessera import models
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.running.interception import interceptor
@@ -255,8 +256,5 @@ class Simulation:
         self._store.reap()
 
     def _tasks(self, state: str | None) -> Iterator[models.TaskView]:
-        page = self._store.tasks(state=state, limit=PAGE_MAX)
-        yield from page.tasks
-        while page.next is not None:
-            page = self._store.tasks(state=state, limit=PAGE_MAX, after=page.next)
+        for page in all_pages(self._store.tasks, state=state, limit=PAGE_MAX):
             yield from page.tasks

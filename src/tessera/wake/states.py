@@ -55,12 +55,6 @@ ENDPOINT: Final[dict[tuple[str | None, str], frozenset[str]]] = {
     (STALE, REPLACED): frozenset({"endpoint_replaced"}),
 }
 
-EVENT_TYPES: Final = tuple(
-    sorted(
-        {event for table in (DELIVERY, ENDPOINT) for events in table.values() for event in events}
-        | {"written_late"}
-    )
-)
 
 # Reasons why an endpoint cannot be written to right now.
 USER_TYPING: Final = "user_typing"

@@ -11,6 +11,7 @@ import click
 from tessera.cli.common import byte_streams, options
 from tessera.cli.common.command_lines import repeated
 from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES
 
 if TYPE_CHECKING:
@@ -55,13 +56,8 @@ def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> 
 def _ended(store: Tessera, sender: str | None) -> Iterator[SentTask]:
     from tessera.library.user_tasks.sent_rounds import started_as_now
 
-    after = None
-    while True:
-        page = store.sent_tasks(sender, PAGE_MAX, after)
+    for page in all_pages(store.sent_tasks, sender, PAGE_MAX):
         yield from (task for task in started_as_now(store, page.tasks) if task.state in ENDED_STATES)
-        after = page.next
-        if after is None:
-            return
 
 
 def _newest(store: Tessera, task: SentTask) -> TaskView:

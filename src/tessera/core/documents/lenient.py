@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
@@ -14,6 +15,14 @@ def decode(document: bytes | str | None, kind: type[T]) -> T | None:
     try:
         return msgspec.json.decode(document or "", type=kind)
     except (msgspec.DecodeError, UnicodeError, RecursionError):
+        return None
+
+
+def read(file: Path, kind: type[T]) -> T | None:
+    """Decode a JSON file. Return None if it cannot be read or has another shape."""
+    try:
+        return decode(file.read_bytes(), kind)
+    except OSError:
         return None
 
 

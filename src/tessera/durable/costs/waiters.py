@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 from bisect import insort
 from collections.abc import Sequence
-from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final
 from weakref import WeakValueDictionary
 
+from tessera.core.system.asyncio_waits import wait_until_set
 from tessera.worker.context import Context
 from tessera.worker.store_access import on_call
 
@@ -73,7 +73,5 @@ class Waiter:
 
     async def sleep(self, seconds: float) -> bool:
         """Sleep for up to `seconds`. Return True if the task was called."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self.called.wait()
+        await wait_until_set(self.called, seconds)
         return self.called.is_set()

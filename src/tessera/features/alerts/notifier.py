@@ -18,6 +18,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import ALERT_ROLE_SECONDS, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
+from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.features.alerts import node_role, stored_alerts
 from tessera.features.alerts.apprise_channel import AppriseTransport
 from tessera.features.alerts.detection import DetectorState, PollResult, detect
@@ -149,9 +150,7 @@ class Notifier:
                         log.exception("alert poll failed, will retry")
                     elapsed = (self._runtime.elapsed_us() - since_us) / SECOND_US
                     await asyncio.sleep(max(POLL_SECONDS_MIN, elapsed * SLEEP_FACTOR))
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(POLL_SECONDS_MAX - POLL_SECONDS_MIN):
-                            await changed.wait()
+                    await wait_until_set(changed, POLL_SECONDS_MAX - POLL_SECONDS_MIN)
                     changed.clear()
             finally:
                 await self._shut_down(engine)
@@ -302,9 +301,7 @@ class Notifier:
         """Cancel deliveries, close the transports and give up the role of sending alerts."""
         self._clear_backlogs()
         sending: list[asyncio.Task[Any]] = [task for channel in self._channels for task in channel.in_flight]
-        for task in sending:
-            task.cancel()
-        await asyncio.gather(*sending, return_exceptions=True)
+        await cancel_all(sending)
         for channel in self._channels:
             await channel.transport.close()
         if self._is_sender:

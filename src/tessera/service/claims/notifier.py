@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from tessera.core.names import ENDING_EVENTS
+from tessera.core.system.asyncio_waits import wait_until_set
 from tessera.storage.port import CommitSummary
 
 LOG: Final = "log"
@@ -76,9 +77,5 @@ class Notifier:
 
 async def until_changed(changed: asyncio.Event, seconds: float) -> None:
     """Wait until `changed` is set. Give up after `seconds` or the polling interval, whichever is shorter."""
-    try:
-        async with asyncio.timeout(max(0, min(seconds, _POLL_SECONDS))):
-            await changed.wait()
-    except TimeoutError:
-        return
-    changed.clear()
+    if await wait_until_set(changed, max(0, min(seconds, _POLL_SECONDS))):
+        changed.clear()

@@ -25,7 +25,6 @@ BYTES: Final = "*/*"
 
 _TEXT: Final[Schema] = {"type": "string"}
 _NUMBER: Final[Schema] = {"type": "integer", "minimum": 0}
-_DIGITS: Final[Schema] = {"type": "string", "pattern": "^[0-9]+$"}
 HEADERS: Final[dict[str, tuple[str, Schema]]] = {
     "X-Request-Id": ("The id of the request in the service's log.", _TEXT),
     "Retry-After": ("Seconds to wait before retrying.", _NUMBER),

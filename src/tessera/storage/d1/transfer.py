@@ -79,7 +79,6 @@ class _Endpoint(BaseEndpoint):
 
     def __init__(self, url: str, runtime: Runtime) -> None:
         self._open = ExitStack()
-        self._runtime = runtime
         self._database = Database(url, runtime)
         self._open.callback(self._database.close)
         self.shown = self._database.shown

@@ -485,7 +485,6 @@ class Prepared:
         self.text = statement.text
         self.params = statement.params
         self.bind = statement.bind
-        self.row: Callable[..., Any] = statement.row or tuple
         self.make = _maker(statement.row)
         self.columns = len(statement.row.__struct_fields__) if statement.row else None
         self.until = statement.remembered_until

@@ -63,7 +63,7 @@ class Repository:
                 checkout, runtime, say, hides_credentials=self._forge is not None, prunes=prunes
             )
             self.branches = Branches(checkout, clone)
-            self.worktrees = Worktrees(checkout, clone, self.branches, say, self.signs)
+            self.worktrees = Worktrees(clone, self.branches, say, self.signs)
             legacy_worktrees.adopt(checkout, clone, self.worktrees)
         except (GitError, OSError) as error:
             raise InvalidRequest(

@@ -20,7 +20,7 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked, try_lock
 from tessera.swarm.git import markerless_conflicts, ref_files, submodules
 from tessera.swarm.git.branches import Branches
-from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.exchange import BRANCH_FILE
@@ -46,10 +46,7 @@ class TaskBranch(Struct, frozen=True):
 class Worktrees:
     """Creates, finds and removes the git worktrees in which agents and checks run."""
 
-    def __init__(
-        self, checkout: Checkout, clone: Clone, branches: Branches, say: Callable[[str], object], sign: bool
-    ) -> None:
-        self._checkout = checkout
+    def __init__(self, clone: Clone, branches: Branches, say: Callable[[str], object], sign: bool) -> None:
         self._clone = clone
         self._branches = branches
         self._say = say

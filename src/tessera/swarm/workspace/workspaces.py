@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from typing import Final
 
 import msgspec
 
+from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.text.safe_text import last_lines
 from tessera.swarm import config
@@ -279,9 +279,7 @@ class Workspaces:
 
 
 def _read(worktree: Worktree) -> _Preparation | None:
-    with suppress(OSError, msgspec.DecodeError):
-        return msgspec.json.decode((worktree.git_dir / _PREPARATION).read_bytes(), type=_Preparation)
-    return None
+    return lenient.read(worktree.git_dir / _PREPARATION, _Preparation)
 
 
 def _write(worktree: Worktree, preparation: _Preparation) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from tessera.core import needs, text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
+from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import DEPTH, ORIGIN, origin_of
 from tessera.core.text import label_text
@@ -25,14 +26,8 @@ PER_CONVERSATION_MAX: Final = 200
 
 def delegated_from(store: Tessera, origin: str) -> list[str]:
     """Return the ids of the tasks with an origin, except those that a retry has replaced."""
-    found: list[str] = []
-    after = None
-    while True:
-        page = store.overview(labels={ORIGIN: origin}, after=after)
-        found += [each.task_id for each in page.tasks if each.requeued_as is None]
-        after = page.next
-        if after is None:
-            return found
+    pages = all_pages(store.overview, labels={ORIGIN: origin})
+    return [each.task_id for page in pages for each in page.tasks if each.requeued_as is None]
 
 
 def parent_among(held: Mapping[str, Lease], wanted: str | None) -> Lease | None:

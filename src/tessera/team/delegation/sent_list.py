@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 
 from tessera.core.errors import Forbidden, NotFound
+from tessera.core.operations.paging import all_pages
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.library.user_tasks.sent_rounds import Rounds
 from tessera.models import SentTask
@@ -42,11 +43,7 @@ class SentList:
         if conversation and (conversation, name) != self._owner:
             self._restore(conversation)
             self._owner = conversation, name
-        page = session.store().sent_tasks(name)
-        found = list(page.tasks)
-        while page.next is not None:
-            page = session.store().sent_tasks(name, after=page.next)
-            found += page.tasks
+        found = [task for page in all_pages(session.store().sent_tasks, name) for task in page.tasks]
         if not session.is_still_named(name):  # a resumed conversation has taken back the name and its list
             return
         self.tasks = {task.task_id: task for task in self.rounds.follow(found)}

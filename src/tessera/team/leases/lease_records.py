@@ -6,9 +6,9 @@ import hashlib
 from contextlib import suppress
 from pathlib import Path
 
-import msgspec
 from msgspec import Struct
 
+from tessera.core.documents import lenient
 from tessera.team.leases import lease_tokens
 
 
@@ -30,11 +30,12 @@ class LeaseRecords:
 
     def all(self) -> list[Record]:
         """Return the records of all conversations."""
-        return list(filter(None, map(_read, sorted(self._directory.glob("*.held")))))
+        files = sorted(self._directory.glob("*.held"))
+        return [record for file in files if (record := lenient.read(file, Record))]
 
     def is_taken_over(self, record: Record) -> bool:
         """Return True if another MCP server has saved this lease since."""
-        stored = _read(self._file(record))
+        stored = lenient.read(self._file(record), Record)
         return stored is not None and stored.keeper != record.keeper
 
     def save(self, record: Record) -> None:
@@ -50,9 +51,3 @@ class LeaseRecords:
     def _file(self, record: Record) -> Path:
         name = hashlib.sha256(f"{record.task_id}:{record.token}".encode()).hexdigest()[:32]
         return self._directory / f"{name}.held"
-
-
-def _read(file: Path) -> Record | None:
-    with suppress(OSError, msgspec.MsgspecError):
-        return msgspec.json.decode(file.read_bytes(), type=Record)
-    return None

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
 
 KEPT_SECONDS: Final = 7 * 86_400
@@ -57,10 +58,8 @@ class LeaseTokens:
                 write(file, chain)
 
     def _read(self, task_id: str) -> Chain | None:
-        with suppress(OSError, msgspec.MsgspecError):
-            if file := self._file(task_id):
-                return msgspec.json.decode(file.read_bytes(), type=Chain)
-        return None
+        file = self._file(task_id)
+        return lenient.read(file, Chain) if file else None
 
     def _file(self, task_id: str) -> Path | None:
         name = hashlib.sha256(task_id.encode(errors="replace")).hexdigest()[:32]

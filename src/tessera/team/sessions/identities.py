@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import hashlib
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
 from tessera.wake.reporting.presence import Member, Presence, Stake
 
@@ -30,10 +30,7 @@ def of(member: Member) -> Identity:
 
 def recall(presence: Presence, conversation: str | None) -> Identity | None:
     """Return the identity that a conversation had last, or None."""
-    with suppress(OSError, msgspec.MsgspecError):
-        if conversation:
-            return msgspec.json.decode(_path(presence, conversation).read_bytes(), type=Identity)
-    return None
+    return lenient.read(_path(presence, conversation), Identity) if conversation else None
 
 
 def remember(presence: Presence, member: Member) -> None:

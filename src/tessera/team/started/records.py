@@ -5,13 +5,12 @@ Why: docs/decisions/team.md#a-lead-starts-the-swarms-agents
 
 from __future__ import annotations
 
-from contextlib import suppress
-from pathlib import Path
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 from msgspec import Struct
 
+from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import TEAM_CONSENT, Repository
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.task_addresses import reserved_address
@@ -20,7 +19,6 @@ from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
 Worktree = Literal["read", "change"]
-T = TypeVar("T")
 
 
 class Startable(Struct, frozen=True):
@@ -87,11 +85,11 @@ class Records:
 
     def consent(self) -> Consent | None:
         """Return the user's consent, which may be outdated, or None."""
-        return _read(self._consent, Consent)
+        return lenient.read(self._consent, Consent)
 
     def supervisor(self) -> Supervisor | None:
         """Return the supervisor's last report, or None."""
-        return _read(self._supervisor, Supervisor)
+        return lenient.read(self._supervisor, Supervisor)
 
     def running(self) -> Supervisor | None:
         """Return the report of the supervisor that is running now, or None."""
@@ -121,9 +119,3 @@ def relay(question_id: str) -> str:
         "Only the user can decide. Show them the question, then call answer with only question_id"
         f" {question_id}, which asks them."
     )
-
-
-def _read(path: Path, record: type[T]) -> T | None:
-    with suppress(OSError, msgspec.MsgspecError):
-        return msgspec.json.decode(path.read_bytes(), type=record)
-    return None

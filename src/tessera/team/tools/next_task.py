@@ -19,6 +19,7 @@ from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.models import KnownId, Model, Token
 from tessera.core.runtime import Runtime
+from tessera.core.system.asyncio_waits import cancel_all
 from tessera.mcp.protocol import Result
 from tessera.mcp.short_tools import own_tool
 from tessera.mcp.tool_texts import NEXT_TASK
@@ -103,9 +104,7 @@ class NextTasks:
 
     async def close(self) -> None:
         """Stop waiting for final messages."""
-        for watch in self._watches:
-            watch.cancel()
-        await asyncio.gather(*self._watches, return_exceptions=True)
+        await cancel_all(self._watches)
 
     async def _how_to_submit(self, kept: Heartbeats) -> str:
         lease = kept.held.lease

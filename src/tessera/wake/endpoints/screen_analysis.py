@@ -25,7 +25,6 @@ from tessera.wake.message_text import END_OF_LINE, end, head
 NO_PROMPT: Final = "no_prompt"
 DIALOG: Final = "dialog"
 NOT_AT_PROMPT: Final = "not_at_prompt"
-REASONS: Final = (NO_PROMPT, DIALOG, NOT_AT_PROMPT, states.DRAFT)
 Presence = Literal["alone", "mixed", "absent"]
 
 _SIDES: Final = "\u2502\u2503|\u2551\u258c\u258f"  # Vertical borders of an input box.

@@ -18,6 +18,7 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct
 
+from tessera.core.documents import lenient
 from tessera.core.locations.store_paths import is_file, path_of
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
@@ -146,10 +147,7 @@ class Presence:
 
     def member(self, name: str) -> Member | None:
         """Return the entry of the last session that had a name, or None."""
-        path = self._directory_of(Member) / f"{name}.json"
-        with suppress(OSError, msgspec.MsgspecError):
-            return msgspec.json.decode(path.read_bytes(), type=Member)
-        return None
+        return lenient.read(self._directory_of(Member) / f"{name}.json", Member)
 
     def running(self, kind: type[Entry], store: str | None = None) -> list[Entry]:
         """Return the entries whose processes are running, for one store or for all."""

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
+from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.wake import protocol, states
 from tessera.wake.endpoints.pty import WrapperConnection
 from tessera.wake.errors import Busy, Internal, InvalidRequest, LineTooLong, ShuttingDown, TimedOut, WakeError
@@ -84,9 +85,7 @@ async def _serve(
         return await daemon.stopped
     finally:
         server.close()
-        for work in loops:
-            work.cancel()
-        await asyncio.gather(*loops, return_exceptions=True)
+        await cancel_all(loops)
         await daemon.close_connections()
         await service.close()
 
@@ -112,9 +111,7 @@ class Daemon:
 
     async def close_connections(self) -> None:
         """Close all client connections."""
-        for task in self._connections:
-            task.cancel()
-        await asyncio.gather(*self._connections, return_exceptions=True)
+        await cancel_all(self._connections)
 
     async def deliver(self) -> None:
         """Deliver wake-up prompts as they become due and collect acknowledgement files, until cancelled."""
@@ -132,9 +129,7 @@ class Daemon:
             except Exception:
                 log.exception("unexpected error in the delivery loop; continuing")
                 wait = WATCH_SECONDS
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(wait):
-                    await work_pending.wait()
+            await wait_until_set(work_pending, wait)
 
     async def watch(self) -> None:
         """Follow jumps of the clock, and stop this daemon if its socket file is removed or replaced."""
@@ -275,10 +270,7 @@ class Daemon:
                 if rows:
                     after = rows[-1].seq
                     continue
-                try:
-                    async with asyncio.timeout(KEEPALIVE_SECONDS):
-                        await new_events.wait()
-                except TimeoutError:
+                if not await wait_until_set(new_events, KEEPALIVE_SECONDS):
                     await _send(writer, protocol.line_of({"event": "keepalive"}))
         finally:
             self._subscribers.discard(new_events)

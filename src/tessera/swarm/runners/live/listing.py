@@ -5,13 +5,13 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
 from msgspec import Struct
 
+from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.processes import strays
@@ -31,11 +31,9 @@ class Entry(Struct, frozen=True):
 
 def entries(root: Path) -> list[Entry]:
     """Return the interactive agent sessions running for the checkout at `root`, sorted by name."""
-    found = []
-    for file in sorted((root / CONTROL_DIRECTORY / "live").glob("*.json")):
-        with suppress(OSError, msgspec.DecodeError):
-            found.append(msgspec.json.decode(file.read_bytes(), type=Entry))
-    return [entry for entry in found if strays.is_alive(entry.owner)]
+    files = sorted((root / CONTROL_DIRECTORY / "live").glob("*.json"))
+    found = (lenient.read(file, Entry) for file in files)
+    return [entry for entry in found if entry and strays.is_alive(entry.owner)]
 
 
 def write(root: Path, entry: Entry) -> None:
