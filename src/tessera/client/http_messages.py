@@ -177,7 +177,9 @@ class Wire:
         path = row.path
         named = {}
         if "{" in path:
-            named = {name: _in_path(row, document, fields.pop(name)) for name in _PATH_FIELD.findall(path)}
+            named = {
+                name: _as_text(row, document, fields.pop(name), _PLAIN) for name in _PATH_FIELD.findall(path)
+            }
             path = path.format_map({name: quote(value, safe=":") for name, value in named.items()})
         query = {}
         content = None
@@ -241,7 +243,7 @@ class Wire:
         if traceparent is not None:
             headers["Traceparent"] = traceparent
         if row.header is not None and row.header in fields:
-            headers[_HEADER_NAMES[row.header]] = _in_header(row, document, fields.pop(row.header))
+            headers[_HEADER_NAMES[row.header]] = _as_text(row, document, fields.pop(row.header), _VISIBLE)
         elif (row.waits and row.header is not None) or row.name == "submit_and_claim":
             # With an idempotency key, a retried claim returns the lease that the first request obtained.
             headers[_HEADER_NAMES["idempotency_key"]] = self._runtime.new_id("claim:")
@@ -310,26 +312,14 @@ def _seconds(value: Raw) -> float:
         return 0
 
 
-def _in_header(row: Row, document: bytes, value: Raw) -> str:
-    """Convert a request field's JSON `value` to text for an HTTP header.
+def _as_text(row: Row, document: bytes, value: Raw, safe: re.Pattern[str]) -> str:
+    """Convert a request field's JSON `value` to text for an HTTP header or the URL path. Nothing is escaped.
 
     Raises:
-        InvalidRequest: `value` is not valid for the field and cannot be sent in a header.
+        InvalidRequest: `value` is not valid for the field, and does not match the pattern `safe`.
     """
     decoded = msgspec.json.decode(value)
-    if not isinstance(decoded, str) or not _VISIBLE.fullmatch(decoded):
-        models.decode(document, row.request)  # validate the request, to raise the same error as the service
-    return str(decoded)
-
-
-def _in_path(row: Row, document: bytes, value: Raw) -> str:
-    """Convert a request field's JSON `value` to text for a segment of the URL path. Nothing is escaped.
-
-    Raises:
-        InvalidRequest: `value` is not valid for the field and has an unsafe character, such as `/`.
-    """
-    decoded = msgspec.json.decode(value)
-    if not isinstance(decoded, str) or not _PLAIN.fullmatch(decoded):
+    if not isinstance(decoded, str) or not safe.fullmatch(decoded):
         models.decode(document, row.request)  # validate the request, to raise the same error as the service
     return str(decoded)
 

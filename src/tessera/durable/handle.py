@@ -16,7 +16,7 @@ from tessera.core.documents.plain_json import plain_json
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import DEFAULT_MAILBOX, STOP_MAILBOX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.durable.base_app import BaseApp
 from tessera.durable.costs.usage import running_step
@@ -170,8 +170,7 @@ class Handle(Generic[R]):
         Raises:
             NotFound: The task does not exist, or the service is version 0.5 or older.
         """
-        pages = all_pages(self._app.store.workflow_waits, self._view().task_id, limit=PAGE_MAX)
-        return [wait for page in pages for wait in page.waits]
+        return list(all_items(self._app.store.workflow_waits, self._view().task_id, limit=PAGE_MAX))
 
     async def waits_async(self) -> list[models.WorkflowWait]:
         """List what the task and its children wait for, without blocking the event loop.
@@ -199,8 +198,7 @@ class Handle(Generic[R]):
             asked = [wait.question for wait in self.waits() if wait.question]
             asked.sort(key=lambda each: each.asked_at)
         else:
-            pages = all_pages(self._app.store.questions, self._view().task_id, open=True)
-            asked = [each for page in pages for each in page.questions]
+            asked = list(all_items(self._app.store.questions, self._view().task_id, open=True))
         return [each for each in asked if each.purpose == "general"]
 
     def answer(self, question_id: str, value: Any, *, by: str | None = None, children: bool = False) -> None:

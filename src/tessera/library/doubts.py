@@ -6,14 +6,13 @@ from collections.abc import Iterable, Iterator
 
 from tessera import models
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.library.steps import StepMethods
 
 
 def all_doubted(store: StepMethods, cause: str | None) -> Iterator[models.DoubtedTask]:
     """Yield the tasks with open doubts, newest first."""
-    for page in all_pages(store.doubted_tasks, cause, limit=PAGE_MAX):
-        yield from page.tasks
+    return all_items(store.doubted_tasks, cause, limit=PAGE_MAX)
 
 
 def dismiss_all(

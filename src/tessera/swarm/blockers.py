@@ -13,7 +13,7 @@ from typing import Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Question
 from tessera.features.user_tasks import problems
@@ -104,8 +104,7 @@ def open_questions(store: Tessera, queue: str) -> list[Question]:
 
 def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
     """Yield all unanswered questions in `queue`, or in every queue if `queue` is None."""
-    for page in all_pages(store.questions, queue=queue, open=True, limit=PAGE_MAX):
-        yield from page.questions
+    return all_items(store.questions, queue=queue, open=True, limit=PAGE_MAX)
 
 
 def description(question: Question) -> tuple[str, str]:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from tessera import models
 from tessera.core.errors import TaskFailed, TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.core.states import ENDED_STATES
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.running.interception import interceptor
@@ -256,5 +256,4 @@ class Simulation:
         self._store.reap()
 
     def _tasks(self, state: str | None) -> Iterator[models.TaskView]:
-        for page in all_pages(self._store.tasks, state=state, limit=PAGE_MAX):
-            yield from page.tasks
+        return all_items(self._store.tasks, state=state, limit=PAGE_MAX)

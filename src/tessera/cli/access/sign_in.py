@@ -50,7 +50,4 @@ def sign_in(url: str, emit: options.Body, page: str, address: str | None, any_us
         assert isinstance(store.door, LocalTransport)
         token = store.door.sign_in_token(sign_in_links.current_user(address, any_user=any_user))
     link = sign_in_links.link(address, token, page)
-    if options.wants_json():
-        emit({"link": link, "expires_in_seconds": SIGN_IN_LINK_SECONDS})
-    else:
-        click.echo(link)
+    options.report(emit, {"link": link, "expires_in_seconds": SIGN_IN_LINK_SECONDS}, link)

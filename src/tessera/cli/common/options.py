@@ -275,6 +275,14 @@ class Terminated(SystemExit):
     """Ends a command that has received SIGTERM. Unlike a `sys.exit` in the user's code, it is no error."""
 
 
+def report(emit: Any, document: Any, text: str) -> None:
+    """Print `text`, or with --json the document."""
+    if wants_json():
+        emit(document)
+    else:
+        click.echo(text)
+
+
 def hint(text: str) -> None:
     """Print advice for people on standard error, unless the command was given `--json`."""
     if not wants_json():

@@ -50,7 +50,7 @@ def run(
 
     if dry_run:
         preview = erase(dry_run=True)
-        report(emit, preview, f"Would erase {describe(preview)}")
+        options.report(emit, preview, f"Would erase {describe(preview)}")
         return
     if not yes:
         click.echo(f"This will erase {describe(erase(dry_run=True))}", err=True)
@@ -59,17 +59,9 @@ def run(
         click.confirm("It cannot be undone. Continue?", abort=True, err=True)
     with progress() as on_progress:
         response = erase(purge=not no_purge, progress=on_progress)
-    report(emit, response, f"Erased {describe(response)}")
+    options.report(emit, response, f"Erased {describe(response)}")
     if response.warning:
         click.echo(response.warning, err=True)
-
-
-def report(emit: Any, response: models.Erasure, text: str) -> None:
-    """Print `text`, or with --json the response."""
-    if options.wants_json():
-        emit(response)
-    else:
-        click.echo(text)
 
 
 def describe_keys(noun: str, response: models.ErasedKeys) -> str:

@@ -324,12 +324,11 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
                     f"The task was requeued. To answer its successor: tessera answer {latest} ANSWER"
                 )
         raise
-    if options.wants_json():
-        emit(task)
-    else:
-        click.echo(
-            f"{task.task_id}: {state_word(task.state)}. Follow it: tessera logs {task.task_id} --follow"
-        )
+    options.report(
+        emit,
+        task,
+        f"{task.task_id}: {state_word(task.state)}. Follow it: tessera logs {task.task_id} --follow",
+    )
 
 
 @click.command()

@@ -12,7 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.maintenance.commands import progress
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -90,9 +90,8 @@ def _export_claims(store: Tessera, topic_id: str) -> None:
     """Print the stored task claims that belong to the log `topic_id`, as JSON Lines."""
     import msgspec
 
-    for page in all_pages(store.claims, topic_id=topic_id, limit=PAGE_MAX):
-        for claim in page.claims:
-            click.echo(msgspec.json.encode(claim))
+    for claim in all_items(store.claims, topic_id=topic_id, limit=PAGE_MAX):
+        click.echo(msgspec.json.encode(claim))
 
 
 @click.command()

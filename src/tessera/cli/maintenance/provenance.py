@@ -46,10 +46,11 @@ def signing_key(emit: options.Body, rotate: bool, pem: bool) -> None:
     from tessera.swarm.attestation import dsse, keys
 
     key = dsse.public_key(keys.secret(rotate=rotate))
-    if options.wants_json():
-        emit({"public_key": key, "pem": dsse.pem(key), "directory": str(signing_directory())})
-    else:
-        click.echo(dsse.pem(key).strip() if pem else key)
+    options.report(
+        emit,
+        {"public_key": key, "pem": dsse.pem(key), "directory": str(signing_directory())},
+        dsse.pem(key).strip() if pem else key,
+    )
 
 
 def verify(revision: str, keys: Sequence[str], url: str | None, emit: options.Body) -> bool:
@@ -61,10 +62,7 @@ def verify(revision: str, keys: Sequence[str], url: str | None, emit: options.Bo
 
     with nullcontext() if url is None else options.opened(url, None, makes=False) as store:
         result = verification.verify(Path.cwd(), revision, keys, store)
-    if options.wants_json():
-        emit(result)
-    else:
-        click.echo("\n".join(map(visible, _lines(result))))
+    options.report(emit, result, "\n".join(map(visible, _lines(result))))
     return result.ok
 
 

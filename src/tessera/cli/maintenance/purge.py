@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera.cli.common import options
-from tessera.cli.data import erasing
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -29,4 +28,4 @@ def purge(store: Tessera, emit: Any) -> None:
     """
     response = store.purge()
     text = "Purged the file and its log." if response.purged else "Only SQLite files need a purge."
-    erasing.report(emit, response, text)
+    options.report(emit, response, text)

@@ -134,7 +134,4 @@ def remove(store: Tessera, emit: Any, name: str, **flags: bool) -> None:
 
 
 def _report_state(emit: Any, queue: Any) -> None:
-    if options.wants_json():
-        emit(queue)
-    else:
-        click.echo(f"{'Paused' if queue.paused else 'Resumed'} queue {queue.name}.")
+    options.report(emit, queue, f"{'Paused' if queue.paused else 'Resumed'} queue {queue.name}.")

@@ -19,7 +19,7 @@ from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, TASKS_PER_CHANGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items, all_pages
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
@@ -462,8 +462,9 @@ def _confirmed_matches(
 
 def _matching_ids(store: Tessera, searches: list[dict[str, Any]], action: str) -> list[str]:
     # Collect all ids first: ending one task may start others, which the filters would then miss.
-    pages = (page for search in searches for page in all_pages(store.find_tasks, limit=PAGE_MAX, **search))
-    task_ids = [task.task_id for page in pages for task in page.tasks]
+    task_ids = [
+        task.task_id for search in searches for task in all_items(store.find_tasks, limit=PAGE_MAX, **search)
+    ]
     if action == "retry":
         task_ids.reverse()  # oldest first, so that successors keep their order in the queue
     return task_ids

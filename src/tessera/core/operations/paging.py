@@ -5,10 +5,11 @@ The `counts` and `health` operations are not paginated, because they must show a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, TypeVar
 
 Page = TypeVar("Page")
+Item = TypeVar("Item")
 
 
 def page_of(rows: Sequence[Any], limit: int, key: str) -> tuple[Sequence[Any], Any]:
@@ -27,3 +28,9 @@ def all_pages(read: Callable[..., Page], *args: Any, **options: Any) -> Iterator
     while page.next is not None:
         page = read(*args, **options, after=page.next)
         yield page
+
+
+def all_items(read: Callable[..., Iterable[Item]], *args: Any, **options: Any) -> Iterator[Item]:
+    """Yield the items of every page of a list operation. Each page is read when it is needed."""
+    for page in all_pages(read, *args, **options):
+        yield from page

@@ -20,7 +20,7 @@ from tessera.core.credentials.redaction import MARK
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.durable.app import App
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.errors import CodeChanged, Suspended
@@ -109,8 +109,8 @@ def unfinished(store: Tessera, queues: Iterable[str]) -> list[models.FoundTask]:
     found: dict[str, models.FoundTask] = {}
     for queue in queues:
         for state in (*_UNFINISHED, "ready"):  # a waiting task may have become ready meanwhile
-            for page in all_pages(store.find_tasks, queue=queue, state=state, sort="oldest", limit=PAGE_MAX):
-                found |= {task.task_id: task for task in page.tasks}
+            for task in all_items(store.find_tasks, queue=queue, state=state, sort="oldest", limit=PAGE_MAX):
+                found[task.task_id] = task
     return list(found.values())
 
 
@@ -215,12 +215,11 @@ class DryRun:
         with suppress(NotFound):
             if view.requeued_from:
                 answers = {each.park: each for each in self._answers(self._store.task(view.requeued_from))}
-        for page in all_pages(self._store.questions, view.task_id, limit=PAGE_MAX):
-            for each in page.questions:
-                answers.pop(each.park or 0, None)
-                if each.park and (each.timed_out or each.answered_at):
-                    answer: Any = {"timed_out": True} if each.timed_out else each.answer
-                    answers[each.park] = models.Input(each.park, answer, each.answered_at or each.asked_at)
+        for each in all_items(self._store.questions, view.task_id, limit=PAGE_MAX):
+            answers.pop(each.park or 0, None)
+            if each.park and (each.timed_out or each.answered_at):
+                answer: Any = {"timed_out": True} if each.timed_out else each.answer
+                answers[each.park] = models.Input(each.park, answer, each.answered_at or each.asked_at)
         return list(answers.values())
 
 

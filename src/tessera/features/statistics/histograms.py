@@ -80,8 +80,7 @@ _SECONDS: Final = [_middle_seconds(index) for index in range(len(_BOUNDS_US) + 1
 
 
 def _numbers(histogram: str) -> list[int]:
-    numbers: list[int] = msgspec.json.decode(f"[{histogram[:-1]}]")
-    return numbers
+    return msgspec.json.decode(f"[{histogram[:-1]}]")
 
 
 def _decode(histogram: str) -> dict[int, int]:

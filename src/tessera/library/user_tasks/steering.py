@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, ScopeDenied, TesseraError
 from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.core.task_addresses import sender_of
 from tessera.core.text import text_sizes
 from tessera.features.triage.agent_list import GONE
@@ -92,8 +92,8 @@ def return_to_leads(store: Tessera, retries: Collection[str]) -> None:
     with suppress(TesseraError):  # the retry itself has succeeded
         queues = [each.name for each in store.queues() if each.name in TEAM_QUEUES]
         for queue, state in product(queues, UNFINISHED):
-            for page in all_pages(store.find_tasks, limit=PAGE_MAX, queue=queue, state=state):
-                for task in (each for each in page.tasks if each.task_id in retries):
+            for task in all_items(store.find_tasks, limit=PAGE_MAX, queue=queue, state=state):
+                if task.task_id in retries:
                     _return_to_lead(Round.newest(store, task.task_id))
 
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.core.text.money import amount_text, total_text
 from tessera.features.queue.jobs.token_counts import tokens_in
 
@@ -42,6 +42,5 @@ def total_of(calls: Iterable[tuple[float | None, object]]) -> Used:
 
 def used_by(store: Tessera, *task_ids: str, session: str = "") -> Used:
     """Return the cost and tokens of all attempts at tasks, or only those of the given `session`."""
-    pages = (page for task_id in task_ids for page in all_pages(store.jobs, task_id, limit=PAGE_MAX))
-    jobs = (job for page in pages for job in page.jobs if job.job_id.startswith(session))
-    return total_of((job.cost_usd, job.usage) for job in jobs)
+    jobs = (job for task_id in task_ids for job in all_items(store.jobs, task_id, limit=PAGE_MAX))
+    return total_of((job.cost_usd, job.usage) for job in jobs if job.job_id.startswith(session))

@@ -21,6 +21,7 @@ from tessera.features.access import grants
 from tessera.features.access.grants import Caller
 from tessera.features.queue.claiming import similar_claims
 from tessera.features.queue.models import Claim, Empty
+from tessera.storage.jobs import resolve
 from tessera.storage.port import CommitSummary
 
 ATTEMPTS_PER_WAITER_GROUP_MAX: Final = 24  # concurrent attempts within one group of identical waiting claims
@@ -115,7 +116,7 @@ class WaitingClaims:
             self._ticking.cancel()
         for group in self._groups.values():
             for waiter in group:
-                _resolve(waiter, Unavailable("the service is stopping", definite=True))
+                resolve(waiter.future, Unavailable("the service is stopping", definite=True))
 
     def _join(self, group: Group, waiter: Waiter) -> None:
         if group not in self._groups:
@@ -198,7 +199,7 @@ class WaitingClaims:
         if waiter.future.done():
             self._release_unseen(waiter.caller, waiter.params, result)
         else:
-            _resolve(waiter, result)
+            resolve(waiter.future, result)
         self._offer(group)  # there may be more tasks
 
 
@@ -218,12 +219,3 @@ def _group_of(caller: Caller, params: Claim) -> Group:
         None if effects is None else tuple(effects),
         similar_claims.addresses(params),
     )
-
-
-def _resolve(waiter: Waiter, result: Any) -> None:
-    if waiter.future.done():
-        return
-    if isinstance(result, Exception):
-        waiter.future.set_exception(result)
-    else:
-        waiter.future.set_result(result)

@@ -9,7 +9,7 @@ from typing import Any, Final
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import Lease, TaskView
 from tessera.features.triage.models import FoundTask
@@ -23,14 +23,12 @@ ID_CHARS: Final = 10
 
 def tasks_in(store: Tessera, queue: str, state: str) -> Iterator[TaskView]:
     """Yield all tasks in `queue` that have the given `state`, oldest first."""
-    for page in all_pages(store.tasks, queue, state, limit=PAGE_MAX):
-        yield from page.tasks
+    return all_items(store.tasks, queue, state, limit=PAGE_MAX)
 
 
 def find_all(store: Tessera, queue: str, **filters: Any) -> Iterator[FoundTask]:
     """Yield all tasks of a queue that match the filters of `find_tasks`, oldest first."""
-    for page in all_pages(store.find_tasks, queue=queue, sort="oldest", limit=PAGE_MAX, **filters):
-        yield from page.tasks
+    return all_items(store.find_tasks, queue=queue, sort="oldest", limit=PAGE_MAX, **filters)
 
 
 def with_id(title: str, task: TaskView | Lease) -> str:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.core.states import ENDED_STATES
 from tessera.features.queue.models import TaskView
 from tessera.features.queue.state.removed_tasks import was_removed
@@ -260,5 +260,4 @@ def _has_title(text: str, item: Item) -> bool:
 
 def _all_tasks(store: Tessera, queue: str) -> Iterator[TaskView]:
     with suppress(NotFound):  # the queue has not been created yet
-        for page in all_pages(store.tasks, queue, limit=PAGE_MAX):
-            yield from page.tasks
+        yield from all_items(store.tasks, queue, limit=PAGE_MAX)

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from tessera.core.errors import Forbidden, NotFound
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.core.task_addresses import ORIGIN, origin_of
 from tessera.library.user_tasks.sent_rounds import Rounds
 from tessera.models import SentTask
@@ -43,7 +43,7 @@ class SentList:
         if conversation and (conversation, name) != self._owner:
             self._restore(conversation)
             self._owner = conversation, name
-        found = [task for page in all_pages(session.store().sent_tasks, name) for task in page.tasks]
+        found = list(all_items(session.store().sent_tasks, name))
         if not session.is_still_named(name):  # a resumed conversation has taken back the name and its list
             return
         self.tasks = {task.task_id: task for task in self.rounds.follow(found)}
