@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, Protocol, Self
+from ssl import SSLContext
+from typing import Any, BinaryIO, Final, Protocol, Self
 
 from tessera.client.async_direct_http import AsyncDirectHttp
 from tessera.client.async_verbs import AsyncVerbs
@@ -21,9 +22,6 @@ from tessera.core.names import LEASE_KEEPERS, OMIT_BRIEF
 from tessera.core.network.proxies import proxy_for
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library.method_hints import MethodHints
-
-if TYPE_CHECKING:
-    from ssl import SSLContext
 
 CONNECTIONS_MAX: Final = 1_000  # each long-polling claim holds one
 TURN_SECONDS_MAX: Final = 300  # so that the timeouts of many uploads to a silent service do not add up

@@ -7,9 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from tessera.core.models import Listing
-from tessera.features.handover.models import TaskLine
-from tessera.features.queue.models import Result, TaskView
+from tessera.models import Listing, Result, TaskLine, TaskView
 
 
 class TaskResult(Struct, frozen=True):

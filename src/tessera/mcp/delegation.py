@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -17,15 +17,13 @@ from tessera.core.system.user_name import user_name
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import acceptance, calls, chains, stored
+from tessera.library import Tessera
 from tessera.library.briefing.untrusted import attributed
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.library.user_tasks.rounds import output_of
 from tessera.library.user_tasks.sent_rounds import chain_of
 from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Tell
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
 
 ANSWER_CHARS_MAX: Final = 5_000  # Codex shows 12,000 characters of a result
 FILES_CHARS_MAX: Final = 2_000

@@ -16,10 +16,7 @@ from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
-from tessera.core.models import Model, decode
 from tessera.core.purposes import RESERVED_FIELDS
-from tessera.features.lite.models import ClaimAnswer
-from tessera.features.queue.models import Claim, Empty, Lease
 from tessera.features.queue.reading import waitable
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.declarations import Declaration, hints
@@ -27,6 +24,7 @@ from tessera.mcp.protocol import Result
 from tessera.mcp.redacted_errors import redact_errors
 from tessera.mcp.released_fields import as_released, hidden_fields
 from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema
+from tessera.models import Claim, ClaimAnswer, Empty, Lease, Model, decode
 from tessera.surface import SURFACE, Row
 
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent

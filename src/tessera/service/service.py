@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from tessera import models
 from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
-from tessera.core.models import Model
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.features.access import grants
@@ -23,8 +22,8 @@ from tessera.features.access.grants import Caller
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.ordered_log import OrderedLog
 from tessera.features.queue.creating.task_traces import of_tasks
-from tessera.features.queue.models import Claim, SubmitAndClaim
 from tessera.features.queue.reading import waitable
+from tessera.models import Claim, Model, SubmitAndClaim
 from tessera.service.callers.edge_secret import Edge
 from tessera.service.callers.key_cache import ANONYMOUS, KeyCache, bearer_token
 from tessera.service.claims.notifier import LOG, Notifier

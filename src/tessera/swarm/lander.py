@@ -34,8 +34,7 @@ from tessera.swarm.review.loader import review_stage
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.worker import Context, Worker
-from tessera.worker.reports import Listener
+from tessera.worker import Context, Listener, Worker
 from tessera.worker.worker import survive_pauses
 
 RECONCILE_US: Final = 30 * SECOND_US

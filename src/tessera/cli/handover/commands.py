@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -11,11 +11,9 @@ from tessera import models
 from tessera.cli.common import answers, options, started_agents
 from tessera.core.errors import InvalidState
 from tessera.core.system.user_name import user_name
+from tessera.library import Tessera
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
 
 _QUESTION = click.argument("question_id", metavar="QUESTION")
 _TEXT = click.argument("text", type=options.TEXT)

@@ -7,22 +7,20 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.purposes import Purpose
+from tessera.features.queue.models import Question
 from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.features.user_tasks.reviews import questions
 from tessera.features.user_tasks.reviews.verdicts import Review, Verdict, review_in
+from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks as landing_tasks
-
-if TYPE_CHECKING:
-    from tessera.features.queue.models import Question
-    from tessera.library import Tessera
 
 COMMIT_CHARS_MIN: Final = 7
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 from rich.console import Console, Group
@@ -14,6 +14,7 @@ from tessera.cli.common import render
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window
 from tessera.cli.review import views
+from tessera.cli.review.lookup import Pending
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.reviews import display
@@ -25,10 +26,7 @@ from tessera.features.user_tasks.reviews.verdicts import (
     Decision,
     Verdict,
 )
-
-if TYPE_CHECKING:
-    from tessera.cli.review.lookup import Pending
-    from tessera.library import Tessera
+from tessera.library import Tessera
 
 KEY_SECONDS: Final = 0.25  # the longest time until a resize is noticed
 _DECISIONS: Final[dict[str, Decision]] = {"a": APPROVE, "r": REQUEST_CHANGES, "x": REJECT}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, get_args
+from typing import Any, get_args
 
 import click
 
@@ -14,13 +14,11 @@ from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.text.safe_text import shortened, visible
 from tessera.features.user_tasks.reviews.verdicts import Decision
+from tessera.library import Tessera
 from tessera.library.attention import answer_command
 from tessera.models import Question, Questions
 from tessera.swarm.blockers import all_open_questions
 from tessera.swarm.lifecycle.listing import read_title
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
 
 
 @click.command()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 from msgspec.structs import replace
@@ -14,14 +14,12 @@ from tessera.cli.tasks.waiting_hints import why_unfinished
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.text.safe_text import visible
+from tessera.library import Tessera
 from tessera.library.queue_results import TaskResult, result_of
-
-if TYPE_CHECKING:
-    from tessera.core.runtime import Runtime
-    from tessera.library import Tessera
-    from tessera.models import TaskView
+from tessera.models import TaskView
 
 REASON_SECONDS: Final = 2  # between checks of why a task waits; an idle worker claims it sooner
 INTERRUPTED: Final = 130  # the shells' exit code for Ctrl-C

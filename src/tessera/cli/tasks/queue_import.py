@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -13,12 +13,10 @@ from tessera.cli.tasks import plan_files, sheet_rows
 from tessera.cli.tasks.file_import import FileImport
 from tessera.cli.tasks.file_options import LINES, RECORDS, SHEET, Reading
 from tessera.cli.tasks.task_files import TABLES, FileTask, TaskFile
+from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
-
-if TYPE_CHECKING:
-    from tessera.cli.tasks.task_tables import Table
-    from tessera.library import Tessera
-    from tessera.swarm.plans.model import Plan
+from tessera.library import Tessera
+from tessera.swarm.plans.model import Plan
 
 _PLAN_FIELDS: Final = frozenset({"queue", "kind", "effect_class", "recipient"})
 

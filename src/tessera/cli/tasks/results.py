@@ -21,10 +21,9 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES, STATES
 
 if TYPE_CHECKING:
-    from tessera.features.handover.models import TaskLine
-    from tessera.features.queue.models import Result, TaskView
     from tessera.library import Tessera
     from tessera.library.queue_results import TaskResult
+    from tessera.models import Result, TaskLine, TaskView
 
 CONCURRENT_REQUESTS: Final = 8
 FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}  # by file extension

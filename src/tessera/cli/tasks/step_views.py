@@ -19,10 +19,8 @@ from tessera.core.step_endings import interruption
 from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import shortened, visible
 from tessera.core.text.terminal_text import reveal_controls
-from tessera.features.queue.waits.models import MessageSent
-from tessera.features.steps.models import Doubt, Doubts, Step, Steps
-from tessera.features.triage.models import WorkflowCost
 from tessera.library.steps import visible_doubts
+from tessera.models import Doubt, Doubts, MessageSent, Step, Steps, WorkflowCost
 
 if TYPE_CHECKING:
     from tessera.features.transcripts.models import StreamEvent

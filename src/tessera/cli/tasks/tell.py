@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -12,11 +12,9 @@ from tessera.cli.workers.steering import person
 from tessera.core.errors import InvalidState
 from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.system.user_name import user_name
+from tessera.library import Tessera
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
 
 
 @click.command()

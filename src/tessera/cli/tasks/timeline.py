@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import Struct, structs
 
@@ -22,11 +22,8 @@ from tessera.core.states import ENDED_STATES
 from tessera.features.transcripts import display
 from tessera.features.transcripts.models import TranscriptEntry
 from tessera.features.user_tasks import related_tasks
-
-if TYPE_CHECKING:
-    from tessera.features.queue.models import TaskView
-    from tessera.features.steps.models import Doubt
-    from tessera.library import Tessera
+from tessera.library import Tessera
+from tessera.models import Doubt, TaskView
 
 _INDENT: Final = "    "
 # A landing gives up its lease whenever it waits, and is edited to wake it.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from tessera import models
 from tessera.cli.common import text_layout
@@ -13,14 +13,12 @@ from tessera.cli.tasks.search_views import cost_tables
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
 from tessera.features.user_tasks.names import helper_queues
+from tessera.library import Tessera
 from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.open_session import root_of
 from tessera.swarm.supervisor import last_run, report, reported, summary
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.target_check import COMMIT_CHARS
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
 
 COSTLIEST_MAX: Final = 20
 

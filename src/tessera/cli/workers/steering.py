@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from tessera.cli.common import options, started_agents
 from tessera.core.errors import Forbidden
 from tessera.core.system.user_name import user_name
+from tessera.library import Tessera
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
 
 _TASK = click.argument("task_id", metavar="TASK", type=options.TASK_ID)
 

@@ -24,9 +24,8 @@ from tessera.durable.history.doubts import UNCHARGED, DoubtRecorder
 from tessera.durable.history.entries import Row
 from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.loop_hooks import unobserved
-from tessera.worker import reports
+from tessera.worker import Context, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
-from tessera.worker.context import Context
 from tessera.worker.held_lease import RETRY_SECONDS
 
 _paying_kinds: Final[set[str]] = set()  # the task functions whose steps have called a model in this process

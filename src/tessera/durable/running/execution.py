@@ -34,9 +34,8 @@ from tessera.durable.running.stalls import StallGuard
 from tessera.durable.scheduling.loop_hooks import unobserved
 from tessera.durable.streams.stops import Stops
 from tessera.durable.transactions.tracker import Transactions
-from tessera.worker.context import Context
+from tessera.worker import Context, Failed, Stopped
 from tessera.worker.held_lease import LeaseStatus
-from tessera.worker.outcomes import Failed, Stopped
 
 T = TypeVar("T")
 EFFECTS: Final = ("step", "question", "children")  # the kinds of call that the outside world notices

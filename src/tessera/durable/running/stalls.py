@@ -16,9 +16,7 @@ from concurrent.futures import Future
 from typing import Any, Final
 
 from tessera.durable.running.unwinding import stack
-from tessera.worker import activity, guarded_tasks
-from tessera.worker.context import Context
-from tessera.worker.outcomes import Failed
+from tessera.worker import Context, Failed, activity, guarded_tasks
 from tessera.worker.reports import log
 
 # A loop that ends by itself is harmless, so only one that lasts is stopped.

@@ -12,8 +12,7 @@ from tessera.durable.transactions.statements import Listener
 from tessera.durable.transactions.tracker import NO_ID
 from tessera.durable.transactions.watches import Watch
 from tessera.durable.transactions.writes import Write
-from tessera.worker import django_db
-from tessera.worker.outcomes import Failed
+from tessera.worker import Failed, django_db
 
 _UNCOMMITTED: Final = (
     "{} a database write uncommitted. An interruption would roll it back, and a replay would not repeat it, "

@@ -60,9 +60,8 @@ from tessera.durable.stored import codec
 from tessera.durable.stored.exceptions import describe_error, rebuild_error, text_of
 from tessera.durable.transactions.tracker import immediately
 from tessera.durable.validation import values
-from tessera.worker import activity, django_db, error_causes, error_text, reports
+from tessera.worker import Failed, Stopped, activity, django_db, error_causes, error_text, reports
 from tessera.worker.attempt import is_async
-from tessera.worker.outcomes import Failed, Stopped
 
 # If the history lacks what cancelled a step, a replay waits this much longer for it to happen again.
 CANCEL_MARGIN_SECONDS: Final = 1.0

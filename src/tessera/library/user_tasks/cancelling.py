@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -13,13 +12,10 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
 from tessera.core.states import state_word
 from tessera.features.queue.finishing import target_moves
-from tessera.features.queue.models import TaskView
-from tessera.features.triage.models import CancelledTasks, FoundTask
 from tessera.features.user_tasks.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, round_of, with_landings
+from tessera.library import Tessera
 from tessera.library.user_tasks.rounds import UNFINISHED, Round
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
+from tessera.models import CancelledTasks, FoundTask, TaskView
 
 
 class Canceller:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from tessera.core.errors import InvalidState
 from tessera.core.task_addresses import recipient_of
@@ -25,9 +25,7 @@ from tessera.features.user_tasks.names import (
 )
 from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.features.user_tasks.stored import Landed, outcome_in
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
+from tessera.library import Tessera
 
 UNFINISHED: Final = ("ready", "leased", "waiting")
 UNKNOWN_COMMIT: Final = "0" * 40  # the worker uses the tip of the branch, if there is a branch

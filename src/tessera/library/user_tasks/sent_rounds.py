@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache, partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -18,11 +18,9 @@ from tessera.core.task_addresses import RECIPIENT, recipient_of
 from tessera.features.user_tasks.chains import Chain, Status, follow
 from tessera.features.user_tasks.names import TEAM_QUEUE, with_landings
 from tessera.features.user_tasks.related_tasks import Lookups
+from tessera.library import Tessera
 from tessera.library.user_tasks.rounds import output_of
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
-    from tessera.models import SentTask, TaskView
+from tessera.models import SentTask, TaskView
 
 _ENDINGS: Final = {
     Status.LANDED: "done",

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 from itertools import product
-from typing import TYPE_CHECKING
 
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, ScopeDenied, TesseraError
 from tessera.core.limits import NOTE_BYTES_MAX, PAGE_MAX
@@ -18,11 +17,9 @@ from tessera.core.text import text_sizes
 from tessera.features.triage.agent_list import GONE
 from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.names import TEAM_QUEUES, Cause
+from tessera.library import Tessera
 from tessera.library.user_tasks.rounds import UNFINISHED, Round
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
-    from tessera.models import TaskView
+from tessera.models import TaskView
 
 
 def is_coding_task(store: Tessera, task_id: str) -> bool:

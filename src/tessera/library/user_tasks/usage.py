@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
@@ -12,9 +11,7 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.core.text.money import amount_text, total_text
 from tessera.features.queue.jobs.token_counts import tokens_in
-
-if TYPE_CHECKING:
-    from tessera.library import Tessera
+from tessera.library import Tessera
 
 
 class Used(Struct, frozen=True):

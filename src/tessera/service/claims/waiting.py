@@ -16,25 +16,27 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import D1_CHANGE_POLL_SECONDS, SECOND_US, WAITERS_TICK_SECONDS
 from tessera.core.locations.store_urls import is_d1
 from tessera.core.loggers import get_logger
-from tessera.core.models import Model
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.features.access.grants import Caller
-from tessera.features.data.records.models import PollFeed
-from tessera.features.lite.models import ClaimNext, ClaimTask, Rejected
 from tessera.features.lite.ordered_log import OrderedLog
-from tessera.features.queue.models import (
+from tessera.features.queue.reading import waitable
+from tessera.models import (
     AskTask,
     Claim,
     ClaimBatch,
+    ClaimNext,
+    ClaimTask,
     Empty,
     Lease,
     Leases,
+    Model,
+    PollFeed,
+    Rejected,
     Release,
     SubmitAndClaim,
     SubmittedAndClaimed,
 )
-from tessera.features.queue.reading import waitable
 from tessera.service.claims.admission import AdmissionQueue
 from tessera.service.claims.chained_claims import ChainedClaims
 from tessera.service.claims.claim_withdrawal import OpenClaim, OpenClaims, WithdrawnError

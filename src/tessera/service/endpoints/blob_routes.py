@@ -12,10 +12,8 @@ from msgspec.structs import replace
 
 from tessera import models
 from tessera.core.limits import BLOB_BYTES_MAX
-from tessera.core.models import Model
 from tessera.features.access.grants import Caller
-from tessera.features.data.files.models import Content, GetBlob, GetObject
-from tessera.features.steps.models import ReadStepBlob
+from tessera.models import Content, GetBlob, GetObject, Model, ReadStepBlob
 from tessera.service.http.exchange import Exchange, Pairs
 from tessera.service.http.request import Request
 from tessera.service.http.request_bodies import BodyReader, Upload, check_body_headers

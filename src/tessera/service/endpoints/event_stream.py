@@ -12,9 +12,8 @@ from msgspec import structs
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INTEGER_MAX, STREAM_KEEPALIVE_SECONDS
-from tessera.features.queue.models import Event, Events, ListEvents
 from tessera.features.transcripts import server_sent
-from tessera.features.transcripts.models import ReadStream, StreamPage
+from tessera.models import Event, Events, ListEvents, ReadStream, StreamPage
 from tessera.service.claims.notifier import until_changed
 from tessera.service.http.exchange import Pairs
 from tessera.service.http.request import Request

@@ -20,17 +20,14 @@ from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
 from tessera.core.histogram import Histogram
 from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
-from tessera.core.models import Nothing
 from tessera.core.names import VERSION
 from tessera.core.states import STATES
 from tessera.features.access import key_expiry
 from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
-from tessera.features.access.models import ExpiringKey
-from tessera.features.queue.models import Health, QueueConfig
 from tessera.features.queue.reading.dashboard_queries import every_queue
 from tessera.features.upkeep import figures
-from tessera.features.upkeep.models import FileFigures, TimeFigures
+from tessera.models import ExpiringKey, FileFigures, Health, Nothing, QueueConfig, TimeFigures
 from tessera.service.callers.key_cache import ANONYMOUS
 from tessera.service.claims.admission import AdmissionQueue
 from tessera.service.http import responses

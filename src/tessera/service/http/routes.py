@@ -10,8 +10,7 @@ from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.features.access.guard import Guarded
-from tessera.features.data.records.models import PutRecords
-from tessera.features.queue.models import SubmitBatch, TaskBatch
+from tessera.models import PutRecords, SubmitBatch, TaskBatch
 from tessera.surface import Row
 
 _HEAD = {"GET": "HEAD"}

@@ -10,12 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 from tessera.core.errors import TesseraError, Unauthorized
 from tessera.core.loggers import get_logger
-from tessera.core.models import Model
 from tessera.core.network.trace_context import well_formed
 from tessera.features.access.grants import Caller
 from tessera.features.queue.creating.task_traces import of_tasks
-from tessera.features.queue.models import Claim, Empty
 from tessera.mcp.protocol import Message
+from tessera.models import Claim, Empty, Model
 from tessera.service.claims.waiting import until_disconnect
 from tessera.service.http.exchange import ClientDisconnected, WaitForDisconnect
 from tessera.service.http.routes import RoutedOperation, Routes

@@ -9,9 +9,7 @@ from types import UnionType
 from typing import Any, Final, get_args, get_origin, get_type_hints
 
 from tessera.core.errors import REGISTRY, RangeNotSatisfiable, TesseraError, Unauthorized, VersionConflict
-from tessera.features.data.files.models import OCTETS, Content, GetObject
-from tessera.features.queue.models import Claim, ListEvents
-from tessera.features.transcripts.models import ReadStream
+from tessera.models import OCTETS, Claim, Content, GetObject, ListEvents, ReadStream
 from tessera.service.http.responses import REPLAYED_RESULTS
 from tessera.service.openapi.errors import ErrorClass, http_errors
 from tessera.service.openapi.examples import Examples

@@ -16,10 +16,9 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.credentials.redaction import redact
-from tessera.features.queue.models import Question
-from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera
 from tessera.library.user_tasks import steering
+from tessera.models import FoundTask, Question
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Kind
 from tessera.swarm.dependencies import blocked

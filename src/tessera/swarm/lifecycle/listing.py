@@ -11,9 +11,8 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.names import CALL_KIND
 from tessera.core.operations.paging import all_items
 from tessera.core.text.safe_text import shortened
-from tessera.features.queue.models import Lease, TaskView
-from tessera.features.triage.models import FoundTask
 from tessera.library import Tessera
+from tessera.models import FoundTask, Lease, TaskView
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import title_of
 

@@ -18,9 +18,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.times import awake_time
 from tessera.core.times.timestamps import instant_us
-from tessera.features.queue.limits.models import Budget
-from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.names import TEAM_QUEUE
+from tessera.models import Budget, Lease
 from tessera.swarm import blockers
 from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree

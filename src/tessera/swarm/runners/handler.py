@@ -24,11 +24,10 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.queue.limits.models import Budget
-from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.library.user_tasks.rounds import AUTHOR
 from tessera.library.user_tasks.usage import used_by
+from tessera.models import Budget, Lease
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents

@@ -12,7 +12,6 @@ from tessera.agent_programs.claude import CLAUDE
 from tessera.core.canonical_json import json_text, strict_json
 from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
-from tessera.core.models import Model, decode
 from tessera.core.system.user_name import user_name
 from tessera.core.text.safe_text import shortened
 from tessera.features.user_tasks.reviews import questions
@@ -21,7 +20,7 @@ from tessera.library import Tessera
 from tessera.mcp.answer_authors import described
 from tessera.mcp.protocol import Caller, FormReply, Result
 from tessera.mcp.short_tools import error_result
-from tessera.models import Question
+from tessera.models import Model, Question, decode
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.question_forms import QuestionForm
 
