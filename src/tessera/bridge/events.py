@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.bridge.recipients import recipients, reports_busy
 from tessera.bridge.rules import SENDER, Rule
@@ -41,7 +40,7 @@ _IDENTITY: Final = (
 )  # fmt: skip
 
 
-class Waiting(Struct, frozen=True):
+class Waiting(msgspec.Struct, frozen=True):
     """A prompt for an idle agent, which the event bridge keeps until it has been sent successfully."""
 
     key: str
@@ -51,7 +50,7 @@ class Waiting(Struct, frozen=True):
     endpoint: str | None = None
 
 
-class BridgeState(Struct):
+class BridgeState(msgspec.Struct):
     """The saved progress of turning task events into wake-up prompts.
 
     `after` is the sequence number of the last event read, and `waiting` lists the prompts still to be sent.

@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Annotated, Final
 
 import msgspec
-from msgspec import Meta, Struct
 
 from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.names import EVENT_TYPES
@@ -25,16 +24,18 @@ _WORK_TEXT: Final = (
 )
 
 
-class Rule(Struct, frozen=True, forbid_unknown_fields=True):
+class Rule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A `[[rule]]` table. `wake` is a repository. Without `endpoint`, it must have exactly one agent."""
 
-    name: Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9_.-]{0,63}$")]
+    name: Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9][a-z0-9_.-]{0,63}$")]
     wake: Name
     on: str | list[str] = READY
     queue: str | None = None
     kind: str | None = None
     endpoint: Name | None = None
-    text: Annotated[str, Meta(min_length=1, max_length=4_000)] = "Task {task_id} on queue {queue}: {event}."
+    text: Annotated[str, msgspec.Meta(min_length=1, max_length=4_000)] = (
+        "Task {task_id} on queue {queue}: {event}."
+    )
 
     @property
     def triggers(self) -> set[str]:
@@ -47,8 +48,8 @@ class Rule(Struct, frozen=True, forbid_unknown_fields=True):
         return text.encode()[:BODY_BYTES_MAX].decode(errors="ignore")
 
 
-class _RulesFile(Struct, frozen=True, forbid_unknown_fields=True):
-    rule: Annotated[list[Rule], Meta(min_length=1, max_length=100)]
+class _RulesFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    rule: Annotated[list[Rule], msgspec.Meta(min_length=1, max_length=100)]
 
 
 def queue_rule(queue: str, repo: str) -> Rule:

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.bridge.rules import READY, SENDER, Rule
 from tessera.wake import states
@@ -20,7 +19,7 @@ REMINDER_MS_MAX: Final = 900_000
 _OPEN: Final = (states.PENDING, states.AWAITING_ACK)
 
 
-class Task(Struct, frozen=True):
+class Task(msgspec.Struct, frozen=True):
     """A claimable task. `progress` rises when it fails, is parked or splits, but not when it is released."""
 
     queue: str
@@ -29,14 +28,14 @@ class Task(Struct, frozen=True):
     progress: int = 0
 
 
-class Reason(Struct, frozen=True):
+class Reason(msgspec.Struct, frozen=True):
     """A wake's metadata: its task, and how many wakes in a row had been in vain for the agent before."""
 
     task: Task
     reminders: int
 
 
-class Wake(Struct, frozen=True, rename={"reason": "metadata"}):
+class Wake(msgspec.Struct, frozen=True, rename={"reason": "metadata"}):
     """A stored wake."""
 
     seq: int

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
@@ -33,7 +32,7 @@ _UNFINISHED: Final = (chains.Status.TO_DO, chains.Status.WAITING)
 _NO_SWARM: Final = "No swarm is running, so the task cannot continue. Ask the user to run `tessera up`."
 
 
-class Progress(Struct, omit_defaults=True):
+class Progress(msgspec.Struct, omit_defaults=True):
     """The result of every delegation tool: what has become of a task. Empty fields are omitted."""
 
     task_id: str

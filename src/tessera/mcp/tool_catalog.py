@@ -10,7 +10,6 @@ from functools import cache, partial
 from typing import Any, Final, get_args
 
 import msgspec
-from msgspec import UNSET, UnsetType
 
 from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
@@ -36,7 +35,7 @@ class ClaimResult(Model, frozen=True):
     """The result of the `claim` tool. If no task was claimed, `lease` is null and a retry delay is given."""
 
     lease: Lease | None
-    retry_after_seconds: int | UnsetType = UNSET
+    retry_after_seconds: int | msgspec.UnsetType = msgspec.UNSET
 
 
 class WillBeWoken(Empty, frozen=True):

@@ -13,17 +13,15 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Final
 
-from tessera import models
 from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.lite.local_log import LOCAL
 from tessera.features.lite.ordered_log import OrderedLog
 from tessera.features.queue.creating.task_traces import of_tasks
 from tessera.features.queue.reading import waitable
-from tessera.models import Claim, Model, SubmitAndClaim
+from tessera.models import Claim, ClaimNext, ClaimTask, Model, SubmitAndClaim
 from tessera.service.callers.edge_secret import Edge
 from tessera.service.callers.key_cache import ANONYMOUS, KeyCache, bearer_token
 from tessera.service.claims.notifier import LOG, Notifier
@@ -51,7 +49,6 @@ from tessera.service.http.request_parsing import (
     params_from_url,
     query_fields,
 )
-from tessera.service.http.responses import Response
 from tessera.service.http.routes import BATCHES, RoutedOperation, Routes
 from tessera.service.mcp_endpoint.mcp import ALLOW, PATHS, Mcp
 from tessera.service.mcp_endpoint.mcp_calls import Calls
@@ -175,7 +172,7 @@ class Service(Application):
             await response.send(self._tracker.headers(request), request.exchange)
         self._tracker.record(request, response, outcome)
 
-    async def _route(self, request: Request) -> Response | None:
+    async def _route(self, request: Request) -> responses.Response | None:
         """Route a request and return its response, or None if the response was streamed."""
         path = request.path
         if path not in OPEN_PATHS:
@@ -225,13 +222,13 @@ class Service(Application):
         params = await self._parse_params(request, target, path_params, fields)
         return await self._run(request, target, caller, params)
 
-    async def _serve_metrics(self, request: Request) -> Response:
+    async def _serve_metrics(self, request: Request) -> responses.Response:
         """Serve `/metrics`, which requires an admin key."""
         response = check_read_method(request, self._cors)
         if response is not None:
             return response
         caller = request.caller = await self._authenticate(request)
-        grants.require_admin(caller)
+        require_admin(caller)
         accept = (request.headers.single(b"accept") or b"").decode("latin-1")
         return responses.text(*await self.exporter.page(caller, accept))
 
@@ -256,7 +253,7 @@ class Service(Application):
 
     async def _run(
         self, request: Request, target: RoutedOperation, caller: Caller, params: Model
-    ) -> Response | None:
+    ) -> responses.Response | None:
         if isinstance(params, Followed) and params.follow and request.method == "GET":
             return await self._followers.follow(
                 request, target, caller, params, self._tracker.headers(request)
@@ -293,7 +290,7 @@ class Service(Application):
     ) -> Any:
         if isinstance(params, Claim):
             return await self._polling.claim(target, caller, params, wait_for_disconnect, is_disconnected)
-        if isinstance(params, models.ClaimNext | models.ClaimTask):
+        if isinstance(params, ClaimNext | ClaimTask):
             return await self._polling.lite_claim(target, caller, params, is_disconnected)
         since_us = self._runtime.elapsed_us()
         try:

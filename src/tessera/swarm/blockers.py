@@ -16,7 +16,7 @@ from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.operations.paging import all_items
 from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Question
-from tessera.features.user_tasks import problems
+from tessera.features.user_tasks.problems import ENDING, description_in
 from tessera.features.user_tasks.problems import Kind as Kind
 from tessera.features.user_tasks.problems import kind_of as kind_of
 from tessera.library import Tessera
@@ -58,7 +58,7 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     message = message.encode(errors="replace").decode()  # file names need not be UTF-8
     if len(message) > QUESTION_CHARS_MAX:
         message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"
-    text = f"{summary}\n{message}{problems.ENDING}"
+    text = f"{summary}\n{message}{ENDING}"
     resolve(context)
     with suppress(TesseraError):  # the next retry asks again
         context.ask(text, purpose="problem", subject={"kind": blocked.kind.value})
@@ -109,4 +109,4 @@ def all_open_questions(store: Tessera, queue: str | None) -> Iterator[Question]:
 
 def description(question: Question) -> tuple[str, str]:
     """Split the text of a question about a blocked task into `(summary, message)`."""
-    return problems.description_in(question.question)
+    return description_in(question.question)

@@ -18,7 +18,6 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.errors import Forbidden, RateLimited, ScopeDenied, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
@@ -29,7 +28,6 @@ from tessera.features.user_tasks import problems
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.library import Tessera
 from tessera.swarm import blockers
-from tessera.swarm.blockers import Kind
 from tessera.swarm.forges.model import Forge, ForgeError, ForgeUnavailable
 from tessera.swarm.issues.conversation import Conversation
 from tessera.swarm.issues.source import CANCEL, IssueSource
@@ -48,7 +46,7 @@ FAILURES_MAX: Final = 5  # in a row, after which `--drain` gives up
 TICK_SECONDS: Final = 1.0
 
 
-class Progress(Struct, frozen=True):
+class Progress(msgspec.Struct, frozen=True):
     """The result of the latest poll of the forge, as saved in the polling task's checkpoint."""
 
     at: str
@@ -223,7 +221,9 @@ class _Poller:
         self._runtime = runtime
         self._mirror = Mirror(forge, context.store, spec, say, runtime)
         self._withdrawal = _Question(context, "closed_issues", {}, {"enum": [CANCEL]}, say)
-        self._problem = _Question(context, "problem", {"kind": Kind.REMOTE.value}, None, lambda _: None)
+        self._problem = _Question(
+            context, "problem", {"kind": blockers.Kind.REMOTE.value}, None, lambda _: None
+        )
         self._failures = 0
 
     def run(self) -> None:

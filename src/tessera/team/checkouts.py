@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import repository_of
@@ -37,7 +36,7 @@ _FIELDS_BEFORE_PATH: Final = {"1": 8, "u": 10, "?": 1}
 Role = Literal["sent", "tried"]
 
 
-class Checkout(Struct, frozen=True, omit_defaults=True):
+class Checkout(msgspec.Struct, frozen=True, omit_defaults=True):
     """An agent's working tree at one moment. `uncommitted` is the start of a list of files."""
 
     agent: str

@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
-from msgspec import UNSET, Raw
 from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
@@ -84,7 +83,7 @@ class Announcer:
 
 def reaches_model(tool: str, result: Result) -> bool:
     """Return True if every client shows what `attach` adds. Some drop the text beside structured content."""
-    return result.structured is UNSET or _has_notes(tool, result)
+    return result.structured is msgspec.UNSET or _has_notes(tool, result)
 
 
 def attach(tool: str, result: Result, texts: Sequence[str]) -> Result:
@@ -107,15 +106,15 @@ def _has_notes(tool: str, result: Result) -> bool:
     return tool == "heartbeat" or (tool == "claim" and _fields(result.structured).keys() == {"lease"})
 
 
-def _fields(document: Raw) -> dict[str, Raw]:
-    return msgspec.json.decode(document, type=dict[str, Raw])
+def _fields(document: msgspec.Raw) -> dict[str, msgspec.Raw]:
+    return msgspec.json.decode(document, type=dict[str, msgspec.Raw])
 
 
-def _with_notes(document: Raw, texts: Sequence[str]) -> Raw:
+def _with_notes(document: msgspec.Raw, texts: Sequence[str]) -> msgspec.Raw:
     fields = _fields(document)
     notes = msgspec.json.decode(fields.get("notes", b"[]"))
     return _raw(fields | {"notes": [*notes, *texts]})
 
 
-def _raw(value: object) -> Raw:
-    return Raw(msgspec.json.encode(value))
+def _raw(value: object) -> msgspec.Raw:
+    return msgspec.Raw(msgspec.json.encode(value))

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import SET_UP, Repository, repository_of
@@ -17,7 +16,7 @@ from tessera.core.system.atomic_write import write_atomically
 CHECKOUT_FILES: Final = {"codex": Path(".codex/config.toml"), "opencode": Path(".opencode/opencode.json")}
 
 
-class Before(Struct, frozen=True):
+class Before(msgspec.Struct, frozen=True):
     """What Claude Code's settings had before a rule was added, and must still have after it is removed."""
 
     has_permissions: bool
@@ -25,7 +24,7 @@ class Before(Struct, frozen=True):
     blank_text: str | None  # of a file without settings
 
 
-class Installed(Struct, frozen=True):
+class Installed(msgspec.Struct, frozen=True):
     """One MCP server entry, and the configuration files that it was written to."""
 
     client: str
@@ -44,7 +43,7 @@ class Installed(Struct, frozen=True):
         return " ".join(["tessera mcp install", self.client, *name, *queues])
 
 
-class SetUp(Struct, frozen=True):
+class SetUp(msgspec.Struct, frozen=True):
     """A repository's set-up. `registered` is True if it added the repository to gita's list."""
 
     servers: list[Installed] = []

@@ -32,7 +32,6 @@ from tessera.team.leases.heartbeats import Heartbeats
 from tessera.team.leases.lease_records import LeaseRecords
 from tessera.team.leases.lease_tokens import LeaseTokens
 from tessera.team.leases.own_leases import OwnLeases
-from tessera.team.notices import BETWEEN_TURNS, IN_TURN, Announcer, Notice
 from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools import decisions, delegation_tools, identity, tool_sets, user_answers
@@ -65,7 +64,7 @@ class Teammate:
         self._sending = asyncio.Lock()
         self._known: set[Heartbeats] = set()  # the leases whose earlier attempts have been looked up
         self._remarks: list[str] = []  # for the next tool result
-        self._announcer = Announcer(session, runtime)
+        self._announcer = notices.Announcer(session, runtime)
         changed = asyncio.Event()
         polled = asyncio.Event()
         session.on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, changed.set)
@@ -187,7 +186,7 @@ class Teammate:
         current = await self._prompts() if self._session.is_present else []
         await asyncio.to_thread(self._announcer.announce, current)
 
-    async def _prompts(self) -> list[Notice]:
+    async def _prompts(self) -> list[notices.Notice]:
         """Return the news to prompt for. None of it may make the agent continue an interrupted task."""
         if not await self._interrupted():
             warnings = await asyncio.to_thread(self._neighbours.notices)
@@ -201,7 +200,7 @@ class Teammate:
         leases = list(self._agent.leases.items())
         return [task_id for task_id, kept in leases if await kept.interruptions.observe(kept.conversation)]
 
-    async def _notices(self, *, without: str = "") -> list[Notice]:
+    async def _notices(self, *, without: str = "") -> list[notices.Notice]:
         """Return the agent's news, except what the result of the tool `without` already says."""
         by_tool = {
             "read_mail": await asyncio.to_thread(self._mail),
@@ -209,10 +208,10 @@ class Teammate:
         }
         return [*self._leases.notices, *(each for tool, each in by_tool.items() if each and tool != without)]
 
-    def _mail(self) -> Notice | None:
+    def _mail(self) -> notices.Notice | None:
         with suppress(TesseraError, OSError):  # `read_mail` reports it
             if unread := self._session.mailbox.unread():
-                return Notice(unread[-1], _MAIL, IN_TURN | BETWEEN_TURNS)
+                return notices.Notice(unread[-1], _MAIL, notices.IN_TURN | notices.BETWEEN_TURNS)
         return None
 
     def _held(self) -> Held:

@@ -11,7 +11,6 @@ from typing import Final
 import click
 
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Renderable
 
 # The modules under `tessera.cli` that hold the views of each feature, in search order.
 _VIEW_MODULES: Final = {
@@ -58,7 +57,7 @@ def show(result: object) -> None:
         click.echo(f"More: --first {cursor}", err=True)
 
 
-def view(result: object) -> Renderable:
+def view(result: object) -> text_layout.Renderable:
     """Render a result with the view function registered for its type.
 
     Raise `TypeError` if the type has no view function.

@@ -13,7 +13,6 @@ from typing import Final
 
 from tessera.agent_programs.record import table
 from tessera.cli.mcp import claude_permission, config_files
-from tessera.cli.mcp.config_files import Entry
 from tessera.core.documents.agent_files import text_of
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
@@ -29,7 +28,9 @@ def files(client: str, repository: Repository, environ: Mapping[str, str]) -> li
     return [checkout / CHECKOUT_FILES[client] for checkout in checkouts(repository)]
 
 
-def text_with(client: str, path: Path, repository: Repository, name: str, entry: Entry | None) -> str:
+def text_with(
+    client: str, path: Path, repository: Repository, name: str, entry: config_files.Entry | None
+) -> str:
     """Return the text of a client's file with the repository's server `name` set, or removed if None."""
     return config_files.text_with(client, path, name, entry, _section(path, repository))
 

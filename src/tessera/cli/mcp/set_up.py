@@ -11,10 +11,8 @@ from tessera.cli.common import options
 from tessera.cli.common.agent_files import confirm
 from tessera.cli.mcp import set_up_plans
 from tessera.cli.mcp.config_files import start_command
-from tessera.cli.mcp.set_up_plans import Plan
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations import repository_store
-from tessera.core.locations.repository_store import Repository
 from tessera.team import set_up_record
 
 _NEXT: Final = """\
@@ -33,7 +31,7 @@ class Request(NamedTuple):
     emit: Any
 
 
-def current_repository() -> Repository:
+def current_repository() -> repository_store.Repository:
     """Return the repository of the current directory. Raise `InvalidRequest` if there is none."""
     repository = repository_store.repository_of(Path.cwd())
     if repository is None:
@@ -80,7 +78,7 @@ def remove(request: Request) -> None:
     )
 
 
-def _ask_and_apply(plan: Plan, request: Request) -> None:
+def _ask_and_apply(plan: set_up_plans.Plan, request: Request) -> None:
     for change in plan.changes:
         click.echo(change.shown, err=True)
     if plan.changes and not request.yes:

@@ -16,16 +16,13 @@ from msgspec.structs import replace
 
 from tessera.cli.common import options
 from tessera.cli.mcp import claude_permission, config_files, project_files, user_commands
-from tessera.cli.mcp.config_files import Entry
 from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import LEASE_SECONDS_MAX
 from tessera.core.locations import repository_store
-from tessera.core.locations.repository_store import Repository
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.models import decode
 from tessera.team import set_up_record
-from tessera.team.set_up_record import Installed, SetUp
 from tessera.wake.gita import gita_entries, gita_registry
 
 CRASHES_MAX: Final = 5  # with this setting, a sleeping laptop or a reboot costs a task no attempt
@@ -55,7 +52,7 @@ class Plan(NamedTuple):
 
 
 def installation(
-    repository: Repository,
+    repository: repository_store.Repository,
     clients: Sequence[str],
     queues: list[str],
     url: str,
@@ -82,7 +79,7 @@ def installation(
     excluded: list[str] = []
     warnings: list[str] = []
     for client in dict.fromkeys(clients):
-        earlier = before.server(client, name) or Installed(client, name, queues, [])
+        earlier = before.server(client, name) or set_up_record.Installed(client, name, queues, [])
         paths = [settings.absolute()] if settings else project_files.files(client, repository, os.environ)
         all_paths += paths
         files = list(dict.fromkeys([*earlier.files, *map(str, paths)]))
@@ -114,13 +111,15 @@ def installation(
     changes += _exclusion(excluded, repository, excludes=True)
 
     def apply() -> None:
-        set_up_record.write(repository, SetUp(servers, before.registered or bool(registration)))
+        set_up_record.write(repository, set_up_record.SetUp(servers, before.registered or bool(registration)))
         _run(changes)
 
     return Plan(changes, all_paths, apply, warnings)
 
 
-def removal(repository: Repository, clients: Sequence[str], *, name: str = "tessera") -> Plan:
+def removal(
+    repository: repository_store.Repository, clients: Sequence[str], *, name: str = "tessera"
+) -> Plan:
     """Plan to undo the set-up of those `clients` that have one. The store stays."""
     before = set_up_record.read(repository)
     removed = [each for each in before.servers if each.name == name and each.client in clients]
@@ -153,21 +152,31 @@ def removal(repository: Repository, clients: Sequence[str], *, name: str = "tess
     return Plan(changes, all_paths, apply)
 
 
-def _with_excluded_files(servers: list[Installed]) -> set[str]:
+def _with_excluded_files(servers: list[set_up_record.Installed]) -> set[str]:
     """Return the clients for which the set-up may have added a file to the checkout."""
     return {
         each.client for each in servers if each.allows_tools or each.client in set_up_record.CHECKOUT_FILES
     }
 
 
-def _text_with(installed: Installed, path: Path, repository: Repository, entry: Entry) -> str:
+def _text_with(
+    installed: set_up_record.Installed,
+    path: Path,
+    repository: repository_store.Repository,
+    entry: config_files.Entry,
+) -> str:
     text = project_files.text_with(installed.client, path, repository, installed.name, entry)
     if _is_ready(installed, "opencode"):
         return user_commands.opencode_text_with(text)
     return config_files.with_startup_wait(text, path) if _is_ready(installed, "codex") else text
 
 
-def _text_without(installed: Installed, path: Path, repository: Repository, others: list[Installed]) -> str:
+def _text_without(
+    installed: set_up_record.Installed,
+    path: Path,
+    repository: repository_store.Repository,
+    others: list[set_up_record.Installed],
+) -> str:
     text = project_files.text_with(installed.client, path, repository, installed.name, None)
     if any(_is_ready(each, installed.client) for each in others):
         return text
@@ -176,12 +185,12 @@ def _text_without(installed: Installed, path: Path, repository: Repository, othe
     return config_files.without_startup_wait(text)
 
 
-def _is_ready(installed: Installed, client: str) -> bool:
+def _is_ready(installed: set_up_record.Installed, client: str) -> bool:
     """Return True for a server that was set up for `client` with `allows_tools`."""
     return installed.client == client and installed.allows_tools
 
 
-def _store_to_record(repository: Repository, url: str) -> str:
+def _store_to_record(repository: repository_store.Repository, url: str) -> str:
     """Return the store's URL or real path. Raise `InvalidRequest` if commands would keep using another."""
     if click.get_current_context().get_parameter_source("url") is click.core.ParameterSource.DEFAULT:
         location = (
@@ -198,7 +207,9 @@ def _store_to_record(repository: Repository, url: str) -> str:
     return location
 
 
-def _store_changes(repository: Repository, url: str, key: str | None, queues: list[str]) -> list[Change]:
+def _store_changes(
+    repository: repository_store.Repository, url: str, key: str | None, queues: list[str]
+) -> list[Change]:
     """Return the changes that record the store and define the missing queues."""
     from tessera.core.canonical_json import strict_json
     from tessera.models import DefineQueue
@@ -230,7 +241,9 @@ def _store_changes(repository: Repository, url: str, key: str | None, queues: li
     return changes
 
 
-def _exclusion(clients: list[str], repository: Repository, *, excludes: bool) -> list[Change]:
+def _exclusion(
+    clients: list[str], repository: repository_store.Repository, *, excludes: bool
+) -> list[Change]:
     text = partial(project_files.exclude_text, clients, repository, excludes=excludes)
     return _edit(project_files.exclude_file(repository), text) if clients else []
 

@@ -12,8 +12,7 @@ from typing import Final
 
 from msgspec import Struct, structs
 
-from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.cli.common.text_layout import Group, Renderable, Text, moment, view
 from tessera.cli.tasks import step_views, work_outputs
 from tessera.cli.tasks.history import Entry, HistoryReader, TaskHistory, entry_text, heading
 from tessera.core.errors import Forbidden, NotFound, Unavailable
@@ -227,7 +226,7 @@ class Printer:
             return
         separator = f"\n{indent}" if entry.type == "output" else ": "
         yield Text.assemble(
-            (f"{text_layout.moment(entry.at)}  ", "dim"),
+            (f"{moment(entry.at)}  ", "dim"),
             (f"{entry.type:13}  ", "cyan"),
             (f"{block.about}{separator}" if block.about else "", ""),
             (text, style),

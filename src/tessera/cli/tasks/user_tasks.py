@@ -8,7 +8,6 @@ from typing import Final
 
 from tessera import models
 from tessera.cli.common import text_layout
-from tessera.cli.common.text_layout import Renderable
 from tessera.cli.tasks.search_views import cost_tables
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
@@ -23,7 +22,7 @@ from tessera.swarm.supervisor.target_check import COMMIT_CHARS
 COSTLIEST_MAX: Final = 20
 
 
-def table(store: Tessera, swarms: Sequence[str], task_ids: Container[str]) -> Renderable:
+def table(store: Tessera, swarms: Sequence[str], task_ids: Container[str]) -> text_layout.Renderable:
     """Return a table of the user's tasks in `swarms` whose original task is among `task_ids`."""
     run, target = last_run.find(root_of(Path.cwd()))
     cells = []
@@ -54,7 +53,7 @@ def show_costs(store: Tessera, swarms: Sequence[str], costs: models.Costs, *, by
         text_layout.write(text_layout.Group(text_layout.Text(), _cost_table(store, swarms)))
 
 
-def _cost_table(store: Tessera, swarms: Sequence[str]) -> Renderable:
+def _cost_table(store: Tessera, swarms: Sequence[str]) -> text_layout.Renderable:
     """Return a table of the most expensive tasks in `swarms`, each with all its rounds and reviews."""
     tasks = [task for queue in swarms for task in reported.of_queue(store, queue)]
     titles = report.titles_of(store, tasks)

@@ -9,11 +9,9 @@ from typing import Final, NamedTuple
 
 from tessera.agent_programs import TESTED
 from tessera.cli.mcp import project_files, set_up_plans
-from tessera.cli.mcp.set_up_plans import Plan
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
 from tessera.team import set_up_record
-from tessera.team.set_up_record import Installed
 
 SERVER: Final = "tessera"
 QUEUE: Final = "jobs"  # for the tasks of agents that are already running
@@ -66,13 +64,13 @@ def remove(repository: Repository, added: Collection[str], url: str, key_file: s
             _as_before(repository, installed, url, key_file, is_wide=is_wide, allows_tools=False).apply()
 
 
-def _servers(repository: Repository) -> list[Installed]:
+def _servers(repository: Repository) -> list[set_up_record.Installed]:
     return [each for each in set_up_record.read(repository).servers if each.name == SERVER]
 
 
-def _plan(repository: Repository, client: str, url: str, key_file: str | None) -> Plan:
+def _plan(repository: Repository, client: str, url: str, key_file: str | None) -> set_up_plans.Plan:
     servers = _servers(repository)
-    fresh = Installed(client, SERVER, servers[0].queues if servers else [QUEUE], [])
+    fresh = set_up_record.Installed(client, SERVER, servers[0].queues if servers else [QUEUE], [])
     installed = next((each for each in servers if each.client == client), fresh)
     is_wide = project_files.has_all_tools(installed, repository)
     return _as_before(repository, installed, url, key_file, is_wide=is_wide, allows_tools=True)
@@ -80,13 +78,13 @@ def _plan(repository: Repository, client: str, url: str, key_file: str | None) -
 
 def _as_before(
     repository: Repository,
-    earlier: Installed,
+    earlier: set_up_record.Installed,
     url: str,
     key_file: str | None,
     *,
     is_wide: bool,
     allows_tools: bool,
-) -> Plan:
+) -> set_up_plans.Plan:
     settings = Path(earlier.files[-1]) if earlier.settings else None
     return set_up_plans.installation(
         repository,

@@ -22,7 +22,6 @@ from tessera.cli.team import leads, summary
 from tessera.cli.workers.init import installed_programs
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import repository_store
-from tessera.core.locations.repository_store import Repository
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 from tessera.swarm import config
@@ -112,7 +111,7 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
     click.echo(f"Removed. Restart any running agents. Tasks and results stay in {kept}.")
 
 
-def _repository() -> Repository:
+def _repository() -> repository_store.Repository:
     repository = repository_store.repository_of(Path.cwd())
     if repository is None:
         raise InvalidRequest(

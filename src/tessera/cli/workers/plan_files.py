@@ -36,7 +36,6 @@ from tessera.swarm.plans.model import Item, Plan
 from tessera.swarm.plans.removed_items import was_removed
 from tessera.swarm.supervisor import default_store, plan_record
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
-from tessera.swarm.supervisor.plan_record import StoredPlan
 from tessera.swarm.supervisor.report import Run
 from tessera.swarm.supervisor.reruns import Reruns
 from tessera.swarm.supervisor.target_check import Target
@@ -82,7 +81,7 @@ class PlanFile:
         plan.is_sequential |= sequential
         settle = plan_readings.settled if may_ask else doubts.settled
         self._plan = settle(plan, stored=lambda: _stored(plan, queue, open_store) if open_store else set())
-        self.version = StoredPlan(
+        self.version = plan_record.StoredPlan(
             str(path.resolve()), self._plan.given_format, encoding, sequential, signature
         )
         self._flags = self.version.flags()

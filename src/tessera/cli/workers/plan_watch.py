@@ -20,7 +20,6 @@ from tessera.swarm.lifecycle.listing import tasks_in
 from tessera.swarm.plans import difference, preview, reading
 from tessera.swarm.supervisor import plan_record, validation
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
-from tessera.swarm.supervisor.plan_record import PlanEdit, StoredPlan
 from tessera.swarm.supervisor.report import Run
 from tessera.swarm.supervisor.target_check import Target
 
@@ -42,7 +41,7 @@ class PlanWatch:
         advice: Advice,
         say: Callable[[str], object],
         offer: KeyOffer,
-        stored: StoredPlan,
+        stored: plan_record.StoredPlan,
     ) -> None:
         self._stored = stored
         self._swarm = swarm
@@ -63,7 +62,7 @@ class PlanWatch:
         self._started: set[str] = set()
         self.applied: Run | None = None
 
-    def poll(self, stored: StoredPlan | None, *, is_last: bool) -> None:
+    def poll(self, stored: plan_record.StoredPlan | None, *, is_last: bool) -> None:
         """Report an edit of the `stored` version, once the file has stayed the same for one poll."""
         stored = stored or self._stored
         before = self._seen
@@ -129,7 +128,7 @@ class PlanWatch:
                 self._show(changes, may_offer=True)
             self._compared = plan.version.signature
 
-    def _read(self, stored: StoredPlan) -> PlanFile:
+    def _read(self, stored: plan_record.StoredPlan) -> PlanFile:
         plan = PlanFile(
             self._path,
             self._swarm.queues[0],
@@ -189,7 +188,7 @@ class PlanWatch:
     def _record(self, what: str) -> str:
         summary = visible(f"{self._path} {what}")
         with plan_record.updating(self._target.checkout) as record:
-            record.edits[self._stored.path] = PlanEdit(self._stored.path, summary, self._command)
+            record.edits[self._stored.path] = plan_record.PlanEdit(self._stored.path, summary, self._command)
         return summary
 
     def _forget_edit(self) -> None:

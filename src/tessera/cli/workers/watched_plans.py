@@ -25,7 +25,6 @@ from tessera.swarm.plans import reading
 from tessera.swarm.plans.removed_items import file_of
 from tessera.swarm.supervisor import plan_record
 from tessera.swarm.supervisor.advice import Advice
-from tessera.swarm.supervisor.plan_record import StoredPlan
 from tessera.swarm.supervisor.report import Run
 from tessera.swarm.supervisor.target_check import Target
 
@@ -51,7 +50,7 @@ class WatchedPlans:
         self._offer = KeyOffer(KEY)
         self._new_watch = partial(PlanWatch, swarm, store, target, advice, say, self._offer)
         self._watches: dict[str, PlanWatch] = {}  # by path
-        self._known: dict[str, StoredPlan] = {}
+        self._known: dict[str, plan_record.StoredPlan] = {}
         self._given = ""
         self._poll_at_us = 0
 
@@ -113,7 +112,7 @@ class WatchedPlans:
         for path, watch in self._watches.items():
             watch.poll(plans.get(path), is_last=is_last)
 
-    def _watch(self, plan: StoredPlan) -> None:
+    def _watch(self, plan: plan_record.StoredPlan) -> None:
         if os.path.isfile(plan.path) or os.path.isdir(plan.path):  # a pipe cannot be read again
             self._watches[plan.path] = self._new_watch(plan)
 

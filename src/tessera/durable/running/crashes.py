@@ -14,10 +14,9 @@ from typing import Final
 
 from tessera import models
 from tessera.durable.errors import TaskCrashed
-from tessera.durable.history import entries as events
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.calls import Call
-from tessera.durable.history.entries import CLEANING
+from tessera.durable.history.entries import CLEANING, Abandoned
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History
 from tessera.durable.running import unwinding
@@ -78,7 +77,7 @@ class Crash:
 
     def refusal(self, call: Call) -> BaseException | None:
         """Return the exception to raise for a call, or None if it has an outcome or may run."""
-        if call.end and (call.kind == "step" or not isinstance(call.end.event, events.Abandoned)):
+        if call.end and (call.kind == "step" or not isinstance(call.end.event, Abandoned)):
             return None
         if self.may_run(call):
             return None

@@ -8,8 +8,7 @@ from typing import Any, Final
 
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES
-from tessera.durable.history import entries as events
-from tessera.durable.history.entries import digest
+from tessera.durable.history.entries import CallEvent, Forked, Raised, digest
 from tessera.durable.history.legacy import Keys
 from tessera.durable.running.execution import Execution
 from tessera.durable.validation import values
@@ -71,16 +70,16 @@ class Family:
         history = self._execution.history
         later = 0
         for entry in reversed(history.entries):
-            if isinstance(entry.event, events.Forked):  # earlier children belong to another task
+            if isinstance(entry.event, Forked):  # earlier children belong to another task
                 return
-            if isinstance(entry.event, events.CallEvent):
+            if isinstance(entry.event, CallEvent):
                 later |= entry.bit
                 if entry.event.call.kind in ("step", "children"):
                     break
         else:
             return
         record = history.records[entry.event.call.key]
-        if isinstance(entry.event, events.Raised) and record.end is entry and record.start:
+        if isinstance(entry.event, Raised) and record.end is entry and record.start:
             current = {each["task_id"] for each in (await self.outcomes([record.start.key])).values()}
             if any(each["task_id"] not in current for each in entry.output if "error" in each):
                 history.withdraw(later)

@@ -11,7 +11,6 @@ from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.history import entries as events
 from tessera.durable.history.calls import Call
-from tessera.durable.history.entries import Entry
 from tessera.durable.history.log import History, Record
 from tessera.durable.inputs import Inputs, display
 from tessera.durable.running.execution import Execution
@@ -37,7 +36,7 @@ class Wait(Call):
     outcome: tuple[events.End, Any] | None = None
 
     @property
-    def start(self) -> Entry | None:
+    def start(self) -> events.Entry | None:
         """The entry with which the wait started."""
         return None if self.record is None else self.record.start
 
@@ -61,7 +60,7 @@ class Wait(Call):
         event = events.Started(self.identity, self.until_us)
         execution.history.append(event, self.name, **self._describe(event, execution))
 
-    def record_end(self, history: History) -> Entry:
+    def record_end(self, history: History) -> events.Entry:
         """Record the wait's outcome, or that its deadline has passed."""
         event, output = self.outcome or (self._expiry(), None)
         return history.append(event, self.name, output)

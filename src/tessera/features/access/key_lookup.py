@@ -11,8 +11,7 @@ from msgspec.structs import replace
 from tessera.core.errors import Unauthorized
 from tessera.core.names import VIEW
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_unexpired
 from tessera.features.access.models import ApprovalBody, KeyGrant
 from tessera.features.access.rows import KeyRow, KeyValidityRow
 from tessera.storage.port import Transaction
@@ -32,7 +31,7 @@ def require_valid_key(tx: Transaction, caller: Caller) -> None:
     key: KeyValidityRow | None = tx.one("key_standing", key_id=caller.key_id)
     if key is None:
         raise Unauthorized
-    grants.require_unexpired(key.expires_at, key.revoked_at, tx.now)
+    require_unexpired(key.expires_at, key.revoked_at, tx.now)
 
 
 def stored_form(secret: str, grant: ApprovalBody) -> tuple[str, ApprovalBody]:

@@ -15,7 +15,6 @@ from typing import Final
 from urllib.parse import quote, urlsplit
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.errors import Forbidden, Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US, SESSION_SECONDS, SIGN_IN_LINK_SECONDS
@@ -33,7 +32,7 @@ _PAGE: Final = re.compile(r"/(?:(?:work|admin)(?:/[\w.:~%-]+)*(?:\?[\w.:~%=&+-]*
 _GRANT: Final = ApprovalBody(effect_classes=list(EFFECT_CLASSES), scopes=["admin", "store"])
 
 
-class Recipient(Struct, frozen=True):
+class Recipient(msgspec.Struct, frozen=True):
     """The operating system user that a sign-in link is for.
 
     If `uid` is set, other users of the service's machine cannot use the link.
@@ -43,7 +42,7 @@ class Recipient(Struct, frozen=True):
     uid: int | None
 
 
-class Redemption(Struct, frozen=True):
+class Redemption(msgspec.Struct, frozen=True):
     """An attempt to use a sign-in link.
 
     `uids` identifies the operating system user who is connecting, if known. It is checked against the user
@@ -54,7 +53,7 @@ class Redemption(Struct, frozen=True):
     uids: frozenset[int]
 
 
-class _Cutoff(Struct, frozen=True):
+class _Cutoff(msgspec.Struct, frozen=True):
     prefix: str
     now: int
 

@@ -9,7 +9,6 @@ from collections import Counter
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core import old_markers
@@ -23,7 +22,7 @@ from tessera.features.queue.state import titles
 from tessera.features.user_tasks.reviews import questions as review_questions
 
 
-class Question(Struct, frozen=True, tag="question"):
+class Question(msgspec.Struct, frozen=True, tag="question"):
     """Details of an alert about an unanswered question."""
 
     question_id: str
@@ -49,7 +48,7 @@ class Question(Struct, frozen=True, tag="question"):
         return [self.task_id]
 
 
-class Dead(Struct, frozen=True, tag="dead"):
+class Dead(msgspec.Struct, frozen=True, tag="dead"):
     """Details of an alert about tasks that were dead-lettered for the same cause."""
 
     cause: str  # the id shown by `tessera tasks failures`
@@ -76,7 +75,7 @@ class Dead(Struct, frozen=True, tag="dead"):
         return self.first
 
 
-class Stalled(Struct, frozen=True, tag="stalled"):
+class Stalled(msgspec.Struct, frozen=True, tag="stalled"):
     """Details of an alert about a queue whose ready tasks are not being claimed."""
 
     queue: str
@@ -95,7 +94,7 @@ class Stalled(Struct, frozen=True, tag="stalled"):
         return []
 
 
-class KeyExpiry(Struct, frozen=True, tag="stalled"):
+class KeyExpiry(msgspec.Struct, frozen=True, tag="stalled"):
     """Details of an alert about an API key that expires soon.
 
     Version 0.5 cannot list any alerts while one has an unknown tag, so this also decodes as `Stalled`.

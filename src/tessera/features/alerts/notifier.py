@@ -26,7 +26,6 @@ from tessera.features.alerts.messages import Message, combine, message_about, tr
 from tessera.features.alerts.node_role import name_of_this_node
 from tessera.features.alerts.rows import AlertRow
 from tessera.features.alerts.rules_file import STALLED, Channel, Rules
-from tessera.features.alerts.stored_alerts import Delivery
 from tessera.features.alerts.webhook_channel import NotDelivered, WebhookTransport
 from tessera.storage.port import AsyncEngine
 
@@ -260,7 +259,7 @@ class Notifier:
             if channel.failures and not await channel.transport.is_reachable():
                 channel.failed(NotDelivered("could not connect", is_local=True), self._runtime.elapsed_us())
                 return
-            sent: list[Delivery] = await engine.submit(
+            sent: list[stored_alerts.Delivery] = await engine.submit(
                 stored_alerts.begin_delivery, self._node, channel.name, due, found.messages
             )
             if not sent:

@@ -11,8 +11,7 @@ from tessera.core.errors import NotFound
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.alerts import bulk, older_alerts
 from tessera.features.alerts.details import details_of
 from tessera.features.alerts.messages import task_count, text_of, title_of
@@ -25,7 +24,7 @@ ROLE: Final = "alerts"  # the role held by the one node that sends alerts
 
 def alerts(tx: Transaction, runtime: Runtime, caller: Caller, request: ListAlerts) -> Alerts:
     """Return a page of open alerts, oldest first."""
-    grants.require_admin(caller)
+    require_admin(caller)
     rows: list[AlertRow] = tx.all("alerts_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "alert_id")
     role: NodeRole | None = tx.one("node_role", role=ROLE)
@@ -44,7 +43,7 @@ def dismiss_alert(tx: Transaction, runtime: Runtime, caller: Caller, request: Al
 
     The alert's tasks or queue are not affected. Dismissing a closed alert changes nothing.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     alert: AlertRow | None = tx.one("alert_named", alert_id=request.alert_id)
     if alert is None:
         raise NotFound("the alert does not exist: run `tessera alerts list` to see open alerts")

@@ -10,8 +10,7 @@ from msgspec import Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.files.buckets import require_bucket
 from tessera.features.data.files.rows import ObjectRow
 from tessera.features.data.recall.rows import NamedFileRow
@@ -42,7 +41,7 @@ def record_versions(
     tx: Transaction, runtime: Runtime, caller: Caller, request: Older
 ) -> list[RecordVersionRow]:
     """List a record's versions, newest first."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     if dead_ends.is_hidden(tx, caller, request.place, request.key):
         return []
     page = dict(key=request.key, before=request.before, limit=request.limit)
@@ -51,14 +50,14 @@ def record_versions(
 
 def object_versions(tx: Transaction, runtime: Runtime, caller: Caller, request: Older) -> list[ObjectRow]:
     """List an object's versions, newest first."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     page = dict(key=request.key, before=request.before, limit=request.limit)
     return tx.all("object_versions_before", bucket=require_bucket(tx, request.place).bucket, **page)
 
 
 def feed_items(tx: Transaction, runtime: Runtime, caller: Caller, request: Older) -> list[FeedExcerptRow]:
     """List a feed's items, newest first."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     feed: FeedRow | None = tx.one("feed_named", name=request.place)
     if feed is None:
         raise NotFound("the feed does not exist")
@@ -76,7 +75,7 @@ def files_named_in(tx: Transaction, runtime: Runtime, caller: Caller, document: 
 
     If a key is in a bucket that the document also names, the same key in other buckets is omitted.
     """
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     parts = (part for reference in _REFERENCE.findall(document) for part in reference.split("/"))
     names = list(dict.fromkeys(filter(None, parts)))[:NAMES_SEARCHED_MAX]
     if not names:

@@ -10,8 +10,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidState
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_store_scope
 from tessera.features.access.guard import Guarded
 from tessera.features.data.files.rows import BlobRow
 from tessera.features.erasure import purging
@@ -48,8 +47,8 @@ def remove(tx: Transaction, unused: Sequence[BlobRow | BlobUse]) -> None:
 
 
 def _erase(tx: Transaction, runtime: Runtime, caller: Caller, request: EraseBlob) -> ErasedBlob:
-    grants.require_admin(caller)
-    grants.require_store_scope(caller)
+    require_admin(caller)
+    require_store_scope(caller)
     blob: BlobRow | None = tx.one("blob_named", sha256=request.sha256)
     objects = tx.all("objects_with_blob", sha256=request.sha256, limit=BLOB_HOLDERS_LISTED)
     tasks: list[BlobHolder] = tx.all("tasks_with_blob", sha256=request.sha256, limit=BLOB_HOLDERS_LISTED)

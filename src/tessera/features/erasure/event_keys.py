@@ -9,7 +9,6 @@ from types import SimpleNamespace
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
@@ -29,7 +28,7 @@ ERASURE_EVENTS_SCANNED: Final = 20_000  # per read
 ERASURE_EVENTS_PAGE: Final = 100  # rewritten per transaction
 
 
-class _Scan(Struct, frozen=True):
+class _Scan(msgspec.Struct, frozen=True):
     """The part of the event log that follows `after`, up to `until`."""
 
     keys: KeyRange

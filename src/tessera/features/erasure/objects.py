@@ -11,8 +11,7 @@ from tessera.core.limits import (
     PAGE_MAX,
 )
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_store_scope
 from tessera.features.access.guard import Guarded
 from tessera.features.data.recall import backfill, index
 from tessera.features.erasure import blobs, versioned
@@ -86,8 +85,8 @@ def _remove(tx: Transaction, bucket: int, name: str, sizes: Mapping[str, int]) -
 
 
 def _bucket_number(tx: Transaction, caller: Caller, keys: KeyRange) -> int:
-    grants.require_admin(caller)
-    grants.require_store_scope(caller)
+    require_admin(caller)
+    require_store_scope(caller)
     bucket = tx.one("bucket_named", name=keys.place)
     if bucket is None:
         raise NotFound("the bucket does not exist, so nothing was erased: check its name")

@@ -11,8 +11,7 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import ERASURE_TRANSACTIONS_MAX
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.access.guard import Guarded
 from tessera.features.data.files import stored_blobs
 from tessera.features.erasure.models import EraseOptions, Erasure
@@ -65,7 +64,7 @@ def _delete_discarded_chunks() -> Operation[bool]:
 
 
 def _sweep(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> bool:
-    grants.require_admin(caller)
+    require_admin(caller)
     if tx.one("upload_left_behind", now=tx.now) is None:
         return False
     stored_blobs.sweep(tx, runtime)

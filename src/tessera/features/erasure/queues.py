@@ -23,8 +23,7 @@ from tessera.core.limits import (
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.operations import key_prefixes
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_queue_access
 from tessera.features.access.guard import Guarded
 from tessera.features.data.records import dead_end_removal
 from tessera.features.erasure import purging
@@ -112,8 +111,8 @@ def _contents(tx: Transaction, queue: QueueRow) -> dict[str, int]:
 
 def _removable(tx: Transaction, caller: Caller, name: str) -> QueueRow | None:
     """Return the named queue, or None if there is none. Raise an error if it cannot be removed."""
-    grants.require_admin(caller)
-    grants.require_queue_access(caller, name)
+    require_admin(caller)
+    require_queue_access(caller, name)
     queue: QueueRow | None = tx.one("queue_named", name=name)
     if queue is None or queue.is_removed:
         return None

@@ -5,8 +5,7 @@ from __future__ import annotations
 from tessera.core.errors import InvalidState
 from tessera.core.names import TOMBSTONES
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_store_scope
 from tessera.features.access.guard import Guarded
 from tessera.features.data.recall import backfill
 from tessera.features.data.records import versions
@@ -64,8 +63,8 @@ def _erase_page(tx: Transaction, runtime: Runtime, caller: Caller, keys: KeyRang
 
 
 def _check(tx: Transaction, caller: Caller, keys: KeyRange) -> None:
-    grants.require_admin(caller)
-    grants.require_store_scope(caller)
+    require_admin(caller)
+    require_store_scope(caller)
     if keys.place != TOMBSTONES:
         return
     require_admin_of_all_queues(caller, "erasing dead ends")

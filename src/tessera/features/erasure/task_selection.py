@@ -13,8 +13,7 @@ from tessera.core.limits import INTEGER_MAX, PAGE_MAX, REMOVED_STEPS_PAGE, REMOV
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import label_text
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.erasure.models import ErasedTasks, EraseTasks
 from tessera.features.erasure.task_copies import Lineage, Walk
 from tessera.features.erasure.task_leftovers import schedules, undeliverable
@@ -30,7 +29,7 @@ _ANY_LANE: Final = dict(queues=None, kind=None, effect=None, states=json_text(li
 
 def validate(caller: Caller, request: EraseTasks) -> None:
     """Raise an error unless the request selects tasks, and the caller may erase any task."""
-    grants.require_admin(caller)
+    require_admin(caller)
     if caller.queues is not None or caller.kinds is not None:
         raise Forbidden("a task's copies can be in any queue: use an admin key for all queues and kinds")
     if bool(request.task_ids) == bool(request.labels):

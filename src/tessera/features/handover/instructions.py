@@ -5,8 +5,7 @@ from __future__ import annotations
 from tessera.core.limits import INSTRUCTIONS_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.handover.models import AskInstructions, QueueInstructions, SetInstructions
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.models import Instructions
@@ -23,7 +22,7 @@ def set_instructions(
     A worker receives the text with its next lease, and again only when the text changes. An empty text
     removes the instructions. Setting the same text again has no effect.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     text_sizes.check_text_size(request.text, "text", INSTRUCTIONS_BYTES_MAX)
     queue = tasks.accessible_queue(tx, caller, request.queue)
     kind = request.kind or ""

@@ -10,8 +10,7 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.text import text_sizes
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_task_access
 from tessera.features.handover.models import AddNote, AskInstructions, ListNotes, Notes
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.models import Note
@@ -34,7 +33,7 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
     if request.task_id is not None:
         task = tasks.get_task(tx, caller, request.task_id)
         queue = tasks.queue_of(tx, task)
-        grants.require_task_access(caller, queue.name, task.kind)
+        require_task_access(caller, queue.name, task.kind)
         serial = task.serial
         if worker is None and task.state == LEASED and task.key_id == caller.key_id:
             worker = task.worker

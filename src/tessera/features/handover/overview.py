@@ -14,8 +14,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, STATES
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_queue_access
 from tessera.features.data.recall.plain_text import line
 from tessera.features.handover.models import ListOverview, Overview, TaskLine
 from tessera.features.handover.rows import OverviewRow
@@ -39,7 +38,7 @@ def handover(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef
     """
     task = tasks.get_task(tx, caller, request.task_id)
     queue = tasks.queue_of(tx, task)
-    grants.require_queue_access(caller, queue.name)
+    require_queue_access(caller, queue.name)
     found = task_handover.of_task(tx, queue, task, task_handover.all_instructions(tx, queue, task.kind))
     return found if tasks.shows_brief(caller, task) else replace(found, title=task.kind)
 

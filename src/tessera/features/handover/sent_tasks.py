@@ -12,8 +12,7 @@ from tessera.core.states import CANCELLED, DONE, ENDED, READY, STATES
 from tessera.core.task_addresses import SENDER
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_task_access
 from tessera.features.handover.models import (
     ListSentTasks,
     MarkedSentTasks,
@@ -59,7 +58,7 @@ def mark_sent_tasks(
     found = tasks.tasks_by_id(tx, request.task_ids).values()
     visible = [task for task in found if tasks.is_visible(tx, caller, task)]
     for task in visible:
-        grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
+        require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
     sent = [task for task in visible if label_text.value_of(task.labels, SENDER)]
     rows = tx.all("sent_among", serials=json_text([task.serial for task in sent]))
     listed = {row.serial for row in rows if row.sender == request.sender}

@@ -21,7 +21,6 @@ from tessera.core.text import label_text
 from tessera.features.access.grants import OWNER
 from tessera.features.inbox.rows import InboxRow
 from tessera.features.queue.creating import enqueue
-from tessera.features.queue.creating.enqueue import NewTasks
 from tessera.features.queue.models import TaskSpec
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import duplicates, removed_tasks, tasks
@@ -37,7 +36,9 @@ class KnownFields(TaskSpec, frozen=True, forbid_unknown_fields=False):
     """A task without the fields that only a newer version knows."""
 
 
-def plan(tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]) -> tuple[NewTasks, dict[int, InboxRow]]:
+def plan(
+    tx: Transaction, runtime: Runtime, rows: Sequence[InboxRow]
+) -> tuple[enqueue.NewTasks, dict[int, InboxRow]]:
     """Return the tasks to insert, and the rejected rows by number, each with its next action."""
     specs: dict[InboxRow, TaskSpec] = {}
     rejected: list[InboxRow] = []
@@ -94,8 +95,8 @@ def _with_free_ids(runtime: Runtime, rows: Sequence[InboxRow], taken: set[str]) 
 
 
 def _with_substitutes(
-    tx: Transaction, runtime: Runtime, accepted: NewTasks, rejected: Sequence[InboxRow]
-) -> tuple[NewTasks, dict[int, InboxRow]]:
+    tx: Transaction, runtime: Runtime, accepted: enqueue.NewTasks, rejected: Sequence[InboxRow]
+) -> tuple[enqueue.NewTasks, dict[int, InboxRow]]:
     """Add a substitute for each rejected row. A row for which even that fails gets no further action."""
     specs: list[TaskSpec] = []
     for row in rejected:

@@ -23,7 +23,6 @@ from tessera.features.lineage.rows import SavedState
 from tessera.features.lineage.selection import Selected, Selection
 from tessera.features.queue.finishing.cancel import plan_cancellation, write_cancellation
 from tessera.features.queue.state import tasks, transitions
-from tessera.features.queue.state.transitions import NewTask
 from tessera.features.queue.waits import suspensions
 from tessera.features.tables.declarations import TABLES
 from tessera.features.tables.parts import Inherited
@@ -157,7 +156,7 @@ class Succession:
                     self._link(_NewLink(waiter.task_id, new_id, 0), is_pending=True)
         self._links.load_rows(dependency for dependency, _ in self._old_links)
 
-    def _inherit(self, selected: Selected) -> NewTask:
+    def _inherit(self, selected: Selected) -> transitions.NewTask:
         new_id = selected.new.task_id
         for prerequisite in selected.prerequisites:
             origin = self._links.lineages.origin(prerequisite.task.serial)

@@ -16,7 +16,6 @@ from functools import lru_cache
 from typing import Final, Literal
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INTEGER_MAX, TOPIC_MESSAGE_BYTES_MAX
@@ -46,7 +45,7 @@ _FORMS: Final = {  # the pattern of each field's value, in message order
 _MESSAGE = re.compile(r"\{" + ",".join(f'"{name}":{form}' for name, form in _FORMS.items()) + r"\}")
 
 
-class LiteClaim(Struct, frozen=True, gc=False):
+class LiteClaim(msgspec.Struct, frozen=True, gc=False):
     """An agent's request for a task, as written to the shared log that decides who asked first.
 
     Do not reorder the fields. They are encoded in this order, and readers of the log reject any other order.

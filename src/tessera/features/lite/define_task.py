@@ -10,8 +10,7 @@ from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.names import EFFECT_RANK, LITE
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_task_access
 from tessera.features.lite import workspace_views
 from tessera.features.lite.models import LiteTaskSpec
 from tessera.features.queue.creating import requirements
@@ -31,7 +30,7 @@ def define_lite_task(tx: Transaction, runtime: Runtime, caller: Caller, request:
     """
     details = msgspec.json.encode(Details(title=request.title, brief=request.brief, input=request.input))
     brief = canonical(details, "", BRIEF_BYTES_MAX)
-    grants.require_admin(caller)
+    require_admin(caller)
     queue = _queue(tx, caller, request)
     known = tasks.named(tx, (request.task_id, *request.depends_on))
     if request.task_id in known:
@@ -74,7 +73,7 @@ def _queue(tx: Transaction, caller: Caller, request: LiteTaskSpec) -> QueueRow:
     """
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     queue = tasks.get_queue(tx, caller, request.queue_id)
-    grants.require_task_access(caller, queue.name, LITE)
+    require_task_access(caller, queue.name, LITE)
     if queue.workspace_id != request.workspace_id:
         raise NotFound(
             f"queue {request.queue_id} is not in workspace {request.workspace_id}: add it with `tessera "

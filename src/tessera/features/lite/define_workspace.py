@@ -9,8 +9,7 @@ from msgspec import UNSET, Struct
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import IdempotencyConflict, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.access.guard import Guarded
 from tessera.features.access.key_lookup import digest
 from tessera.features.access.rows import WorkspaceRow
@@ -44,7 +43,7 @@ def define_workspace(
     tx: Transaction, runtime: Runtime, caller: Caller, request: DefineWorkspace
 ) -> Workspace:
     """Create a workspace with a new secret, or rename an existing one."""
-    grants.require_admin(caller)
+    require_admin(caller)
     before: WorkspaceRow | None = tx.one("workspace_named", workspace_id=request.workspace_id)
     secret = digest(runtime.token())
     created_at = tx.now
@@ -90,7 +89,7 @@ def define_role(request: DefineRole, log: OrderedLog = LOCAL) -> Operation[Role]
 
 def define_role_at(tx: Transaction, runtime: Runtime, caller: Caller, definition: RoleDefinition) -> Role:
     """Validate and save an agent role, such as `reviewer`, within the transaction `tx`."""
-    grants.require_admin(caller)
+    require_admin(caller)
     role = _role(tx, caller, definition)
     runtime.reach("define_role.read")
 
@@ -137,7 +136,7 @@ def assign_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Ass
 
     Admin keys can still see the queue. The queue must exist and must never have had a task.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     queue = tasks.accessible_queue(tx, caller, request.queue_id)
     assignment = WorkspaceQueue(workspace_id=request.workspace_id, queue_id=queue.name)
@@ -162,7 +161,7 @@ def define_agent(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
 
     The agent keeps any leases that it already holds.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     workspace_views.require_workspace(tx, caller, request.workspace_id)
     known = {role.role_id for role in tx.all("roles_of", workspace_id=request.workspace_id)}
     for position, role_id in enumerate([] if request.role_ids is UNSET else request.role_ids, 1):

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_owner, sees_workspace
 from tessera.features.access.guard import Guarded
 from tessera.features.lite import workspace_views
 from tessera.features.lite.local_log import LOCAL
@@ -50,7 +49,7 @@ def topic_of_role(
     found: list[RoleTopic] = tx.all(
         "topics_of_role_id", role_id=request.role_id, workspace_id=request.workspace_id or caller.workspace_id
     )
-    visible = [topic for topic in found if grants.sees_workspace(caller, topic.workspace_id)]
+    visible = [topic for topic in found if sees_workspace(caller, topic.workspace_id)]
     if not visible:
         raise NotFound("the role does not exist")
     if len(visible) > 1:
@@ -67,7 +66,7 @@ def workspace_secret(
     The log hides task and agent ids by hashing them with this secret. Reading the secret requires direct
     access to the store. An API key is not enough.
     """
-    grants.require_owner(caller)
+    require_owner(caller)
     workspace = workspace_views.require_workspace(tx, caller, request.workspace_id)
     return WorkspaceSecret(workspace_id=workspace.workspace_id, secret=workspace.secret)
 

@@ -10,7 +10,6 @@ from typing import Final, TypeVar
 
 import httpx
 import msgspec
-from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import CONTESTS_PER_CLAIM, PAGE_MAX
@@ -47,15 +46,15 @@ class _UnknownEntity(MirrorError):
     """The mirror node itself, and not a proxy, responded with 404."""
 
 
-class _Page(Struct, frozen=True):
+class _Page(msgspec.Struct, frozen=True):
     messages: list[TopicMessage]
 
 
-class _PublicKey(Struct, frozen=True):
+class _PublicKey(msgspec.Struct, frozen=True):
     key: str
 
 
-class _Entity(Struct, frozen=True):
+class _Entity(msgspec.Struct, frozen=True):
     key: _PublicKey | None = None  # of an account
     submit_key: _PublicKey | None = None  # of a topic
 

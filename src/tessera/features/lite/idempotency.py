@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import CLAIM_REPLAY_SECONDS, SECOND_US
@@ -29,7 +28,7 @@ _LEASE_ENDED = Rejected("idempotency_conflict", retryable=True, retry_after_seco
 _DIFFERENT_OPTIONS = Rejected("idempotency_conflict", retryable=False)
 
 
-class ClaimTarget(Struct, frozen=True):
+class ClaimTarget(msgspec.Struct, frozen=True):
     """What an agent asked to claim: any task in a queue, or one specific task."""
 
     queue: QueueRow
@@ -42,7 +41,7 @@ class ClaimTarget(Struct, frozen=True):
         return f"queue:{self.queue.name}" if self.task is None else f"task:{self.task.task_id}"
 
 
-class Pending(Struct, frozen=True):
+class Pending(msgspec.Struct, frozen=True):
     """A marker that a claim with the same idempotency key is in progress, so the caller should poll."""
 
 

@@ -16,8 +16,7 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import CLAIM_STEPS_SECONDS, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.access.guard import Guarded
 from tessera.features.lite.claim_message import decode
 from tessera.features.lite.eligibility import CLAIM_STATES
@@ -96,7 +95,7 @@ def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recov
 
 def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> RecoveryWork:
     """Find what `recover_claims` must clean up: unfinished claims and expired idempotency records."""
-    grants.require_admin(caller)
+    require_admin(caller)
     before = tx.now - CLAIM_STEPS_SECONDS * SECOND_US
     claims: list[ClaimRow] = tx.all("claims_left_behind", before=before, limit=CLAIMS_PER_RECOVERY_MAX)
     return RecoveryWork(
@@ -106,7 +105,7 @@ def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, request: Noth
 
 def forget_requests(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> None:
     """Delete a batch of expired idempotency records."""
-    grants.require_admin(caller)
+    require_admin(caller)
     any_expired = tx.one("request_to_forget", now=tx.now) is not None
     runtime.reach("forget_requests.read")
     if any_expired:

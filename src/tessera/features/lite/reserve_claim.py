@@ -24,8 +24,7 @@ from tessera.core.names import EFFECT_RANK, LITE, RUNTIME
 from tessera.core.runtime import Runtime
 from tessera.core.states import READY
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_queue, sees_workspace
 from tessera.features.access.rows import WorkspaceRow
 from tessera.features.lite import idempotency
 from tessera.features.lite.claim_message import Commitments, claim_message
@@ -136,14 +135,14 @@ def _resolve_target(tx: Transaction, caller: Caller, request: ClaimRequest) -> C
             raise NotFound(_NOT_LITE)
     else:
         queue = tx.one("queue_named", name=request.queue_id)
-        if queue is None or not grants.sees_workspace(caller, queue.workspace_id):
+        if queue is None or not sees_workspace(caller, queue.workspace_id):
             return Rejected("queue_not_found", retryable=False)
     if queue.workspace_id is None:
         return Rejected("queue_not_found", retryable=False)
     kinds = caller.kinds
     effects = caller.effects
     covered = (kinds is None or LITE in kinds) and (effects is None or READ in effects)
-    if not covered or not grants.sees_queue(caller, queue.name):
+    if not covered or not sees_queue(caller, queue.name):
         return Rejected("unauthorized_scope", retryable=False)
     return ClaimTarget(queue, queue.workspace_id, task)
 
@@ -155,7 +154,7 @@ def _advice(tx: Transaction, caller: Caller, request: ClaimRequest) -> str | Uns
         queue = task and tasks.queue_of(tx, task)
     else:
         queue = tx.one("queue_named", name=request.queue_id)
-    is_visible = queue and grants.sees_workspace(caller, None) and grants.sees_queue(caller, queue.name)
+    is_visible = queue and sees_workspace(caller, None) and sees_queue(caller, queue.name)
     return _NOT_LITE if is_visible and queue.workspace_id is None else UNSET
 
 

@@ -16,8 +16,7 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.loggers import get_logger
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.access.guard import Guarded
 from tessera.features.lite.message_chain import Chain
 from tessera.features.lite.models import TopicMessage
@@ -144,7 +143,7 @@ def _chain(topic_id: str, start: VerifiedPlace | None) -> Chain:
 
 def topics_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> list[str]:
     """List the ids of the topics (audit logs) that still need to be compared with the database."""
-    grants.require_admin(caller)
+    require_admin(caller)
     return [row.value for row in tx.all("topics_pending")]
 
 
@@ -154,7 +153,7 @@ def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: P
     When an agent claims a task, an entry is added to an audit log. A proof is the position and hash of that
     entry. The result also includes the last verified entry before the page, to continue the hash chain from.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     proofs = tx.all("proofs_pending", topic_id=request.topic_id, after=request.after, limit=PAGE_MAX)
     if not proofs:
         return PendingProofs([], None)
@@ -165,7 +164,7 @@ def proofs_pending(tx: Transaction, runtime: Runtime, caller: Caller, request: P
 
 def note_verified(tx: Transaction, runtime: Runtime, caller: Caller, request: list[VerifiedProof]) -> None:
     """Record that the proofs in `request` match the audit log. Skip any that are already verified."""
-    grants.require_admin(caller)
+    require_admin(caller)
     new = [
         proof for proof in request if tx.one("claim_named", claim_id=proof.claim_id).proof_status == "pending"
     ]

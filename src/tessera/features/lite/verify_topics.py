@@ -16,8 +16,7 @@ from tessera.core.errors import NotFound
 from tessera.core.limits import INTEGER_MAX, PAGE_MAX
 from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.access.guard import Guarded
 from tessera.features.lite.models import TopicsVerified, TopicVerified
 from tessera.features.lite.ordered_log import OrderedLog
@@ -151,7 +150,7 @@ def topics_to_verify(
 
     `request` is a topic id, or None for all topics.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     topics: list[RoleTopic] = tx.all("topics_of_roles", topic_id=request)
     return [
         LocatedTopic(topic, is_local_topic(tx, topic.workspace_id, topic.role_id, topic.topic_id))
@@ -161,7 +160,7 @@ def topics_to_verify(
 
 def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> TopicRow:
     """Return the position and hash of the last entry in one of the store's claim logs (topics)."""
-    grants.require_admin(caller)
+    require_admin(caller)
     return tx.one("topic_head", topic_id=request)
 
 
@@ -170,7 +169,7 @@ def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) 
 
     `request` is the log's topic id.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     return tx.one("last_place", topic_id=request).value
 
 
@@ -181,7 +180,7 @@ def claims_placed(
 
     Each row includes the values needed to rebuild the claim's log entry.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     return tx.all(
         "claims_placed",
         topic_id=request.topic_id,
@@ -193,7 +192,7 @@ def claims_placed(
 
 def claims_known(tx: Transaction, runtime: Runtime, caller: Caller, request: list[str]) -> set[str]:
     """Return the subset of the given claim ids that exist in the store."""
-    grants.require_admin(caller)
+    require_admin(caller)
     return {row.value for row in tx.all("claims_known", claim_ids=json_text(request))}
 
 

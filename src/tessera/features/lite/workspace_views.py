@@ -9,8 +9,7 @@ import msgspec
 
 from tessera.core.errors import NotFound
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_workspace
 from tessera.features.access.rows import WorkspaceRow
 from tessera.features.lite.models import Agent, Role, Workspace
 from tessera.features.lite.rows import AgentRow, RoleRow
@@ -20,7 +19,7 @@ from tessera.storage.port import Transaction
 def require_workspace(tx: Transaction, caller: Caller, workspace_id: str) -> WorkspaceRow:
     """Return a workspace's row. Raises `NotFound` if it does not exist or the caller may not see it."""
     workspace: WorkspaceRow | None = tx.one("workspace_named", workspace_id=workspace_id)
-    if workspace is None or not grants.sees_workspace(caller, workspace_id):
+    if workspace is None or not sees_workspace(caller, workspace_id):
         raise NotFound(f"workspace {workspace_id} does not exist: define it first")
     return workspace
 

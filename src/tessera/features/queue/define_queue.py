@@ -10,8 +10,7 @@ from msgspec.structs import asdict, fields
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_queue_access
 from tessera.features.queue import queue_settings
 from tessera.features.queue.limits import lines, task_groups
 from tessera.features.queue.models import DefineQueue, QueueConfig, QueueRef
@@ -26,8 +25,8 @@ def define_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     Changing `lease_seconds` does not affect leases that already exist, and `turns_by` does not affect tasks
     that are already queued.
     """
-    grants.require_admin(caller)
-    grants.require_queue_access(caller, request.name)
+    require_admin(caller)
+    require_queue_access(caller, request.name)
     queue: QueueRow | None = tx.one("queue_named", name=request.name)
     if request.turns_by and queue is not None and queue.workspace_id is not None:
         raise InvalidRequest("turns_by: the tasks in a workspace have no labels: omit this setting")
@@ -85,7 +84,7 @@ def _optional_settings() -> list[str]:
 
 
 def _set_paused(tx: Transaction, runtime: Runtime, caller: Caller, name: str, *, paused: bool) -> QueueConfig:
-    grants.require_admin(caller)
+    require_admin(caller)
     queue = tasks.accessible_queue(tx, caller, name)
     (before,) = queue_settings.read(tx, [queue])
     after = {**before, "paused": paused}

@@ -19,7 +19,6 @@ from tessera.features.queue.state.tasks import named, numbered
 from tessera.features.queue.waits.cleanup import id_for
 from tessera.features.retention import earlier_rounds, sweeps
 from tessera.features.retention.rows import EndedTask, WaiterRow
-from tessera.features.retention.sweeps import Sweep
 from tessera.features.user_tasks.names import with_landings
 from tessera.storage.port import Transaction
 
@@ -31,7 +30,7 @@ class _CleanupMarker(Struct):
 class NeededTasks:
     """Decides which expired tasks and outputs must be kept because other tasks still need them."""
 
-    def __init__(self, tx: Transaction, sweep: Sweep) -> None:
+    def __init__(self, tx: Transaction, sweep: sweeps.Sweep) -> None:
         self._tx = tx
         self._sweep = sweep
         self.lineages = Lineages(tx)

@@ -11,14 +11,13 @@ from tessera.core.runtime import Runtime
 from tessera.features.data.records import dead_end_removal
 from tessera.features.retention import sweeps
 from tessera.features.retention.rows import OldEvent, OldFeed, UnreferencedBlob, VersionRange
-from tessera.features.retention.sweeps import Sweep
 from tessera.features.statistics import rollup
 from tessera.storage.port import Transaction
 
 KEPT_EVENT: Final = EVENT_NUMBER["store_restored"]  # `verify` needs it to explain the gap in sequence numbers
 
 
-def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+def remove_events(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Scan one page of the event log, and remove the expired events of one queue. `sweep` names the queue.
 
     The log's latest event is always kept, because the next sequence number is derived from that event.
@@ -42,7 +41,7 @@ def remove_events(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     return len(expired)
 
 
-def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+def remove_items(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Delete a batch of expired items from one feed (an append-only stream of JSON documents).
 
     Return the number of items deleted. Successive calls work through all feeds. A feed's latest item is
@@ -75,7 +74,7 @@ def remove_items(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     return len(cursors)
 
 
-def remove_records(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+def remove_records(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Scan one page of a record store, and remove the old record versions that have expired."""
     page: list[VersionRange] = tx.all(
         "replaced_records",
@@ -94,7 +93,7 @@ def remove_records(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     return number
 
 
-def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+def remove_objects(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Scan one page of a bucket, and remove old object versions that have expired.
 
     Each version's content is removed too, unless another version has the same content or a user also stored
@@ -126,7 +125,7 @@ def remove_objects(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     return number
 
 
-def remove_dead_end_inputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+def remove_dead_end_inputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Scan one page of dead ends, and remove the copy of the input from those whose task is gone.
 
     Version 0.5 leaves that copy when it removes a task. The dead ends stay, so this returns 0.
@@ -155,7 +154,7 @@ def _select_removable(page: list[VersionRange]) -> list[VersionRange]:
 
 
 def _save_progress(
-    tx: Transaction, sweep: Sweep, page: list[VersionRange], selected: list[VersionRange]
+    tx: Transaction, sweep: sweeps.Sweep, page: list[VersionRange], selected: list[VersionRange]
 ) -> int:
     """Save where the scan for old versions should resume, and return how many versions were deleted.
 

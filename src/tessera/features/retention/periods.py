@@ -10,8 +10,7 @@ from tessera.core.models import Nothing
 from tessera.core.names import ALL
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.data.files.buckets import require_bucket
 from tessera.features.queue.rows import QueueRow
 from tessera.features.queue.state.tasks import get_queue
@@ -32,7 +31,7 @@ def set_retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Se
     Data older than the period is then removed in the background. Call the `expired` operation to preview how
     much would be removed.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     _check_target(tx, caller, request.what, request.name)
     rows: list[TermRow] = tx.all("retention_terms")
     before = next((row for row in rows if (row.what, row.name) == (request.what, request.name)), None)
@@ -64,7 +63,7 @@ def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothin
     When a task is removed, the hashes of its results are kept in a Merkle tree. The response includes that
     tree's signed root hash, which you can save to detect later tampering.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     rows: list[TermRow] = tx.all("retention_terms")
     removed = _removed_by_period(tx.all("retention_progress"), RetentionPeriods(rows))
     log: ReceiptLog | None = tx.one("receipt_log")
@@ -81,7 +80,7 @@ def retention(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothin
 
 def expired(tx: Transaction, runtime: Runtime, caller: Caller, request: AskExpired) -> Expired:
     """Preview how much data a retention period would remove now. Nothing is set or removed."""
-    grants.require_admin(caller)
+    require_admin(caller)
     _check_target(tx, caller, request.what, request.name)
     keep_seconds = round(request.days * DAY_SECONDS)
     others = [

@@ -11,8 +11,7 @@ from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_queue_access
 from tessera.features.queue.state import removed_tasks
 from tessera.features.retention import merkle, receipt_log
 from tessera.features.retention.models import KeptReceipt, RemovedRef, RemovedTaskView
@@ -32,7 +31,7 @@ def removed_task(tx: Transaction, runtime: Runtime, caller: Caller, request: Rem
         raise NotFound(
             "cannot create a proof: proofs exist only for tasks that retention has removed; check the task id"
         )
-    grants.require_queue_access(caller, rows[-1].queue_name)
+    require_queue_access(caller, rows[-1].queue_name)
     log: ReceiptLog = tx.one("receipt_log")
     nodes = NodeReader(tx, log.size)
     if request.size is not None:

@@ -7,8 +7,7 @@ from typing import Final
 
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.access.guard import Guarded
 from tessera.features.retention import sweeps
 from tessera.features.retention.models import Removed
@@ -19,13 +18,12 @@ from tessera.features.retention.other_removal import (
     remove_objects,
     remove_records,
 )
-from tessera.features.retention.sweeps import Sweep
 from tessera.features.retention.task_removal import remove_outputs, remove_tasks, remove_transcripts
 from tessera.storage.operations import Operation, VerbStep
 from tessera.storage.port import Transaction
 
 REMOVED_PER_CALL_MAX: Final = 20_000  # items removed per call; the response says if more remain
-_REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, Sweep], int]]] = {
+_REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, sweeps.Sweep], int]]] = {
     "tasks": remove_tasks, "outputs": remove_outputs, "events": remove_events, "items": remove_items,
     "records": remove_records, "objects": remove_objects, "transcripts": remove_transcripts,
     "dead_ends": remove_dead_end_inputs,
@@ -64,7 +62,7 @@ def is_due(tx: Transaction) -> bool:
 
 def _restart_sweeps(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> None:
     """Reset every scan for expired data, so that it starts again from the oldest data."""
-    grants.require_admin(caller)
+    require_admin(caller)
     progress = tx.all("retention_progress")
     runtime.reach("remove_expired.read")
 
@@ -74,7 +72,7 @@ def _restart_sweeps(tx: Transaction, runtime: Runtime, caller: Caller, request: 
 
 
 def _remove_requested_page(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> int | None:
-    grants.require_admin(caller)
+    require_admin(caller)
     return _remove_page(tx, runtime)
 
 

@@ -16,7 +16,6 @@ from tessera.features.retention import owners, sweeps, task_deletion
 from tessera.features.retention.needed_tasks import NeededTasks, crashed_originals
 from tessera.features.retention.receipt_log import ReceiptWriter
 from tessera.features.retention.rows import EndedTask, KeptResult
-from tessera.features.retention.sweeps import Sweep
 from tessera.features.retention.task_deletion import TaskDeletion, add_receipt, serials_of
 from tessera.features.statistics import rollup
 from tessera.storage.port import Transaction
@@ -24,7 +23,7 @@ from tessera.storage.port import Transaction
 REMOVED_TRANSCRIPTS_PAGE: Final = 10  # tasks per transaction
 
 
-def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+def remove_tasks(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Remove one page of a queue's expired tasks, together with their descendants.
 
     A task is only removed if all of its descendants can be removed too.
@@ -78,7 +77,7 @@ def remove_tasks(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     return len(to_remove)
 
 
-def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+def remove_outputs(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Delete expired task outputs, examining one page of tasks per call.
 
     An output is kept if another task may still need it. The tasks and their receipts are always kept.
@@ -104,7 +103,7 @@ def remove_outputs(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
     return len(results)
 
 
-def expired_page(tx: Transaction, sweep: Sweep) -> tuple[list[EndedTask], str, bool]:
+def expired_page(tx: Transaction, sweep: sweeps.Sweep) -> tuple[list[EndedTask], str, bool]:
     """Read the next page of a queue's finished tasks.
 
     Return `(expired tasks, next cursor, True if the scan is finished)`.
@@ -164,7 +163,7 @@ def _descendants(tx: Transaction, parent: EndedTask, limit: int) -> list[EndedTa
     return found
 
 
-def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: Sweep) -> int:
+def remove_transcripts(tx: Transaction, runtime: Runtime, sweep: sweeps.Sweep) -> int:
     """Delete a batch of one queue's expired transcripts.
 
     Return the number of tasks whose transcripts were deleted.

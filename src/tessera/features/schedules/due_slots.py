@@ -28,7 +28,6 @@ from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import OWNER, Caller
 from tessera.features.queue.creating import enqueue, unique_tasks
-from tessera.features.queue.creating.enqueue import NewTasks
 from tessera.features.queue.finishing.cancel import Cancellation, plan_cancellation, write_cancellation
 from tessera.features.queue.models import TaskSpec
 from tessera.features.queue.rows import TaskRow
@@ -139,7 +138,7 @@ class Plan(Struct, frozen=True):
     that is still unfinished.
     """
 
-    new: NewTasks
+    new: enqueue.NewTasks
     outcomes: list[ScheduleChanges]
     cancelled: Cancellation | None = None
     refusal: TesseraError | None = None  # why no task could be created; set only for a page of one schedule

@@ -17,8 +17,7 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.cron_syntax import reject_oversized_steps
 from tessera.core.times.timestamps import rfc3339_or_none
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_queue_access
 from tessera.features.queue.creating.enqueue import queue_for
 from tessera.features.queue.models import Enqueued, EnqueuedBefore
 from tessera.features.queue.state import tasks
@@ -35,7 +34,7 @@ def define_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     Changing the timing, or updating a paused schedule, discards any missed runs. Tasks that already exist are
     not affected.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     before: ScheduleRow | None = tx.one("schedule_named", name=request.name)
     if before is not None:
         _check_access(tx, caller, before)
@@ -64,7 +63,7 @@ def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: Sch
     If `overlap` is `skip` and the previous task is unfinished, no task is created and the response identifies
     the previous task.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     row = _get_schedule(tx, caller, request)
     planned = due_slots.plan(
         tx, runtime, caller, [due_slots.Slots(row, [runtime.new_id(f"{row.name}:now_")])]
@@ -82,7 +81,7 @@ def run_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: Sch
 
 def remove_schedule(tx: Transaction, runtime: Runtime, caller: Caller, request: ScheduleRef) -> Schedule:
     """Delete a schedule. The tasks that it has created are kept."""
-    grants.require_admin(caller)
+    require_admin(caller)
     row = _get_schedule(tx, caller, request)
     runtime.reach("remove_schedule.read")
 
@@ -101,7 +100,7 @@ def _get_schedule(tx: Transaction, caller: Caller, request: ScheduleRef) -> Sche
 
 
 def _check_access(tx: Transaction, caller: Caller, row: ScheduleRow) -> None:
-    grants.require_queue_access(caller, tx.one("queue_numbered", queue=row.queue).name)
+    require_queue_access(caller, tx.one("queue_numbered", queue=row.queue).name)
 
 
 def _changed(before: ScheduleRow | None, request: DefineSchedule, now: int) -> ScheduleRow:

@@ -14,8 +14,7 @@ from tessera.core.failures.causes import NO_ERROR, cause_of, error_excerpt
 from tessera.core.failures.subtask_errors import failed_subtasks, readable_error
 from tessera.core.names import TOMBSTONES
 from tessera.core.states import DONE
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_queue
 from tessera.features.data.recall import lookups, terms
 from tessera.features.data.recall.index import DEAD_END
 from tessera.features.data.recall.plain_text import ExtractedText
@@ -67,7 +66,7 @@ def find(tx: Transaction, caller: Caller, query: str, proposed: Mapping[str, flo
 
 
 def _may_read(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
-    return tasks.is_visible(tx, caller, task) and grants.sees_queue(caller, tasks.queue_of(tx, task).name)
+    return tasks.is_visible(tx, caller, task) and sees_queue(caller, tasks.queue_of(tx, task).name)
 
 
 def _scored(

@@ -16,8 +16,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import INTEGER_MAX
 from tessera.core.text import text_sizes
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_queue
 from tessera.features.queue.state import tasks
 from tessera.features.search.models import HitKind
 from tessera.storage.port import Transaction
@@ -100,7 +99,7 @@ class Scan:
 
 def _sources(tx: Transaction, caller: Caller) -> Iterator[Source]:
     for queue in tasks.visible_queues(tx, caller):
-        if grants.sees_queue(caller, queue.name):
+        if sees_queue(caller, queue.name):
             yield Source("result", queue.queue)
             yield Source("note", queue.queue)
     if "store" in caller.scopes:

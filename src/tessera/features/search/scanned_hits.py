@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
@@ -20,7 +19,6 @@ from tessera.features.data.recall.terms import Term
 from tessera.features.queue.state import stored_results
 from tessera.features.search import previews
 from tessera.features.search.models import HitKind, SearchHit
-from tessera.features.search.previews import TaskContext
 from tessera.features.search.rows import ItemRow
 from tessera.features.search.scan import Scan
 from tessera.features.search.shortlist import shortlist
@@ -29,7 +27,7 @@ from tessera.storage.port import Transaction
 _TEXTS: Final = {"result": "searched_results", "note": "searched_notes", "feed_item": "searched_feed_items"}
 
 
-class Item(Struct, frozen=True):
+class Item(msgspec.Struct, frozen=True):
     """A result, note or feed item. `text` is its own plain text, and `notes` are those on a result's task."""
 
     kind: HitKind
@@ -77,7 +75,7 @@ def _searched_text(caller: Caller, item: Item) -> ExtractedText:
     return ExtractedText(item.row.title or "", "\n".join(parts))
 
 
-def _hit(terms: list[Term], item: Item, score: float, task: TaskContext) -> SearchHit:
+def _hit(terms: list[Term], item: Item, score: float, task: previews.TaskContext) -> SearchHit:
     row = item.row
     title = previews.title(task.title or row.task_kind or row.place)
     # Secrets are removed before the text is cut, which could make them unrecognisable.

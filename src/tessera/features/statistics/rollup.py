@@ -24,8 +24,7 @@ from tessera.core.limits import (
 )
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.statistics.counting import EVENT_MASK, Counting
 from tessera.features.statistics.models import StatisticsUpdated
 from tessera.features.statistics.rows import (
@@ -58,7 +57,7 @@ def update_statistics(
 
     A running Tessera service does this automatically.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     return count_page(tx, runtime)
 
 

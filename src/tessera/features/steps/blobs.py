@@ -16,7 +16,6 @@ from tessera.features.access.guard import Guarded
 from tessera.features.data.files import blobs, put, stored_blobs
 from tessera.features.data.files.models import Blob, Content
 from tessera.features.data.files.rows import BlobRow, UploadRow
-from tessera.features.data.files.stored_blobs import Staged
 from tessera.features.queue.leasing import leases
 from tessera.features.steps import access
 from tessera.features.steps.models import PutStepBlob, ReadStepBlob
@@ -34,7 +33,7 @@ class _NewChunk(Struct, frozen=True):
 class _NewBlob(Struct, frozen=True):
     task_id: str
     fencing_token: int
-    staged: Staged
+    staged: stored_blobs.Staged
 
 
 def put_step_blob(request: PutStepBlob, sha256: str | None = None) -> Operation[Blob]:

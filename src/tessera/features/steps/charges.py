@@ -14,8 +14,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_task_access
 from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.features.queue.limits import budgets, lines
 from tessera.features.queue.rows import JobRow, TaskRow
@@ -34,7 +33,7 @@ def record_costs(tx: Transaction, runtime: Runtime, caller: Caller, request: Rec
     """
     task = tasks.get_task(tx, caller, request.task_id)
     queue = tasks.queue_of(tx, task)
-    grants.require_task_access(caller, queue.name, task.kind)
+    require_task_access(caller, queue.name, task.kind)
     if not 0 < request.fencing_token <= task.fencing_token:
         raise InvalidRequest("fencing_token: the task has never had a lease with this token")
     charges = Charges()

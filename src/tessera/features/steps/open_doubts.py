@@ -21,8 +21,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.times.request_times import parse_time
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, sees_queue
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.state import tasks
 from tessera.features.steps.models import (
@@ -84,11 +83,11 @@ def dismiss_doubts(
 
     Tasks that do not exist, or that the caller may not change, are skipped.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     ids = {
         task.serial: task.task_id
         for task in tasks.tasks_by_id(tx, request.task_ids).values()
-        if grants.sees_queue(caller, tasks.queue_of(tx, task).name)
+        if sees_queue(caller, tasks.queue_of(tx, task).name)
         and (caller.kinds is None or task.kind in caller.kinds)
         and caller.workspace_id is None
     }

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 from typing import Literal
 
 import msgspec
-from msgspec import Struct, field
 from msgspec.structs import replace
 
 from tessera.core import limits
@@ -71,7 +70,7 @@ def _marks(tx: Transaction, steps: Sequence[tuple[TaskRow, NewStep]]) -> Appende
     return appender
 
 
-class _Reception(Struct):
+class _Reception(msgspec.Struct):
     """The `detail` with which a durable task records that it has taken a message from a mailbox."""
 
     type: Literal["received", "refused"]
@@ -79,12 +78,12 @@ class _Reception(Struct):
     number: After
 
 
-class _NewSteps(Struct):
+class _NewSteps(msgspec.Struct):
     """The steps that a transaction has accepted, but not written yet."""
 
     rows: dict[tuple[int, str], SimpleNamespace] = {}  # by task serial and key
     used: dict[tuple[int, str], StepBlobRow] = {}  # by task serial and hash
-    charges: Charges = field(default_factory=Charges)
+    charges: Charges = msgspec.field(default_factory=Charges)
     recovered: dict[int, TaskRow] = {}  # crashed tasks that have made progress, by serial
     received: list[tuple[int, _Reception]] = []  # with the task's serial
     marked: list[tuple[TaskRow, NewStep]] = []  # the steps that leave a mark in the stream

@@ -16,8 +16,7 @@ from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import RECIPIENT, SENDER
 from tessera.core.text import label_text
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.queue.creating import enqueue
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits import budgets, resources
@@ -37,7 +36,7 @@ def rerun(tx: Transaction, runtime: Runtime, caller: Caller, request: Rerun) -> 
     The original task may be in any state, and does not change. The new one gets its input and its messages,
     a budget of the same size, and new idempotency keys. Nothing waits for it.
     """
-    grants.require_admin(caller)  # it keeps the answers that people gave to the original
+    require_admin(caller)  # it keeps the answers that people gave to the original
     task = tasks.writable_task(tx, caller, request.task_id)
     step = None if request.from_step is None else _step(tx, task, request.from_step)
     planned = enqueue.plan(tx, runtime, caller, [_spec(tx, task, request.new_task_id)])

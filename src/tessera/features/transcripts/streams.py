@@ -15,8 +15,7 @@ from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, FAILED, STATES
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_queue_access, sees_queue
 from tessera.features.queue.rows import Member, TaskRow
 from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import Lineages
@@ -92,7 +91,7 @@ def _readable(
     if task is None or task.queue not in allowed:
         if task is None or not tasks.is_visible(tx, caller, task):
             task = tasks.get_task(tx, caller, task_id)
-        grants.require_queue_access(caller, tasks.queue_of(tx, task).name)
+        require_queue_access(caller, tasks.queue_of(tx, task).name)
         allowed.add(task.queue)
     if not tasks.shows_brief(caller, task):
         raise Forbidden(
@@ -139,7 +138,7 @@ def _follow_links(tx: Transaction, caller: Caller, rows: Iterable[StreamRow]) ->
         task.task_id: next((each.task_id for each in lineages.members(task.serial)), task.task_id)
         for task in linked.values()
         if tasks.is_visible(tx, caller, task)
-        and grants.sees_queue(caller, tasks.queue_of(tx, task).name)
+        and sees_queue(caller, tasks.queue_of(tx, task).name)
         and tasks.shows_brief(caller, task)
     }
     readable = {label: link for label, link in links.items() if link.task_id in original_ids}

@@ -11,8 +11,7 @@ from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.core.times.request_times import parse_time
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_queue
 from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.features.queue.limits import budgets
 from tessera.features.queue.rows import TaskRow
@@ -76,7 +75,7 @@ def costs(tx: Transaction, runtime: Runtime, caller: Caller, request: AskCosts) 
 def workflow_cost(tx: Transaction, runtime: Runtime, caller: Caller, request: WorkflowRef) -> WorkflowCost:
     """Add up the cost of a task, its retries and their children, in the queues that the caller can read."""
     task = tasks.readable_survivor(tx, caller, tasks.readable_task(tx, caller, request.task_id))
-    queues = {row.queue for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
+    queues = {row.queue for row in tasks.visible_queues(tx, caller) if sees_queue(caller, row.name)}
     found: list[ModelUsage] = tx.all("workflow_usage", serial=Lineages(tx, [task.serial]).origin(task.serial))
     rows = [row for row in found if row.queue in queues]
     budget = budgets.of_task(tx, task)

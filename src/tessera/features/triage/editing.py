@@ -19,8 +19,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
 from tessera.core.states import READY, STATE_WORDS, WAITING
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_effect_class, require_task_access
 from tessera.features.queue.creating import unique_tasks
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits import task_groups, turns
@@ -56,7 +55,7 @@ def edit_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: EditT
     Tasks that are leased or have ended are skipped. An undo also skips tasks that were edited again since.
     The response lists the reasons in `passed_over`.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     brief = None if bytes(request.brief) == bytes(NULL) else briefs.accepted(request.brief, "brief")
     given = [name for name in FIELDS if getattr(request, name) is not None] + ["brief"] * (brief is not None)
     if bool(given) == (request.undo is not None):
@@ -123,7 +122,7 @@ def _move_statistics(tx: Transaction, moved: list[Edit]) -> None:
 
 
 def _may_edit(caller: Caller, row: TaskRow) -> None:
-    grants.require_effect_class(caller, row.effect)
+    require_effect_class(caller, row.effect)
     if row.state not in (READY, WAITING):
         raise InvalidState(
             f"the task is {STATE_WORDS[row.state]}: only queued and waiting tasks can be edited"
@@ -234,7 +233,7 @@ def _where_allowed(
                 target = tasks.queue_of(tx, edit.after)
                 if target.is_removed:
                     raise InvalidState("the task's previous queue was removed: edit the task instead")
-                grants.require_task_access(caller, target.name, edit.before.kind)
+                require_task_access(caller, target.name, edit.before.kind)
                 if source.workspace_id is not None or target.workspace_id is not None:
                     raise Forbidden(
                         "tasks cannot move into or out of a queue that belongs to a workspace (a tenant)"

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.runtime import Runtime
@@ -17,7 +16,7 @@ SILENT_SECONDS_MAX: Final = 60  # a running change that is not saved for this lo
 _LISTED_CHANGES_MAX: Final = 100
 
 
-class Progress(Struct):
+class Progress(msgspec.Struct):
     """The progress of a bulk change."""
 
     progress_id: str
@@ -39,11 +38,11 @@ class Progress(Struct):
         return not self.running and not self.undone and self.verb != "undo" and self.done > 0
 
 
-class _Cutoff(Struct, frozen=True):
+class _Cutoff(msgspec.Struct, frozen=True):
     until: int
 
 
-class _Undone(Struct, frozen=True):
+class _Undone(msgspec.Struct, frozen=True):
     change_id: str
 
 

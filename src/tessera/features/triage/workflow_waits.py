@@ -11,8 +11,7 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEPENDENCIES, LEASED, READY
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_queue
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.leasing.overdue import TIMED_OUT
 from tessera.features.queue.limits import budgets, lines
@@ -100,7 +99,7 @@ class _Page:
             budget = budgets.awaiting_answer(self._tx, task)
             numbers = self._tx.all("question_numbered", question_id=budget.question_id) if budget else []
             asked = handover.questions(self._tx, [row.value for row in numbers])
-            readable = (each for each in asked if grants.sees_queue(self._caller, each.queue))
+            readable = (each for each in asked if sees_queue(self._caller, each.queue))
             self._budgets[key] = budget.name if budget else None, next(readable, None)
         return self._budgets[key]
 

@@ -19,8 +19,13 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import (
+    Caller,
+    require_admin,
+    require_queue_access,
+    require_store_scope,
+    sees_queue,
+)
 from tessera.features.queue import define_queue, queue_settings
 from tessera.features.queue.limits import label_budgets
 from tessera.features.queue.limits.shared_limits import matching_limits
@@ -73,7 +78,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
     `format` is the version of the export format. Use the latest, 8, for a complete export. Use an earlier
     version only if an older Tessera must import the data.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     if request.format < (needed := LATER_PARTS.get(request.what, 1)):
         raise InvalidRequest(f"format: must be {needed} or higher to export {request.what}")
     if request.format == 1 and request.what not in ("tasks", "notes", "records"):
@@ -317,7 +322,7 @@ class _Reader:
         The records that Tessera writes about failed tasks are skipped, because they are exported with those
         tasks.
         """
-        grants.require_store_scope(self._caller)
+        require_store_scope(self._caller)
         store = ""
         key = ""
         version = 0
@@ -396,8 +401,8 @@ def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow
     """Return the queues to export, in order of name."""
     if names is None:
         visible = tasks.visible_queues(tx, caller, with_removed=True)
-        return [queue for queue in visible if grants.sees_queue(caller, queue.name)]
+        return [queue for queue in visible if sees_queue(caller, queue.name)]
     found = [tasks.get_queue(tx, caller, name) for name in sorted(set(names.split(",")))]
     for queue in found:
-        grants.require_queue_access(caller, queue.name)
+        require_queue_access(caller, queue.name)
     return found

@@ -20,8 +20,7 @@ from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.limits import DETAIL_CHARS_MAX
 from tessera.core.names import EFFECT_RANK
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_task_access
 from tessera.features.queue.state import tasks
 from tessera.features.upkeep.entries import (
     BucketEntry,
@@ -72,7 +71,7 @@ def import_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: I
     A malformed entry fails the whole batch. A well-formed entry may be skipped, for example because its id is
     taken, and `passed_over` gives the reason. Entries that the store already has are counted as `known`.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     entries = [_read(document, index) for index, document in enumerate(request.entries)]
     plan = Plan(tx, caller, request.conflicts)
     if lanes := tasks.missing_lanes(tx, _lanes(plan, entries)):
@@ -159,7 +158,7 @@ def _lanes(plan: Plan, entries: Sequence[Entry]) -> set[Lane]:
     for entry in entries:
         if isinstance(entry, TaskEntry | RemovedEntry):
             with suppress(LeftOut, TesseraError):
-                grants.require_task_access(plan.caller, entry.queue, entry.kind)
+                require_task_access(plan.caller, entry.queue, entry.kind)
                 lanes.add((plan.queue(entry.queue).queue, entry.kind, EFFECT_RANK[entry.effect_class]))
     return lanes
 

@@ -15,8 +15,7 @@ from msgspec.structs import asdict
 
 from tessera.core.errors import NotFound
 from tessera.core.times.timestamps import instant_us
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_queue_access, sees_queue
 from tessera.features.queue.rows import QueueRow
 from tessera.features.queue.state import label_index, removed_tasks, tasks
 from tessera.features.retention.sweeps import START
@@ -84,7 +83,7 @@ class Plan:
         queue = self._queues.get(name)
         if queue is None:
             raise NotFound(f"queue {name} does not exist: define it first")
-        grants.require_queue_access(self.caller, name)
+        require_queue_access(self.caller, name)
         if queue.workspace_id is not None:
             raise LeftOut(
                 f"cannot import into queue {name}, because it is a tenant's private queue in this store: "
@@ -98,7 +97,7 @@ class Plan:
         If `names` is None, all queues are considered.
         """
         found = sorted(self._queues if names is None else self._queues.keys() & names)
-        return [self._queues[name] for name in found if grants.sees_queue(self.caller, name)]
+        return [self._queues[name] for name in found if sees_queue(self.caller, name)]
 
     def add(self, statement: str, source: Struct | None = None, /, **values: object) -> None:
         """Add one row to the plan, to be written later by the SQL statement named `statement`.

@@ -6,8 +6,7 @@ from functools import partial
 
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin
 from tessera.features.data.files import stored_blobs
 from tessera.features.data.recall import backfill
 from tessera.features.queue.leasing import overdue
@@ -24,7 +23,7 @@ def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) ->
     period. The work is committed in a series of small transactions, so a crash does not undo the progress
     made.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:
         raise Overdue(*(partial(overdue.settle_queue, queue) for queue in queues))
     now = slot_clock.wall_clock(runtime)

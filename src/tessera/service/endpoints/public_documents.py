@@ -11,7 +11,6 @@ from tessera.service.http.builtin_routes import GUIDE, HEALTHZ, OPENAPI
 from tessera.service.http.cors import Cors
 from tessera.service.http.request import Request
 from tessera.service.http.request_parsing import check_no_key_in_query
-from tessera.service.http.responses import Response
 from tessera.service.openapi import document
 from tessera.storage.port import AsyncEngine
 
@@ -20,7 +19,7 @@ _ALLOW: Final = "GET, HEAD, OPTIONS"
 _HEALTHY: Final = b'{"ok":true}'  # the store's health is at /v1/health
 
 
-async def serve_document(request: Request, engine: AsyncEngine, cors: Cors) -> Response:
+async def serve_document(request: Request, engine: AsyncEngine, cors: Cors) -> responses.Response:
     """Serve the liveness check, the worker guide or the OpenAPI document, depending on the path."""
     response = check_read_method(request, cors)
     if response is not None:
@@ -32,7 +31,7 @@ async def serve_document(request: Request, engine: AsyncEngine, cors: Cors) -> R
     return responses.document(await engine.compute(lambda: document.encoded(request.base_path)))
 
 
-def check_read_method(request: Request, cors: Cors) -> Response | None:
+def check_read_method(request: Request, cors: Cors) -> responses.Response | None:
     """Return the response to OPTIONS, or None for GET and HEAD. Raise `MethodNotAllowed` otherwise."""
     if request.method == "OPTIONS":
         return cors.preflight(_ALLOW)

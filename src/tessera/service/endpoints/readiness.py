@@ -10,7 +10,6 @@ from tessera.features.access.guard import Guarded
 from tessera.features.upkeep.readiness import check_tables
 from tessera.service.callers.key_cache import ANONYMOUS
 from tessera.service.http import responses
-from tessera.service.http.responses import Response
 from tessera.storage.port import AsyncEngine
 
 _CHECK = Guarded(check_tables, provisional=True)
@@ -23,7 +22,7 @@ class Readiness:
         self._engine = engine
         self._check: asyncio.Task[TesseraError | None] | None = None
 
-    async def respond(self) -> Response:
+    async def respond(self) -> responses.Response:
         """Return a success response, or raise `Unavailable` with the reason why the node cannot serve."""
         if self._check is None or self._check.done():
             self._check = asyncio.create_task(self._failure())

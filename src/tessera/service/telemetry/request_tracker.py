@@ -16,7 +16,6 @@ from tessera.service.http import responses
 from tessera.service.http.cors import Cors
 from tessera.service.http.exchange import CLOSE, Pairs
 from tessera.service.http.request import Request
-from tessera.service.http.responses import Response
 from tessera.service.telemetry import tracing
 from tessera.service.telemetry.metrics import EMPTY, OK, Metrics
 from tessera.service.telemetry.request_log import RequestLog
@@ -47,7 +46,7 @@ class RequestTracker:
         request.id = next(self._ids)
         request.started_us = self._elapsed_us()
 
-    def failed(self, request: Request, error: BaseException) -> Response:
+    def failed(self, request: Request, error: BaseException) -> responses.Response:
         """Build the response for an error. Unexpected errors are logged and hidden from the client."""
         if isinstance(error, TesseraError):
             return responses.from_error(error)
@@ -76,7 +75,7 @@ class RequestTracker:
             self._date = second, formatdate(second, usegmt=True).encode()
         return self._date[1]
 
-    def record(self, request: Request, response: Response | None, outcome: str = OK) -> None:
+    def record(self, request: Request, response: responses.Response | None, outcome: str = OK) -> None:
         """Record a finished request in the metrics, the trace and the access log.
 
         `response` is None if the response was streamed or the client disconnected; `outcome` says which.

@@ -19,7 +19,6 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import D1_JSON_BYTES_MAX
 from tessera.core.rows import OptionalText, Row, Text
 from tessera.storage import catalogue, dialects, hints
-from tessera.storage.catalogue import Statement
 from tessera.storage.row_fields import field_types
 
 SAFE_INTEGER_MAX: Final = 2**53 - 1  # the largest integer that is safe in a double
@@ -146,7 +145,7 @@ class Prepared:
         "text",
     )  # fmt: skip
 
-    def __init__(self, statement: Statement) -> None:
+    def __init__(self, statement: catalogue.Statement) -> None:
         self.name = statement.name
         self.params = statement.params
         self.bind = statement.bind

@@ -27,7 +27,6 @@ from tessera.core.limits import (
 from tessera.core.loggers import get_logger
 from tessera.core.rows import Row, Scalar
 from tessera.storage import catalogue, dialects
-from tessera.storage.catalogue import Statement
 from tessera.storage.port import LostRace
 from tessera.storage.postgres.array_parameters import for_one_row
 from tessera.storage.postgres.dsn import Dsn
@@ -478,7 +477,7 @@ Execute = Callable[[str, Any], "psycopg.Cursor[tuple[Any, ...]]"]
 class Prepared:
     """A statement with its parameter binding and row type. It is not tied to a connection."""
 
-    def __init__(self, statement: Statement) -> None:
+    def __init__(self, statement: catalogue.Statement) -> None:
         self._statement = statement
         self.name = statement.name
         self.values_of = catalogue.row_binder(statement.params)

@@ -11,7 +11,6 @@ import psycopg
 
 from tessera.core.runtime import Runtime
 from tessera.storage import catalogue, dialects, hints
-from tessera.storage.catalogue import Statement
 from tessera.storage.engine_metrics import EngineMetrics
 from tessera.storage.port import CommitSummary
 from tessera.storage.postgres import leased_tasks
@@ -25,7 +24,7 @@ from tessera.storage.remote_clock import Clock
 
 
 @cache
-def _statements() -> Mapping[str, Statement]:
+def _statements() -> Mapping[str, catalogue.Statement]:
     """Return the store's PostgreSQL statements, loaded once per process."""
     return catalogue.load(dialect=dialects.POSTGRES)
 

@@ -12,7 +12,6 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.storage.app_connections import OWN_SQL, Endpoint, Exchange, Query, Reply, Visibility
@@ -104,7 +103,7 @@ inserted as (
 select cast(pg_notify(channel, notice) as text) from given"""
 
 
-class _Store(Struct, frozen=True):
+class _Store(msgspec.Struct, frozen=True):
     """A store that the catalog lists. `schema` is its `name`, quoted for SQL."""
 
     database: str

@@ -19,7 +19,6 @@ from tessera.core.runtime import Runtime
 from tessera.storage.migration_dialects import for_postgres
 from tessera.storage.postgres.upgrade import MIGRATING, Upgrade
 from tessera.storage.sqlite import migrate as migrate_files
-from tessera.storage.sqlite.migrate import Migration
 
 SCHEMA = migrate_files.SCHEMA.with_name("schema_postgres.sql")
 MIGRATIONS = migrate_files.MIGRATIONS / "postgres"
@@ -71,7 +70,7 @@ def migrate(
         Upgrade(connection, runtime, lock_class).run(missing)
 
 
-def migrations(directory: Path = MIGRATIONS) -> list[Migration]:
+def migrations(directory: Path = MIGRATIONS) -> list[migrate_files.Migration]:
     """Return all migrations in version order. Those without a file in `directory` are translated."""
     own = migrate_files.files_in(directory)
     apart = {version for version, *_ in own}
@@ -124,7 +123,10 @@ def _tables(connection: psycopg.Connection[Any]) -> set[str]:
 
 
 def _create(
-    connection: psycopg.Connection[Any], runtime: Runtime, known: list[Migration], lock_class: int
+    connection: psycopg.Connection[Any],
+    runtime: Runtime,
+    known: list[migrate_files.Migration],
+    lock_class: int,
 ) -> int:
     """Create a store, unless another node does so first. Return the store's schema version."""
     with connection.transaction():
@@ -143,7 +145,9 @@ def _create(
     return known[-1][0]
 
 
-def _record(connection: psycopg.Connection[Any], runtime: Runtime, applied: list[Migration]) -> None:
+def _record(
+    connection: psycopg.Connection[Any], runtime: Runtime, applied: list[migrate_files.Migration]
+) -> None:
     for version, name, _ in applied:
         connection.execute(
             "insert into migrations (version, name, applied_at) values (%s, %s, %s)",

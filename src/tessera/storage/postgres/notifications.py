@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.names import ENDING_EVENTS
 from tessera.storage.port import CommitSummary, IdleWorker
@@ -18,7 +17,7 @@ NOTIFY_BYTES_MAX: Final = 7_900  # payload of one NOTIFY; PostgreSQL requires le
 EVERYTHING = CommitSummary(foreign=True)  # anything may have changed
 
 
-class Notice(Struct, frozen=True, omit_defaults=True):
+class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
     """The payload of a commit notification."""
 
     node: str  # the sender, or empty if it wants to receive the notice too

@@ -10,7 +10,6 @@ import apsw
 
 from tessera.core.limits import CACHED_ROWS_MAX
 from tessera.storage import catalogue
-from tessera.storage.catalogue import Statement
 
 
 class Prepared:
@@ -19,7 +18,9 @@ class Prepared:
     __slots__ = ("bind", "bind_row", "connection", "execute", "executemany", "forgets", "name", "params",
                  "row", "text", "until")  # fmt: skip
 
-    def __init__(self, statement: Statement, connection: apsw.Connection, cursor: apsw.Cursor) -> None:
+    def __init__(
+        self, statement: catalogue.Statement, connection: apsw.Connection, cursor: apsw.Cursor
+    ) -> None:
         self.name = statement.name
         self.text = statement.text
         self.params = statement.params
@@ -122,7 +123,7 @@ class PreparedStatements(dict[str, Prepared]):
         self,
         connection: apsw.Connection,
         cursor: apsw.Cursor,
-        statements: Mapping[str, Statement],
+        statements: Mapping[str, catalogue.Statement],
         *,
         remember: bool,
     ) -> None:
@@ -147,7 +148,7 @@ def prepare(
     cursor: apsw.Cursor,
     *,
     remember: bool,
-    statements: Mapping[str, Statement] | None = None,
+    statements: Mapping[str, catalogue.Statement] | None = None,
 ) -> PreparedStatements:
     """Return the SQL statements for a connection, keyed by statement name.
 

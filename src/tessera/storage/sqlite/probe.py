@@ -12,7 +12,6 @@ from msgspec import Struct
 from tessera.storage import catalogue, disk_state, file_systems, store_files
 from tessera.storage.sqlite import lasting_locks, lock_holders
 from tessera.storage.sqlite.connection import connect_read_only, translate_error
-from tessera.storage.sqlite.lock_holders import Holders
 from tessera.storage.sqlite.migrate import APPLICATION_ID, migrations
 
 _DAMAGE_MAX = 5  # the most integrity errors to report
@@ -39,7 +38,7 @@ class Facts(Struct, frozen=True):
     schema_known: int = 0
     damage: list[str] = []
     locked: bool = False  # another process held the write lock for the whole wait
-    holders: Holders = Holders()
+    holders: lock_holders.Holders = lock_holders.Holders()
     has_lasting_locks: bool = True
     sqlite: str = ""  # the SQLite version
     file_system_risk: str | None = None  # why the file system can lose writes

@@ -10,18 +10,17 @@ import re
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 PAYLOAD_TYPE: Final = "application/vnd.in-toto+json"
 PUBLIC_KEY: Final = re.compile(r"ed25519:([0-9a-f]{64})")
 
 
-class _Signature(Struct, frozen=True):
+class _Signature(msgspec.Struct, frozen=True):
     keyid: str
     sig: bytes
 
 
-class _Envelope(Struct, frozen=True, rename="camel"):
+class _Envelope(msgspec.Struct, frozen=True, rename="camel"):
     payload: bytes
     payload_type: str
     signatures: tuple[_Signature]

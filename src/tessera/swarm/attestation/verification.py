@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final, Literal
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest, NotFound
@@ -32,14 +31,14 @@ _NO_BRANCH: Final = (
 )
 
 
-class Signed(Struct, frozen=True):
+class Signed(msgspec.Struct, frozen=True):
     """A provenance statement with a valid signature by a trusted key."""
 
     statement: Statement
     key: str
 
 
-class Verdict(Struct, frozen=True):
+class Verdict(msgspec.Struct, frozen=True):
     """The result of verifying one commit's provenance."""
 
     commit: str
@@ -49,7 +48,7 @@ class Verdict(Struct, frozen=True):
     statements: tuple[Signed, ...] = ()
 
 
-class Verification(Struct, frozen=True):
+class Verification(msgspec.Struct, frozen=True):
     """The results of verifying the provenance of a range of commits, newest first."""
 
     ok: bool

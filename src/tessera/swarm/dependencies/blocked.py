@@ -22,7 +22,6 @@ from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.listing import read_title, tasks_in
-from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.plans import JOIN_KIND
 
 RESUME_INTERVAL_US: Final = SECOND_US
@@ -34,7 +33,7 @@ RESUME_PAUSE_US_MAX: Final = 10 * SECOND_US
 class Blockage:
     """A failed task, and the tasks that cannot start because of it."""
 
-    dependency: Dependency
+    dependency: resolution.Dependency
     question: Question  # of the first task that was parked
     task_ids: list[str] = field(default_factory=list)  # direct dependents first; without joins
     join_ids: list[str] = field(default_factory=list)
@@ -59,7 +58,7 @@ def may_run_anyway(questions: Iterable[Question]) -> bool:
     return any(asked.purpose == "dependency" and asked.answer == RUN for asked in questions)
 
 
-def describe(store: Tessera, failed: Dependency) -> str:
+def describe(store: Tessera, failed: resolution.Dependency) -> str:
     """Return a text such as 'needs "Add the model", which failed'."""
     return f'needs "{read_title(store, failed.task_id)}", which {failed.failure}'
 
@@ -158,7 +157,7 @@ class Monitor:
 
 def _parked(
     store: Tessera, queues: Sequence[str] | None
-) -> Iterator[tuple[Dependency | None, list[Question]]]:
+) -> Iterator[tuple[resolution.Dependency | None, list[Question]]]:
     """Group the blocked tasks' open questions by the failed dependency that they ask about.
 
     Yield `(dependency, questions)` pairs. `dependency` is None if it has since recovered, for example by
@@ -170,5 +169,7 @@ def _parked(
             if question.purpose == "dependency" and not question.timed_out:
                 by_dependency.setdefault(question.subject.get("task", ""), []).append(question)
     for task_id, questions in by_dependency.items():
-        dependency = resolution.resolve(store, task_id) or Dependency(task_id, State.FAILED, failure="failed")
-        yield dependency if dependency.state is State.FAILED else None, questions
+        dependency = resolution.resolve(store, task_id) or resolution.Dependency(
+            task_id, resolution.State.FAILED, failure="failed"
+        )
+        yield dependency if dependency.state is resolution.State.FAILED else None, questions

@@ -21,7 +21,6 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.outcomes import Landed
-from tessera.swarm.lifecycle.resolution import Dependency
 from tessera.swarm.lifecycle.work import Work, stored_output, work_in
 
 
@@ -49,7 +48,7 @@ def unknown_in(store: Tessera, repository: Repository, task: TaskView, work: Wor
 
 def _absent_parts(
     store: Tessera, repository: Repository, task: TaskView, work: Work, tip: str
-) -> Iterator[tuple[Dependency, Work]]:
+) -> Iterator[tuple[resolution.Dependency, Work]]:
     """Yield each branch of another task that `work` includes and `tip` does not."""
     git = repository.clone.git
     absent = {commit for commit in work.includes if not provenance.landed_as(git, commit, tip, *work.bases)}
@@ -57,7 +56,9 @@ def _absent_parts(
         yield from ((dependency, part) for part in parts if part.commit in absent)
 
 
-def _sources(store: Tessera, task: TaskView, work: Work) -> Iterator[tuple[Dependency, list[Work]]]:
+def _sources(
+    store: Tessera, task: TaskView, work: Work
+) -> Iterator[tuple[resolution.Dependency, list[Work]]]:
     """Yield each task on which `task` builds, directly or not, with its branches in `work`."""
     todo = landing_tasks.lineage_of(store, task)
     seen = set[str]()

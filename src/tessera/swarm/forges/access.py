@@ -20,7 +20,6 @@ from tessera.swarm.forges import documents, github_rules, token_types
 from tessera.swarm.forges.client import GITHUB_VERSION, Client, Missing, Rejected
 from tessera.swarm.forges.gitea_access import Access
 from tessera.swarm.forges.model import Forge
-from tessera.swarm.forges.token_types import TokenType
 
 PROBE_BRANCH: Final = f"{BRANCH_PREFIX}access-check"  # never created
 
@@ -121,7 +120,7 @@ class AccessCheck:
                 f"{self._settings.address.host} does not support version {GITHUB_VERSION} of the API, so"
                 " Tessera uses the server's default: update Tessera, or the server if it is older"
             )
-        if kind is not TokenType.CLASSIC:
+        if kind is not token_types.TokenType.CLASSIC:
             self._probe_permissions(kind, target)
         elif (scopes := token_types.scopes(headers)) is not None:
             if "repo" not in scopes and (repository.private or "public_repo" not in scopes):
@@ -131,7 +130,7 @@ class AccessCheck:
                     f"the token cannot push changes to .github/workflows: add `workflow` {kind.value}"
                 )
 
-    def _probe_permissions(self, kind: TokenType, target: str) -> None:
+    def _probe_permissions(self, kind: token_types.TokenType, target: str) -> None:
         issues = self._settings.issues
         pulls = self._settings.pull_requests
         commit = f"commits/{quote(target, safe='')}"
@@ -156,7 +155,7 @@ class AccessCheck:
             advice = "use a classic token or an App's if you have other CI"
             self.warnings.append(
                 "the token cannot read check runs, so Tessera sees only GitHub Actions and commit statuses:"
-                f" {advice if kind is TokenType.FINE_GRAINED else kind.advice('checks', 'read')}"
+                f" {advice if kind is token_types.TokenType.FINE_GRAINED else kind.advice('checks', 'read')}"
             )
 
     def _check_merging(self, target: str, strategy: config.Strategy | None) -> None:

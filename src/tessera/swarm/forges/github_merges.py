@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.runtime import Runtime
 from tessera.swarm.forges import github_rules
@@ -32,17 +31,17 @@ _OBSTACLES: Final = {
 }
 
 
-class _Mergeability(Struct):
+class _Mergeability(msgspec.Struct):
     state: str
     mergeable_state: str
 
 
-class _Details(Struct):
+class _Details(msgspec.Struct):
     message: str = ""
     uuid: str = ""
 
 
-class _Result(Struct):
+class _Result(msgspec.Struct):
     status: str
     details: _Details
 

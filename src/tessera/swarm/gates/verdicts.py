@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.swarm.lifecycle import checkpoint
 from tessera.worker import Context
@@ -14,7 +13,7 @@ KEY: Final = "gates"
 TRAILER: Final = "Behavior-Change"
 
 
-class Verdict(Struct, frozen=True, omit_defaults=True):
+class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
     """What the gates' runs of the check have shown about a branch."""
 
     inputs: str = ""  # a digest of the branch's files, its edits and the check

@@ -25,7 +25,6 @@ from tessera.core.system.file_lock import locked
 from tessera.swarm.git import ref_files, settings, stale_locks, state_directory
 from tessera.swarm.git.checkout import HEADS, TASK_BRANCHES, Checkout
 from tessera.swarm.git.command import Config, Git, GitError
-from tessera.swarm.git.settings import Setting
 from tessera.swarm.levels import Detail
 
 SNAPSHOT_REFS: Final = "refs/tessera/snapshots/"  # keep the copies of leads' checkouts
@@ -239,7 +238,7 @@ class Clone:
             content = content_of(checkout.common_dir / "info" / name)
             replace_file(self.git_dir / "info" / name, content + extra)
 
-    def _write_config(self, local: list[Setting]) -> None:
+    def _write_config(self, local: list[settings.Setting]) -> None:
         """Rewrite the clone's git config so that it holds only Tessera's settings.
 
         Older Tessera releases let agents add their own settings to this config. So that agents do not lose

@@ -30,8 +30,6 @@ from tessera.swarm.git.agent_repository import AgentRepository
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.clone import Clone, content_of
 from tessera.swarm.git.command import DISK_FULL, Git, GitError, joined
-from tessera.swarm.git.incoming_objects import InvalidObjects
-from tessera.swarm.git.ref_files import OBJECT_ID, SYMBOLIC
 
 BRANCH_FILE: Final = "tessera-branch"  # names the attempt's branch, even if the agent has left it
 RECORD: Final = "tessera-exchanged"
@@ -103,7 +101,7 @@ class Exchange:
         with locked(self._mutex):
             self._receive_objects([f"{commit}^{{commit}}"], list(filter(None, [self._git.resolve("HEAD")])))
 
-    def _exchange_refs(self, record: _Record) -> InvalidObjects | None:
+    def _exchange_refs(self, record: _Record) -> incoming_objects.InvalidObjects | None:
         ref = self.branch_ref()
         agent = self._agent.path
         problem = None
@@ -118,7 +116,7 @@ class Exchange:
         try:
             self._receive(changed, ours)
             ours |= changed
-        except InvalidObjects as error:
+        except incoming_objects.InvalidObjects as error:
             problem = error
         for name, value in ours.items():
             if value is None and name in _MERGE_FILES:
@@ -138,8 +136,8 @@ class Exchange:
                 (self._own / name).unlink(missing_ok=True)
             elif name in _MERGE_FILES:
                 untrusted_files.write(self._own, name, os.fsencode(f"{value}\n"))
-            elif value.startswith(SYMBOLIC):
-                self._git.run("symbolic-ref", name, value.removeprefix(SYMBOLIC))
+            elif value.startswith(ref_files.SYMBOLIC):
+                self._git.run("symbolic-ref", name, value.removeprefix(ref_files.SYMBOLIC))
             else:
                 self._git.run("update-ref", "--no-deref", name, value)
 
@@ -241,16 +239,16 @@ def _items(git_dir: Path, common_dir: Path, ref: str | None) -> dict[str, str | 
     """
     items = {ref: ref_files.resolve(common_dir, ref)} if ref else {}
     is_on_branch = ref is not None and ref_files.head_ref(git_dir) == ref
-    items["HEAD"] = f"{SYMBOLIC}{ref}" if is_on_branch else ref_files.head_commit(git_dir)
+    items["HEAD"] = f"{ref_files.SYMBOLIC}{ref}" if is_on_branch else ref_files.head_commit(git_dir)
     items |= {name: ref_files.text(git_dir, name) for name in _MERGE_FILES}
-    if not all(map(OBJECT_ID.fullmatch, (items["MERGE_HEAD"] or "").split("\n"))):
+    if not all(map(ref_files.OBJECT_ID.fullmatch, (items["MERGE_HEAD"] or "").split("\n"))):
         items["MERGE_HEAD"] = None
     return items
 
 
 def _commits(items: dict[str, str | None]) -> list[str]:
     values = (value for name, value in items.items() if value and name not in ("MERGE_MSG", "MERGE_MODE"))
-    return [line for value in values for line in value.split("\n") if OBJECT_ID.fullmatch(line)]
+    return [line for value in values for line in value.split("\n") if ref_files.OBJECT_ID.fullmatch(line)]
 
 
 def _signature(git_dir: Path) -> str | None:

@@ -16,7 +16,6 @@ from typing import Final, NamedTuple
 
 from tessera.core.limits import DAY_SECONDS
 from tessera.swarm.git import changed_lines
-from tessera.swarm.git.changed_lines import Line
 from tessera.swarm.git.command import Git, GitError
 from tessera.swarm.git.provenance import SOURCE_TRAILER
 from tessera.swarm.git.ref_files import OBJECT_ID
@@ -145,7 +144,9 @@ class _Search:
             changes = changed_lines.of_commits(self._git, parents)
         except GitError:  # a partial clone lacks the contents of old files
             return dict.fromkeys(lost, Finding(Presence.UNCLEAR))
-        changed_at: dict[Line, list[int]] = defaultdict(list)  # the ages of the commits with each line
+        changed_at: dict[changed_lines.Line, list[int]] = defaultdict(
+            list
+        )  # the ages of the commits with each line
         for name in candidates:
             for line in changes[name]:
                 changed_at[line].append(ages[name])

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct, field
 
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
@@ -26,11 +25,11 @@ FILES_SHOWN_MAX: Final = 10
 _REFUSED: Final = re.compile(r"^Aborting$|\.lock'", re.MULTILINE)  # git has not written any file
 
 
-class Move(Struct, frozen=True):
+class Move(msgspec.Struct, frozen=True):
     """A fast-forward in progress, saved to disk so that it can be undone after a crash."""
 
     branch: str
-    directory: str | None = field(name="folder")  # where the branch is checked out
+    directory: str | None = msgspec.field(name="folder")  # where the branch is checked out
     before: str
     after: str
 

@@ -12,7 +12,6 @@ from typing import Final
 from tessera.swarm.forges.model import Forge, ForgeNotFound, Issue
 from tessera.swarm.issues import status_comment, text
 from tessera.swarm.issues.other_swarms import OtherSwarms
-from tessera.swarm.issues.status_comment import Report
 from tessera.swarm.issues.tasks import IssueTasks
 
 DEPENDENCIES_MAX: Final = 100
@@ -26,7 +25,7 @@ _UNTRUSTED: Final = (
 class Decision:
     """The result of trying to create a task for an issue, with the status to post on the issue."""
 
-    report: Report
+    report: status_comment.Report
     is_admitted: bool = False
     awaited: tuple[int, ...] = ()  # the issues without a task that keep it from being admitted
     is_foreign: bool = False  # another store has its task, and so its status comment
@@ -56,10 +55,10 @@ class Admission:
     def _decide(self, issue: Issue, depth: int) -> Decision | None:
         comments = self.forge.comments(issue.number)
         if self.others and (why := self.others.hold(issue.number, comments, self.ended.get(issue.number))):
-            return Decision(Report(why), is_foreign=True)
+            return Decision(status_comment.Report(why), is_foreign=True)
         described = text.read(self.forge, issue, comments)
         if described is None:
-            return Decision(Report(_UNTRUSTED))
+            return Decision(status_comment.Report(_UNTRUSTED))
         local, foreign = self._open_dependencies(issue.number, described.depends_on)
         for other in local:
             self.consider(other, depth + 1)
@@ -68,17 +67,19 @@ class Admission:
         waiting = status_comment.waiting_for([*(f"#{other}" for other in local), *foreign])
         awaited = tuple(other for other in local if other not in self.active)
         if awaited or foreign or len(local) > DEPENDENCIES_MAX:
-            return Decision(Report(waiting), awaited=awaited)
+            return Decision(status_comment.Report(waiting), awaited=awaited)
         marker = status_comment.read(self.forge, comments)
         task_id = self.tasks.next_id(issue.number, self.ended.get(issue.number))
         while not self.tasks.enqueue(task_id, issue, described, [self.active[other] for other in local]):
             if marker and marker.task_id == task_id and not marker.has_ended:
                 removed = f"The task has ended and is no longer stored. {status_comment.RESTART}"
-                return Decision(Report(removed, task_id))
+                return Decision(status_comment.Report(removed, task_id))
             task_id = self.tasks.next_id(issue.number, task_id)
         self.active[issue.number] = task_id
         self.room -= 1
-        return Decision(Report(waiting if local else status_comment.QUEUED, task_id), is_admitted=True)
+        return Decision(
+            status_comment.Report(waiting if local else status_comment.QUEUED, task_id), is_admitted=True
+        )
 
     def _open_dependencies(self, number: int, named: tuple[int, ...]) -> tuple[list[int], list[str]]:
         """Return an issue's open dependencies as `(local, foreign)`.

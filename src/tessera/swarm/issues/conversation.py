@@ -19,7 +19,6 @@ from tessera.swarm import blockers
 from tessera.swarm.forges.model import Comment, Forge, ForgeError, ForgeUnavailable
 from tessera.swarm.forges.quotations import without_untrusted
 from tessera.swarm.issues import topics
-from tessera.swarm.issues.topics import Topic
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import find_all
 from tessera.swarm.lifecycle.origin import issue_of
@@ -78,7 +77,7 @@ class Conversation:
                     self._say(f"warning: cannot use the comments of #{number}: {error}")
                 place.reads += 1
 
-    def _topics(self) -> Iterator[Topic]:
+    def _topics(self) -> Iterator[topics.Topic]:
         store = self._store
         settled_us = int(self._settings.poll_seconds * SECOND_US)
         counts = store.counts()
@@ -105,7 +104,7 @@ class Conversation:
                 place.issue = found[0]
         return place
 
-    def _converse(self, number: int, topic: Topic) -> None:
+    def _converse(self, number: int, topic: topics.Topic) -> None:
         forge = self._forge
         comments = forge.comments(number)
         posted = texts.own_comments(forge, comments, topics.KEY, topic.key)
@@ -118,7 +117,7 @@ class Conversation:
             if is_new and self._use(number, topic, reply, comments):
                 return
 
-    def _use(self, number: int, topic: Topic, reply: Comment, comments: list[Comment]) -> bool:
+    def _use(self, number: int, topic: topics.Topic, reply: Comment, comments: list[Comment]) -> bool:
         """Give a reply to the topic, and acknowledge it. Return True if that has settled the topic."""
         text = without_untrusted(reply, comments, self._forge.is_trusted)
         is_command = addressing.word_in(text).isalpha()  # anything longer is kept for the agent

@@ -14,11 +14,10 @@ from tessera.library import Tessera
 from tessera.swarm.forges.model import Comment, Forge, Issue
 from tessera.swarm.issues import answers, news, text, topics
 from tessera.swarm.lifecycle import resolution, tasks
-from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.lifecycle.work import fitted
 from tessera.swarm.runners.prompts import issue_messages
 
-UNFINISHED: Final = (State.UNFINISHED, State.LANDING)
+UNFINISHED: Final = (resolution.State.UNFINISHED, resolution.State.LANDING)
 
 
 def relay(
@@ -52,7 +51,7 @@ def relay(
             _copy(store, notes, member.task)
 
 
-def family(store: Tessera, task_id: str) -> Iterator[Dependency]:
+def family(store: Tessera, task_id: str) -> Iterator[resolution.Dependency]:
     """Yield the current state of a task, and then of its subtasks at any depth."""
     found = resolution.resolve(store, task_id)
     if found and found.task:

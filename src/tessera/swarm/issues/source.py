@@ -26,13 +26,11 @@ from tessera.swarm.issues import edits, relay, status_comment, topics, unread
 from tessera.swarm.issues.admission import Admission, read
 from tessera.swarm.issues.conversation import READS
 from tessera.swarm.issues.other_swarms import OtherSwarms
-from tessera.swarm.issues.status_comment import Report
 from tessera.swarm.issues.tasks import IssueTasks, id_of, latest_id
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import is_wanted, origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
-from tessera.swarm.lifecycle.resolution import State
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.spec import WorkerSpec
 
@@ -48,7 +46,7 @@ class _Memory:
     """State about one issue that is cached between polls of the forge."""
 
     admit_at_us: int | None = None  # its author may still be adding dependencies
-    reported: Report | None = None
+    reported: status_comment.Report | None = None
     described: object = None  # the state of its task when that was last reported
     awaited: tuple[int, ...] = ()
     held: object = None  # while this equals `_version_of`, the issue is left alone
@@ -125,7 +123,9 @@ class IssueSource:
                 if may_withdraw:
                     self._withdraw(number, issue, self._active.get(number))
                 elif issue and number in self._active:
-                    self._report(number, Report(status_comment.PAUSED, id_of(self._active[number])))
+                    self._report(
+                        number, status_comment.Report(status_comment.PAUSED, id_of(self._active[number]))
+                    )
                     self._memory[number].described = None
         self._admit({number: id_of(task) for number, task in latest.items()})
         return self._is_settled
@@ -204,7 +204,10 @@ class IssueSource:
         if memory.described != state:
             status = status_comment.describe(self._store, task)
             self._report(
-                number, Report(status + (status_comment.EDIT_IGNORED if is_ignored else ""), id_of(task))
+                number,
+                status_comment.Report(
+                    status + (status_comment.EDIT_IGNORED if is_ignored else ""), id_of(task)
+                ),
             )
             memory.described = state
         if pushed:
@@ -268,7 +271,7 @@ class IssueSource:
         origins = [
             origin_in(each.task.brief)
             for each in found
-            if each and each.task and each.state is not State.DONE
+            if each and each.task and each.state is not resolution.State.DONE
         ]
         if any(each and each.number in self.listed for each in origins):
             return
@@ -317,7 +320,7 @@ class IssueSource:
         if task and task.status in UNFINISHED:
             self._tasks.cancel(latest_id(task))
             after = resolution.resolve(self._store, latest_id(task))
-            if after and after.state is not State.FAILED:
+            if after and after.state is not resolution.State.FAILED:
                 return  # it finished first, which the next poll reports
             self._say(f"cancelled: {id_of(task)}: issue #{number} {reason}")
         elif task and status_comment.final_landing(self._store, task):
@@ -328,7 +331,7 @@ class IssueSource:
             self._tasks.cancel(latest_id(task))  # its subtasks may still be landing
         if issue and (task or reported):
             task_id = id_of(task) if task else reported.task_id if reported else None
-            self._report(number, Report(status, task_id, has_ended=True))
+            self._report(number, status_comment.Report(status, task_id, has_ended=True))
         if task:
             self._tasks.mark(task, has_ended=True)
         del self._memory[number]
@@ -346,7 +349,7 @@ class IssueSource:
         memory.may_have_landed = is_closed and is_pushing and not memory.may_have_landed  # for one poll
         return memory.may_have_landed
 
-    def _report(self, number: int, report: Report) -> None:
+    def _report(self, number: int, report: status_comment.Report) -> None:
         if self._memory[number].reported != report:
             status_comment.write(self._forge, number, report)
             self._memory[number].reported = report

@@ -21,7 +21,6 @@ from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.origin import origin_in
 from tessera.swarm.lifecycle.pull_request_state import link_of
-from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.pull_requests import texts
 
 RESTART: Final = "To start over, remove the label, wait for this comment to change, and add the label again."
@@ -73,7 +72,7 @@ def write(forge: Forge, number: int, report: Report) -> None:
             forge.delete_comment(duplicate.id)
 
 
-def final_landing(store: Tessera, task: UserTask) -> Dependency | None:
+def final_landing(store: Tessera, task: UserTask) -> resolution.Dependency | None:
     """Return the state of `task` if it has landed, or of its last subtask if the subtasks did the work."""
     is_done = task.status in (Status.LANDED, Status.UNCHANGED)
     work = resolution.resolve(store, task.task_ids[-1]) if is_done else None
@@ -133,7 +132,11 @@ def waiting_for(issues: Sequence[str]) -> str:
 def _awaited_by(store: Tessera, task_id: str) -> list[str]:
     """Return the issues that a task is still waiting for, such as `["#12"]`."""
     dependencies = (resolution.resolve(store, each) for each in store.task(task_id).depends_on)
-    pending = (each for each in dependencies if each and each.state in (State.UNFINISHED, State.LANDING))
+    pending = (
+        each
+        for each in dependencies
+        if each and each.state in (resolution.State.UNFINISHED, resolution.State.LANDING)
+    )
     return [f"#{origin.number}" for each in pending if each.task and (origin := origin_in(each.task.brief))]
 
 

@@ -20,7 +20,6 @@ from tessera.library import Tessera
 from tessera.library.user_tasks import steering
 from tessera.models import FoundTask, Question
 from tessera.swarm import blockers
-from tessera.swarm.blockers import Kind
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.pull_requests import texts
@@ -56,9 +55,12 @@ def of_question(store: Tessera, asked: Question) -> Topic | None:
     schema = asked.answer_schema or {}
     kind = blockers.kind_of(asked)
     topic = partial(Topic, asked.question_id, asked.task_id)
-    if kind is Kind.IDLE or asked.purpose in ("pull_request", "take_over"):  # a merge task posts its own
+    if kind is blockers.Kind.IDLE or asked.purpose in (
+        "pull_request",
+        "take_over",
+    ):  # a merge task posts its own
         return None
-    if kind not in (None, Kind.DEPENDENCY):
+    if kind not in (None, blockers.Kind.DEPENDENCY):
         text = f"This task is blocked:\n\n{texts.quotation(blockers.description(asked)[1])}"
         hint = "Tessera keeps trying, and continues as soon as the problem is fixed."
         return topic(f"{text}\n\n{hint}", hint, is_problem=True)

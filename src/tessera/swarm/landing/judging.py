@@ -17,7 +17,6 @@ from tessera.swarm.gates.edits import Edit
 from tessera.swarm.gates.experiments import Experiments
 from tessera.swarm.gates.findings import Rule, fingerprint, places
 from tessera.swarm.gates.inspection import Inspection
-from tessera.swarm.gates.verdicts import Verdict
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import Checker, label_for
@@ -56,7 +55,7 @@ class Trial:
 
     def acquit(self) -> None:
         """Save that the branch's additions hide nothing, which a run for its whole batch has shown."""
-        checkpoint.save(self._candidate.context, verdicts.KEY, Verdict(self._inputs))
+        checkpoint.save(self._candidate.context, verdicts.KEY, verdicts.Verdict(self._inputs))
 
     def run(self) -> bool:
         """Save a verdict. Return True if the branch's commit needs a new message."""
@@ -84,14 +83,14 @@ class Trial:
         facts = (self._git.tree(self._candidate.work.commit), self._check, edits)
         return hashlib.sha256(ascii(facts).encode()).hexdigest()
 
-    def _verdict(self, *, has_passed: bool) -> Verdict:
+    def _verdict(self, *, has_passed: bool) -> verdicts.Verdict:
         judgement = self._experiments.judge(self._repairs, has_passed=has_passed)
         if judgement is None:
-            return Verdict(self._inputs, is_failing=True)
+            return verdicts.Verdict(self._inputs, is_failing=True)
         held = [fingerprint([edit.finding(rule)]) for edit, rule in judgement.held.items()]
         changed = [edit.finding(Rule.EXPECTATION) for edit in judgement.demanding if not edit.is_setting]
         behavior = recording.of(self._candidate.context).redact(", ".join(places(changed)))
-        return Verdict(
+        return verdicts.Verdict(
             self._inputs,
             tuple(held[:FINDINGS_SAVED_MAX]),
             shortened(behavior, BEHAVIOR_CHARS_MAX),
@@ -161,14 +160,14 @@ def without_additions(
     return git.text("commit-tree", "--no-gpg-sign", "-p", tip, "-m", "Compare tests", tree)
 
 
-def last_verdict(repository: Repository, candidate: Candidate) -> Verdict | None:
+def last_verdict(repository: Repository, candidate: Candidate) -> verdicts.Verdict | None:
     """Return the verdict of the last round that needed one, or None if the gates cannot run the check."""
     if not (repository.landing.gates and repository.landing.check):
         return None
-    return next((each for each in reversed(_verdicts(candidate)) if each.inputs), Verdict())
+    return next((each for each in reversed(_verdicts(candidate)) if each.inputs), verdicts.Verdict())
 
 
-def _verdicts(candidate: Candidate) -> list[Verdict]:
+def _verdicts(candidate: Candidate) -> list[verdicts.Verdict]:
     store = candidate.context.store
     return [verdicts.saved_in(store.handover(landing).checkpoint) for _, landing in rounds(candidate)]
 

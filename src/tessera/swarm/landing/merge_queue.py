@@ -29,7 +29,6 @@ from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import History
-from tessera.swarm.landing.judging import Trial
 from tessera.swarm.landing.pipeline import Hold, Stage
 from tessera.swarm.landing.schedule import Action, Schedule
 from tessera.swarm.landing.stages import hold_for_approval, hold_git_programs
@@ -55,7 +54,9 @@ class _Batch:
     tips: dict[Candidate, str]  # the commit after each branch was added
     started: float
     on_trial: list[Candidate] = field(default_factory=list)  # left out until the gates have judged them
-    additions: dict[Candidate, Trial] = field(default_factory=dict)  # needed only if the old tests fail
+    additions: dict[Candidate, judging.Trial] = field(
+        default_factory=dict
+    )  # needed only if the old tests fail
     has_passed: bool = False
 
     @property
@@ -89,7 +90,7 @@ class MergeQueue:
         self._say = say
         self._runtime = runtime
         self._stepping = threading.Lock()
-        self._results: dict[Candidate, Outcome | Trial | Exception | None] = {}  # None while waiting
+        self._results: dict[Candidate, Outcome | judging.Trial | Exception | None] = {}  # None while waiting
         self._schedule = Schedule[CheckFailure]()
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
         self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
@@ -102,7 +103,7 @@ class MergeQueue:
         """Add a branch to the merge queue, and block until its outcome is decided."""
         self._results[candidate] = None
         try:
-            while isinstance(result := self._wait(candidate), Trial):
+            while isinstance(result := self._wait(candidate), judging.Trial):
                 result.run()  # the queue continues between this trial's checks
                 self._results[candidate] = None
         finally:
@@ -114,7 +115,7 @@ class MergeQueue:
             return Postponed()  # a cancelled landing must not start an agent
         return result
 
-    def _wait(self, candidate: Candidate) -> Outcome | Trial | Exception:
+    def _wait(self, candidate: Candidate) -> Outcome | judging.Trial | Exception:
         """Take turns at running the queue until there is a result for `candidate`."""
         candidate.context.progress("waiting in the merge queue")
         while (result := self._results[candidate]) is None:
@@ -129,14 +130,16 @@ class MergeQueue:
 
     def _arrived(self) -> int:
         """Return the number of branches that wait or are being judged."""
-        return len(self._waiting()) + sum(isinstance(each, Trial) for each in self._results.copy().values())
+        return len(self._waiting()) + sum(
+            isinstance(each, judging.Trial) for each in self._results.copy().values()
+        )
 
     def _waiting(self) -> list[Candidate]:
         """Return the waiting branches, in the order in which this worker claimed their merge tasks."""
         waiting = [c for c, result in self._results.copy().items() if result is None and not _is_withdrawn(c)]
         return sorted(waiting, key=lambda candidate: candidate.context.lease.claimed_at)
 
-    def _decide(self, candidates: Sequence[Candidate], result: Outcome | Trial | Exception) -> None:
+    def _decide(self, candidates: Sequence[Candidate], result: Outcome | judging.Trial | Exception) -> None:
         for candidate in candidates:
             if self._results.get(candidate, result) is None:
                 self._results[candidate] = result
@@ -235,7 +238,7 @@ class MergeQueue:
                     added = self._ticks.add(tip, added, candidate)
                     self._destination.require_clear(tip, added)
                     batch.tips[candidate] = tip = added
-                elif isinstance(added, Trial):
+                elif isinstance(added, judging.Trial):
                     batch.on_trial.append(candidate)
                     self._decide([candidate], added)
                 elif not (isinstance(added, NeedsChanges | Redundant) and batch.tips):
@@ -245,7 +248,7 @@ class MergeQueue:
                 self._decide([candidate], error)
         return batch
 
-    def _add(self, batch: _Batch, tip: str, candidate: Candidate) -> str | Outcome | Trial:
+    def _add(self, batch: _Batch, tip: str, candidate: Candidate) -> str | Outcome | judging.Trial:
         """Merge `candidate` onto `tip`, and return the new commit.
 
         If the branch conflicts or lacks an approval, return an `Outcome` that says so. If the gates

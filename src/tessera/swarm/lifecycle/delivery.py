@@ -14,7 +14,6 @@ from tessera.features.user_tasks.calls import call_in
 from tessera.library import Tessera
 from tessera.swarm.lifecycle import resolution, tasks
 from tessera.swarm.lifecycle.outcomes import Accepted, NeedsApproval, Refused
-from tessera.swarm.lifecycle.resolution import Dependency, State
 from tessera.swarm.lifecycle.work import split_brief
 from tessera.worker import Context
 
@@ -47,7 +46,9 @@ def is_exempt(store: Tessera, task: TaskView, *, has_diff: bool = False) -> bool
     had_diff = has_diff or (returned and returned.branch)
     if not had_diff and isinstance(saved, dict) and saved.get("exit_decides"):
         return True
-    return not returned and bool(resolution.final_landing(store, Dependency(task.task_id, State.DONE, task)))
+    return not returned and bool(
+        resolution.final_landing(store, resolution.Dependency(task.task_id, resolution.State.DONE, task))
+    )
 
 
 def decide(

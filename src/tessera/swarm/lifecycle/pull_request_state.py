@@ -10,7 +10,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
@@ -29,7 +28,7 @@ FROM_PEOPLE: Final = (Awaited.ANSWER, Awaited.MERGE, Awaited.REVIEW)
 _NO_CI: Final = "No job has started. If the repository has no CI, set ci = false under [forge.pull_requests]"
 
 
-class Link(Struct, frozen=True):
+class Link(msgspec.Struct, frozen=True):
     """The number, URL and status of a task's pull request, for display."""
 
     number: int

@@ -21,12 +21,15 @@ from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import other_clones, resolution, tasks, unlanded
-from tessera.swarm.lifecycle.resolution import State
 
 ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the swarm after its last task
 _PRIVATE: Final = "private-work"
 _SHARED: Final = "shared-work"
-_NEEDED: Final = (State.LANDING, State.UNFINISHED, State.DONE)  # other tasks build on unlanded work
+_NEEDED: Final = (
+    resolution.State.LANDING,
+    resolution.State.UNFINISHED,
+    resolution.State.DONE,
+)  # other tasks build on unlanded work
 
 
 def offer(repository: Repository, task_id: str, commit: str, *, push: bool) -> None:
@@ -79,11 +82,11 @@ def reconcile(store: Tessera, repository: Repository, queues: Sequence[str]) -> 
         state = _state(store, task_id)
         if state in _NEEDED and is_needed:
             offer(repository, task_id, path.name, push=True)
-        elif state not in (*_NEEDED, State.FAILED):
+        elif state not in (*_NEEDED, resolution.State.FAILED):
             path.unlink(missing_ok=True)
 
 
-def _state(store: Tessera, task_id: str) -> State | None:
+def _state(store: Tessera, task_id: str) -> resolution.State | None:
     found = resolution.resolve(store, task_id)
     if found and found.task and found.task.kind == CALL_KIND and unlanded.is_abandoned(store, task_id):
         return None

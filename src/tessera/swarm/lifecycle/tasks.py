@@ -19,7 +19,6 @@ from tessera.core.names import LAPSED
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import chains, names
 from tessera.features.user_tasks.calls import call_in
-from tessera.features.user_tasks.chains import Chain, Status
 from tessera.features.user_tasks.names import derived_id
 from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.features.user_tasks.reviews.verdicts import review_in
@@ -112,7 +111,7 @@ def pass_on_cancellation(context: Context, round_id: str) -> None:
             context.store.cancel(round_id, landing.cancel_reason or "")
 
 
-def chain_of(store: Tessera, task_id: str) -> Chain[TaskView] | None:
+def chain_of(store: Tessera, task_id: str) -> chains.Chain[TaskView] | None:
     """Follow an agent's task to its newest round. Return None if it was removed or cannot be read."""
     return chains.follow(_records(store), task_id)
 
@@ -163,9 +162,9 @@ def cancelled_prerequisites(store: Tessera, task: TaskView) -> list[TaskView]:
         for task_id in sorted({*dependent.depends_on, *dependent.children} - seen):
             seen.add(task_id)
             chain = chain_of(store, task_id)
-            if chain and chain.landings and chain.status is not Status.LANDED:
+            if chain and chain.landings and chain.status is not chains.Status.LANDED:
                 todo += chain.tasks
-                if chain.status is Status.CANCELLED or (
+                if chain.status is chains.Status.CANCELLED or (
                     isinstance(chain.outcome, outcomes.Refused)
                     and review_in(store.handover(chain.last.task_id).checkpoint)
                 ):

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Annotated, Any, Final
 
 import msgspec
-from msgspec import Meta, Struct
 
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.features.queue.models import Outcome
@@ -24,10 +23,10 @@ DIFF_CHARS_MAX: Final = 200_000
 DIFF_BYTES_MAX: Final = 400_000
 FILES_BYTES_MAX: Final = 200_000
 COMMITS_MAX: Final = 100
-CommitId = Annotated[str, Meta(pattern=r"^[0-9a-f]{4,64}$")]
+CommitId = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{4,64}$")]
 
 
-class Work(Struct, frozen=True, omit_defaults=True):
+class Work(msgspec.Struct, frozen=True, omit_defaults=True):
     """A task's branch and commit, with the details needed to build on that commit or merge it."""
 
     branch: str

@@ -28,7 +28,6 @@ from tessera.swarm.on_demand import changes, snapshots
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes, progress
-from tessera.swarm.supervisor.processes import Signals
 from tessera.team.started.records import Records, Start, Started, Supervisor
 from tessera.wake.reporting.presence import this_process
 
@@ -60,7 +59,7 @@ def main() -> None:
         return
     records.forget_supervisor()
     _leave_lead(records.log)
-    with Signals() as signals:
+    with processes.Signals() as signals:
         while _supervise(records, signals, runtime):
             pass
 
@@ -98,7 +97,7 @@ def _leave_lead(log: Path) -> None:
     os.chdir(log.parent)  # the lead's directory may be deleted
 
 
-def _supervise(records: Records, signals: Signals, runtime: Runtime) -> bool:
+def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -> bool:
     """Run the agents until they are idle, or the settings change. Return True if another run is needed."""
 
     def say(text: str) -> None:
@@ -118,7 +117,9 @@ def _supervise(records: Records, signals: Signals, runtime: Runtime) -> bool:
             return False
 
 
-def _run(records: Records, signals: Signals, say: Callable[[str], object], runtime: Runtime) -> bool:
+def _run(
+    records: Records, signals: processes.Signals, say: Callable[[str], object], runtime: Runtime
+) -> bool:
     from tessera.swarm.on_demand.supervisor import POLL_SECONDS, OnDemand
     from tessera.worker.command_handler import store_environment
 

@@ -13,7 +13,6 @@ from typing import Final
 from tessera.swarm.permissions import shell
 from tessera.swarm.permissions.file_commands import files_of
 from tessera.swarm.permissions.paths import is_protected, resolve
-from tessera.swarm.permissions.shell import Redirection, Word
 
 DIRECTORIES_MAX: Final = 16
 MATCHES_MAX: Final = 1_000  # of one wildcard
@@ -56,12 +55,12 @@ class CommandLine:
             return False
         return all(
             self._allows_files([part.path], part.writes)
-            if isinstance(part, Redirection)
+            if isinstance(part, shell.Redirection)
             else self._allows_command(part.words)
             for part in parts
         )
 
-    def _allows_command(self, words: Sequence[Word]) -> bool:
+    def _allows_command(self, words: Sequence[shell.Word]) -> bool:
         first = words[0].source
         if first == "cd":
             return self._change_directory(words)
@@ -80,7 +79,7 @@ class CommandLine:
                 return False
         return True
 
-    def _change_directory(self, words: Sequence[Word]) -> bool:
+    def _change_directory(self, words: Sequence[shell.Word]) -> bool:
         if len(words) != 2 or words[1].pattern is not None or words[1].value.startswith(("-", "+")):
             return False
         path = os.path.expanduser(words[1].value)
@@ -104,7 +103,7 @@ class CommandLine:
         )
 
 
-def _expand(words: Sequence[Word], directory: Path) -> list[str] | None:
+def _expand(words: Sequence[shell.Word], directory: Path) -> list[str] | None:
     """Expand wildcards as the shell will. Return None if the result depends on the shell or is too long."""
     values = []
     for word in words:

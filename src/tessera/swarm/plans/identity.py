@@ -26,13 +26,12 @@ from tessera.core.documents import lenient
 from tessera.features.user_tasks.names import PLAN_ID_PREFIX
 from tessera.swarm.plans import numbering, vocabulary
 from tessera.swarm.plans.model import Item, Plan
-from tessera.swarm.plans.numbering import Kind
 
 ID_PREFIX: Final = PLAN_ID_PREFIX
 SOURCE: Final = "plan_item"  # the key of `Source` in a brief
 _DEPENDENCIES: Final = re.compile(r"\((?:depends on|blocked by)[^()]*\)")
 _DECORATION: Final = re.compile(r"\(\d+/\d+\)|[*_`:\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]")
-_POSITIONS: Final = (Kind.TASK, Kind.STEP, Kind.PHASE)
+_POSITIONS: Final = (numbering.Kind.TASK, numbering.Kind.STEP, numbering.Kind.PHASE)
 _FIRST_LINE: Final = re.compile(r"^(?![-*> ]*+(?:Status\b|\[.\])).*\w.*", re.MULTILINE)
 _SECTION: Final = re.compile(r"\n(?:\n|Plan: .*\n)Section: (.*)")
 

@@ -20,7 +20,6 @@ from tessera.features.queue.models import TaskView
 from tessera.features.queue.state.removed_tasks import was_removed
 from tessera.library import Tessera
 from tessera.swarm.plans import identity, legacy_ids, namesakes
-from tessera.swarm.plans.identity import Source
 from tessera.swarm.plans.model import DONE, Item, Plan
 
 _OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
@@ -63,7 +62,7 @@ class StoredTasks:
 
 def match(
     plan: Plan, stored: StoredTasks, *, with_done: bool = False
-) -> tuple[dict[Item, str], dict[Item, Source]]:
+) -> tuple[dict[Item, str], dict[Item, identity.Source]]:
     """Return the id of each item's existing task, if it has one, and every item's `Source`.
 
     An item that was moved within the plan file, or to another file, is matched by its title. A warning about
@@ -150,7 +149,10 @@ def earlier_parts(
 
 
 def _moved(
-    plan: Plan, missing: dict[Item, Source], unclaimed: list[tuple[Source, str]], stored: StoredTasks
+    plan: Plan,
+    missing: dict[Item, identity.Source],
+    unclaimed: list[tuple[identity.Source, str]],
+    stored: StoredTasks,
 ) -> dict[Item, str]:
     """Find the task ids of plan items that were moved to another heading, parent or file.
 
@@ -191,7 +193,7 @@ def _moved(
     return {item: task_id for task_id, item in found.items()}
 
 
-def _former_name(missing: dict[Item, Source], unclaimed: Sequence[Source]) -> str | None:
+def _former_name(missing: dict[Item, identity.Source], unclaimed: Sequence[identity.Source]) -> str | None:
     """Detect a renamed plan file, and return its old name or None.
 
     `missing` and `unclaimed` are the plan items and stored tasks that could not be matched by id. A file

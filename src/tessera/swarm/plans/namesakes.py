@@ -16,7 +16,6 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from tessera.swarm.plans import identity, legacy_ids, tasks
-from tessera.swarm.plans.identity import Source
 from tessera.swarm.plans.model import DONE, Item, Plan
 
 BriefOf = Callable[[str], Mapping[str, Any] | None]  # returns the brief of the task with this `Source.id`
@@ -33,7 +32,7 @@ class Traits(NamedTuple):
     parents: str  # their titles and bodies
 
     @classmethod
-    def of_item(cls, item: Item, source: Source) -> Traits:
+    def of_item(cls, item: Item, source: identity.Source) -> Traits:
         """Return the traits of a plan item."""
         return cls._parse(tasks.instructions(item, source.file), source.file)._replace(key=source.key)
 
@@ -71,17 +70,17 @@ _EVIDENCE: Final[tuple[Callable[[Traits], object], ...]] = (
 
 def renumbered(
     plan: Plan,
-    named: Iterable[tuple[Item, str, Source]],
+    named: Iterable[tuple[Item, str, identity.Source]],
     brief_of: BriefOf,
     is_taken: Callable[[str], bool] = lambda _: False,
-) -> dict[Item, Source]:
+) -> dict[Item, identity.Source]:
     """Return the sources from `identity.named_sources`, with the ids under which their tasks are stored.
 
     An item without a task gets an unused id. `is_taken` reports the ids that are in use although `brief_of`
     does not know them, as after retention. A doubtful match adds a warning to `plan`.
     """
-    sources: dict[Item, Source] = {}
-    groups: dict[str, dict[Item, Source]] = defaultdict(dict)
+    sources: dict[Item, identity.Source] = {}
+    groups: dict[str, dict[Item, identity.Source]] = defaultdict(dict)
     for item, name, source in named:
         sources[item] = groups[name][item] = source
     for name, group in groups.items():
@@ -93,7 +92,11 @@ def renumbered(
 
 
 def _ids(
-    plan: Plan, name: str, group: dict[Item, Source], brief_of: BriefOf, is_taken: Callable[[str], bool]
+    plan: Plan,
+    name: str,
+    group: dict[Item, identity.Source],
+    brief_of: BriefOf,
+    is_taken: Callable[[str], bool],
 ) -> dict[Item, str]:
     """Return an id for each item of one group of namesakes."""
     stored: dict[str, Traits | None] = {}
@@ -121,7 +124,7 @@ def _ids(
     return found | dict(zip(displaced, unused, strict=False))  # open items first, which leaves no gaps
 
 
-def _matches(group: dict[Item, Source], stored: dict[str, Traits | None]) -> dict[Item, str]:
+def _matches(group: dict[Item, identity.Source], stored: dict[str, Traits | None]) -> dict[Item, str]:
     """Pair namesakes with the ids in `stored`: by their traits where possible, and otherwise by order."""
     items = {item: Traits.of_item(item, source) for item, source in group.items()}
     left = dict(stored)
@@ -153,7 +156,7 @@ def _matches(group: dict[Item, Source], stored: dict[str, Traits | None]) -> dic
 
 
 def _warn_if_doubtful(
-    plan: Plan, group: dict[Item, Source], found: dict[Item, str], stored: dict[str, Traits | None]
+    plan: Plan, group: dict[Item, identity.Source], found: dict[Item, str], stored: dict[str, Traits | None]
 ) -> None:
     """Warn if an open item got a task that may belong to a ticked namesake, which got none."""
     ticked = {

@@ -15,9 +15,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.text_decoding import decoded, encoded_like
 from tessera.swarm.plans import identity, namesakes, reading, references
-from tessera.swarm.plans.identity import Source
 from tessera.swarm.plans.model import Item, Plan
-from tessera.swarm.plans.namesakes import BriefOf
 
 _LINE_END: Final = re.compile(r"\r\n?|\n")
 _BOX: Final = re.compile(r"\[[ -~]\]")
@@ -25,7 +23,9 @@ _BOX: Final = re.compile(r"\[[ -~]\]")
 IsTask = Callable[[str], bool]  # returns True if the store has a task with this id
 
 
-def ticked(content: bytes, source: Source, is_task: IsTask, brief_of: BriefOf = lambda _: None) -> bytes:
+def ticked(
+    content: bytes, source: identity.Source, is_task: IsTask, brief_of: namesakes.BriefOf = lambda _: None
+) -> bytes:
     """Check off one item in a plan file, and return the file's new content.
 
     `source` identifies the item, and `brief_of` tells it apart from items with the same title. A parent's
@@ -50,7 +50,9 @@ def ticked(content: bytes, source: Source, is_task: IsTask, brief_of: BriefOf = 
     return encode(text)
 
 
-def tick_file(path: Path, source: Source, is_task: IsTask, brief_of: BriefOf = lambda _: None) -> None:
+def tick_file(
+    path: Path, source: identity.Source, is_task: IsTask, brief_of: namesakes.BriefOf = lambda _: None
+) -> None:
     """Check the checkbox of the item identified by `source`, editing the plan file in place.
 
     Only single bytes are overwritten. A crash therefore cannot truncate the file, and its owner and hard
@@ -76,7 +78,7 @@ def tick_file(path: Path, source: Source, is_task: IsTask, brief_of: BriefOf = l
                 file.write(after[at : at + 1])
 
 
-def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], bytes]]:
+def _exact_text(content: bytes, source: identity.Source) -> tuple[str, Callable[[str], bytes]]:
     """Decode `content` without changing its line endings. Return the text and a matching encoder."""
     encoding = source.encoding
     with suppress(ValueError):
@@ -93,13 +95,13 @@ def _exact_text(content: bytes, source: Source) -> tuple[str, Callable[[str], by
     )
 
 
-def _find(plan: Plan, source: Source, is_task: IsTask, brief_of: BriefOf) -> Item:
+def _find(plan: Plan, source: identity.Source, is_task: IsTask, brief_of: namesakes.BriefOf) -> Item:
     """Return the item of `plan` that `source` refers to, or raise `InvalidRequest`.
 
     Match by id. If that fails, the item may have moved, which changes its id. Then accept an item with the
     same title, provided that its new id does not belong to another task. Exactly one item must match.
     """
-    same_title: list[tuple[Item, Source]] = []
+    same_title: list[tuple[Item, identity.Source]] = []
     for items, verbatim in product(
         (plan.items, plan.list_items), (False, True)
     ):  # earlier releases come last

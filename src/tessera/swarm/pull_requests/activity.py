@@ -6,7 +6,6 @@ import hashlib
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.limits import SECOND_US
 from tessera.swarm.forges.model import Check, Comment, Forge, PullRequest, QueueEntry, Review, Rules
@@ -18,7 +17,7 @@ BACKOFF_SHARE: Final = 0.1
 BACKOFF_SECONDS_MAX: Final = 900.0
 
 
-class Activity(Struct, frozen=True):
+class Activity(msgspec.Struct, frozen=True):
     """An open pull request with its CI results, conversation, reviews and rules."""
 
     pull_request: PullRequest

@@ -14,7 +14,6 @@ from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.pull_requests import ci, feedback, target_ci, texts
 from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.addressing import ACCEPT, PREFIX, RETRY
-from tessera.swarm.pull_requests.ci import Problem
 from tessera.swarm.pull_requests.reconcile import Progress
 from tessera.swarm.pull_requests.visit import Visit
 from tessera.swarm.runners.committing.authorship import RESOLVES_CONFLICTS
@@ -62,7 +61,7 @@ class Round:
             authors = ", ".join(sorted({each.author for each in dismissed.values()}))
             self._leave_unread([*dismissed], f"the review by {authors}, because it was dismissed")
 
-    def progress(self, problems: Sequence[Problem]) -> Progress:
+    def progress(self, problems: Sequence[ci.Problem]) -> Progress:
         """Return what is known about the pull request, including `problems` that were found locally."""
         visit = self._visit
         state = self._state
@@ -76,7 +75,7 @@ class Round:
             reason = f" ({entry.reason})" if entry.reason else ""
             text = QUEUE if entry.failed else f"it was removed from the merge queue{reason}"
             kind = QUEUE if entry.failed else ""
-            problems = [*problems, Problem(text, kind, is_waivable=True, occasion=f" {entry.id}")]
+            problems = [*problems, ci.Problem(text, kind, is_waivable=True, occasion=f" {entry.id}")]
         keys = {key.removesuffix(self._suffix) for key in visit.handled if key.endswith(self._suffix)}
         return Progress(
             settings=services.rules,
@@ -99,7 +98,7 @@ class Round:
             settle_us=int(services.settings.poll_seconds * SECOND_US),
         )
 
-    def send_back(self, problems: Sequence[Problem]) -> Outcome:
+    def send_back(self, problems: Sequence[ci.Problem]) -> Outcome:
         """Return the outcome that gives the comments and `problems` to an agent."""
         visit = self._visit
         requests = self._feedback.requests
@@ -141,7 +140,7 @@ class Round:
         has_failed = bool({*kinds} - {CONFLICT})
         return NeedsChanges(why, Cause.PULL_REQUEST, self._pull_request.head, record, has_failed)
 
-    def ask(self, problems: Sequence[Problem]) -> Outcome:
+    def ask(self, problems: Sequence[ci.Problem]) -> Outcome:
         """Ask a person what to do, both on the pull request and in Tessera, and wait for the answer."""
         visit = self._visit
         state = self._state
@@ -240,12 +239,12 @@ class Round:
     def _has_only_replied(self) -> bool:
         return self._state.is_unchanged and self._state.record.has_requests
 
-    def _reasons(self, problems: Sequence[Problem]) -> str:
+    def _reasons(self, problems: Sequence[ci.Problem]) -> str:
         count = self._comment_count
         comments = [f"it has {count} new comment{'' if count == 1 else 's'}"] if count else []
         return ", and ".join([*(each.text for each in problems), *comments]) or "it has comments"
 
-    def _obstacle(self, problems: Sequence[Problem]) -> str:
+    def _obstacle(self, problems: Sequence[ci.Problem]) -> str:
         """Return a clause that says why the agent does not deal with the pull request."""
         if not self._comment_count and not any(each.kind for each in problems):
             return ""

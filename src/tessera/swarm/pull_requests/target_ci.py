@@ -14,7 +14,6 @@ from tessera.core.limits import SECOND_US
 from tessera.swarm.forges.model import Check, Forge, ForgeError, ForgeUnavailable
 from tessera.swarm.lifecycle.outcomes import Postponed
 from tessera.swarm.pull_requests import activity, ci, texts
-from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.addressing import PREFIX, RETRY
 from tessera.swarm.pull_requests.visit import Visit
 
@@ -24,7 +23,7 @@ COMMITS_READ_MAX: Final = 4  # of the target, in search of a job's latest result
 _EVENT: Final = r" \((push|pull_request\w*)\)$|/(push|branch|pr(-merge|-head)?)$| - (Branch|Pull Request)$"
 
 
-def jobs_of(visit: Visit, seen: Activity) -> ci.Jobs:
+def jobs_of(visit: Visit, seen: activity.Activity) -> ci.Jobs:
     """Return a pull request's jobs. Compare the failed ones with the target's, and report a match."""
     jobs = ci.Jobs(seen.checks, seen.rules, visit.services.rules.ignore_jobs)
     if failed := jobs.own_failures():
@@ -36,7 +35,7 @@ def jobs_of(visit: Visit, seen: Activity) -> ci.Jobs:
     return jobs
 
 
-def update(visit: Visit, seen: Activity) -> Postponed:
+def update(visit: Visit, seen: activity.Activity) -> Postponed:
     """Merge the repaired target into a pull request, so that its CI runs again."""
     pull = seen.pull_request
     assert visit.state.tip is not None
@@ -109,7 +108,7 @@ def _key(head: str) -> str:
     return f"target:{head[:12]}"
 
 
-def _report(visit: Visit, seen: Activity, target: ci.Target) -> None:
+def _report(visit: Visit, seen: activity.Activity, target: ci.Target) -> None:
     jobs = ci.named(target.failed)
     text = (
         f"No agent is asked to fix {jobs}, which also failed on `{target.name}`. This pull request continues"

@@ -33,7 +33,6 @@ from tessera.swarm.lifecycle.outcomes import Checked, NeedsChanges, Postponed
 from tessera.swarm.lifecycle.pull_request_state import Awaited, State
 from tessera.swarm.lifecycle.work import Cause
 from tessera.swarm.pull_requests import activity, feedback
-from tessera.swarm.pull_requests.activity import Activity
 from tessera.swarm.pull_requests.branch import Branches
 
 NAME_CHARS_MAX: Final = 60
@@ -139,7 +138,7 @@ class Visit:
             self.state.head_at = self.now_us
             self.state.failed_at = 0
 
-    def read(self, pull_request: PullRequest) -> Activity:
+    def read(self, pull_request: PullRequest) -> activity.Activity:
         """Read the activity on the pull request, and note when it last changed."""
         seen = activity.read(self.forge, pull_request, self.state)
         saved = self.state
@@ -149,7 +148,7 @@ class Visit:
             saved.refusals = 0
         return seen
 
-    def feedback_in(self, seen: Activity) -> feedback.Feedback:
+    def feedback_in(self, seen: activity.Activity) -> feedback.Feedback:
         """Return the trusted comments on the pull request that have not reached the task."""
         answers = self.services.issue_comments.answers_in(self.candidate, seen.comments)
         handled = self.handled | {f"c{each}" for each in answers}

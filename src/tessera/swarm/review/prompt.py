@@ -12,7 +12,6 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, Literal
 
 import msgspec
-from msgspec import Struct
 
 from tessera.features.user_tasks.reviews.diffs import Diff
 from tessera.features.user_tasks.reviews.display import one_line, revealed
@@ -40,7 +39,7 @@ DECISION is "approve" or "request-changes". `line` is the number that precedes t
 negative for a removed line. Keep the object under 1,000 words."""
 
 
-class _Answer(Struct, frozen=True):
+class _Answer(msgspec.Struct, frozen=True):
     decision: Literal["approve", "request-changes"]
     comment: str = ""
     comments: tuple[Comment, ...] = ()

@@ -38,7 +38,6 @@ from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcom
 from tessera.swarm.lifecycle.work import Cause, fitted
 from tessera.swarm.read_only.agent import AgentError
 from tessera.swarm.review import feedback, history, preview
-from tessera.swarm.review.preview import Preview
 from tessera.swarm.review.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
@@ -115,7 +114,7 @@ class ReviewStage:
             if (saved is None or self._needs_agent(saved)) and (seconds := self._delay(candidate)):
                 return Postponed(seconds)
             with preview.merged(self._workspaces, candidate, self._target(), self._say, self._runtime) as new:
-                if not isinstance(new, Preview):
+                if not isinstance(new, preview.Preview):
                     return new
                 review = new.review
                 if saved is not None and saved.digest == review.digest:
@@ -143,7 +142,7 @@ class ReviewStage:
         finally:
             self._slots.release()
 
-    def _ask_agent(self, candidate: Candidate, new: Preview, review: Review) -> Review | Postponed:
+    def _ask_agent(self, candidate: Candidate, new: preview.Preview, review: Review) -> Review | Postponed:
         assert self._reviewer is not None
         context = candidate.context
         review = replace(review, reviewer=self._reviewer.name)

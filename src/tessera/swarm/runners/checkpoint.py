@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from msgspec import Struct
 
 from tessera.mcp.answer_authors import attributed
 from tessera.swarm.git.worktrees import TaskBranch
@@ -19,7 +18,7 @@ if TYPE_CHECKING:
     from tessera.worker import Context
 
 
-class Finished(Struct, frozen=True):
+class Finished(msgspec.Struct, frozen=True):
     """An agent's final message and commit, saved until they are submitted as the task's result."""
 
     answer: str
@@ -28,7 +27,7 @@ class Finished(Struct, frozen=True):
     outcome: Outcome = "no_change"  # or "done"; it matters only if the commit changes nothing
 
 
-class Checkpoint(Struct):
+class Checkpoint(msgspec.Struct):
     """The state needed to resume an attempt at a task, such as its worktree and agent session.
 
     It is saved as JSON in the store, so do not rename its fields.

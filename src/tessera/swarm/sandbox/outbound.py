@@ -19,8 +19,7 @@ from urllib.parse import unquote, urlsplit
 
 import psutil
 
-from tessera.swarm import hosts
-from tessera.swarm.hosts import Address, AllowList, Endpoint
+from tessera.swarm.hosts import DEFAULT_PORTS, Address, AllowList, Endpoint, ip_address
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Resolver = Callable[[str], Sequence[str]]  # returns a name's addresses, or raises `OSError`
@@ -43,7 +42,7 @@ class Blocked(Exception):
         if internal is not None:
             cause = f", which resolves to the internal address {internal}"
             entry = str(Endpoint(str(internal), target.port) if internal.is_link_local else target)
-        elif target.port not in hosts.DEFAULT_PORTS.values() or target.loopback_addresses:
+        elif target.port not in DEFAULT_PORTS.values() or target.loopback_addresses:
             entry = str(target)
         super().__init__(
             f"the sandbox blocked a connection to {target}{cause}:"
@@ -86,10 +85,10 @@ def upstream_for(target: Endpoint, scheme: str, env: Mapping[str, str]) -> Upstr
     unusable = OSError(f"the worker's {scheme.upper()}_PROXY or ALL_PROXY is not an http:// or https:// URL")
     try:
         parts = urlsplit(url if "://" in url else f"http://{url}")
-        endpoint = Endpoint(parts.hostname or "", parts.port or hosts.DEFAULT_PORTS.get(parts.scheme, 0))
+        endpoint = Endpoint(parts.hostname or "", parts.port or DEFAULT_PORTS.get(parts.scheme, 0))
     except ValueError:
         raise unusable from None
-    if not endpoint.host or parts.scheme not in hosts.DEFAULT_PORTS:
+    if not endpoint.host or parts.scheme not in DEFAULT_PORTS:
         raise unusable
     credentials = basic_credentials(unquote(parts.username or ""), unquote(parts.password or ""))
     headers = ((b"Proxy-Authorization", credentials),) if parts.username else ()
@@ -110,9 +109,9 @@ async def connect(target: Endpoint, allowed: AllowList, resolver: Resolver) -> S
     """
     async with asyncio.timeout(CONNECT_SECONDS):
         found: Sequence[str] = target.loopback_addresses or [target.host]
-        if hosts.ip_address(found[0]) is None:
+        if ip_address(found[0]) is None:
             found = await asyncio.to_thread(resolver, target.host)
-        addresses = [address for each in found if (address := hosts.ip_address(each)) is not None]
+        addresses = [address for each in found if (address := ip_address(each)) is not None]
         candidates = usable(addresses, target, allowed)
         if not candidates:
             raise Blocked(target, addresses[0]) if addresses else OSError("the name has no address")
@@ -133,7 +132,7 @@ def usable(addresses: Sequence[Address], target: Endpoint, allowed: AllowList) -
 
 def _is_exempt(target: Endpoint, no_proxy: str) -> bool:
     """Return True if a `NO_PROXY` value lists the destination by name, address or address range."""
-    address = hosts.ip_address(target.host)
+    address = ip_address(target.host)
     for entry in no_proxy.lower().replace(",", " ").split():
         name = entry.lstrip("*.").removesuffix(f":{target.port}")
         if entry == "*" or f".{target.host}".endswith(f".{name}"):

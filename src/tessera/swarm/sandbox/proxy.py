@@ -20,7 +20,6 @@ from typing import Final
 import h11
 
 from tessera.swarm import hosts
-from tessera.swarm.hosts import AllowList, Endpoint
 from tessera.swarm.sandbox import outbound
 from tessera.swarm.sandbox.outbound import Blocked, Resolver, Streams, Upstream
 from tessera.swarm.sandbox.relay import CHUNK_BYTES, send, splice
@@ -86,9 +85,9 @@ class Proxy:
         self._report = report
         self._env = env
         self._resolver = resolver
-        self._passwords: dict[AllowList, str] = {}
+        self._passwords: dict[hosts.AllowList, str] = {}
 
-    def grant(self, allowed: AllowList) -> str:
+    def grant(self, allowed: hosts.AllowList) -> str:
         """Return the proxy password that gives a client access to the destinations in `allowed`."""
         if allowed not in self._passwords:  # replace the dictionary, because another thread iterates over it
             self._passwords = {**self._passwords, allowed: os.urandom(32).hex()}  # never from a seed
@@ -137,7 +136,7 @@ class Proxy:
                 cause = "invalid HTTP" if isinstance(error, h11.ProtocolError) else str(error) or "timed out"
                 raise _Rejected(HTTPStatus.BAD_GATEWAY, f"cannot reach {target}: {cause}") from None
 
-    def _authenticate(self, request: h11.Request) -> AllowList:
+    def _authenticate(self, request: h11.Request) -> hosts.AllowList:
         scheme, _, encoded = dict(request.headers).get(b"proxy-authorization", b"").partition(b" ")
         given = b"%s %s" % (scheme.title(), encoded)
         for allowed, password in self._passwords.items():
@@ -149,7 +148,7 @@ class Proxy:
         )
 
 
-def _destination(request: h11.Request) -> tuple[Endpoint, str]:
+def _destination(request: h11.Request) -> tuple[hosts.Endpoint, str]:
     """Return a request's destination and, unless it asks for a tunnel, its path and query."""
     text = request.target.decode()
     if request.method == b"CONNECT":
@@ -164,7 +163,9 @@ def _destination(request: h11.Request) -> tuple[Endpoint, str]:
     )
 
 
-def _outgoing(request: h11.Request, target: Endpoint, path: str, upstream: Upstream | None) -> h11.Request:
+def _outgoing(
+    request: h11.Request, target: hosts.Endpoint, path: str, upstream: Upstream | None
+) -> h11.Request:
     """Build the request to forward, with its `Host` header and URL rebuilt from the checked `target`.
 
     The client's own values are not reused, because a server might parse them as a different destination.
@@ -188,7 +189,7 @@ def _end_to_end(headers: Iterable[tuple[bytes, bytes]]) -> Headers:
     return [(name, value) for name, value in kept if name.lower() not in removed]
 
 
-async def _tunnel(client: _Peer, server: _Peer, target: Endpoint, upstream: Upstream | None) -> None:
+async def _tunnel(client: _Peer, server: _Peer, target: hosts.Endpoint, upstream: Upstream | None) -> None:
     if upstream is not None:
         headers = [(b"Host", str(target).encode()), *upstream.headers]
         request = h11.Request(method="CONNECT", target=str(target), headers=headers)

@@ -8,7 +8,6 @@ import msgspec
 
 from tessera.library import Tessera
 from tessera.library.briefing import failures, lessons
-from tessera.library.briefing.failures import Failure
 from tessera.library.briefing.untrusted import Entry
 from tessera.models import Claimed, Lease
 from tessera.team.checkouts import Checkouts
@@ -26,7 +25,7 @@ class Briefing:
     def __init__(self, checkouts: Checkouts) -> None:
         self._checkouts = checkouts
         self._places = ""
-        self._failures: list[Failure] = []
+        self._failures: list[failures.Failure] = []
         self._lessons: list[Entry] = []
 
     def collect(self, store: Tessera, claim: Lease | Claimed, *, shows_notes: bool) -> None:
@@ -37,7 +36,7 @@ class Briefing:
             claim.handover if isinstance(claim, Lease) and claim.handover else store.handover(task.task_id)
         )
         if not shows_notes and (reason := declines.last_reason(handover.notes)):
-            self._failures.append(Failure("an earlier attempt", [task.task_id], reason))
+            self._failures.append(failures.Failure("an earlier attempt", [task.task_id], reason))
         self._failures += failures.of_related(store, claim.children, claim.dependencies)
         earlier = [each.task_id for each in (*claim.dependencies, *claim.children)][:CHECKOUTS_MAX]
         self._places = self._checkouts.for_claim(store, task, earlier)

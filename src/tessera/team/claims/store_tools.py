@@ -6,7 +6,6 @@ import asyncio
 from typing import Any, Final
 
 import msgspec
-from msgspec import Raw
 from msgspec.structs import replace
 
 from tessera.mcp.protocol import Result
@@ -94,6 +93,6 @@ class StoreTools:
     def _offer(self, task_id: str, result: Result, notes: list[str]) -> Result:
         """List the notes in `to_read`, because a lite claim has no field for them."""
         self._to_read[task_id] = notes
-        fields = msgspec.json.decode(msgspec.json.encode(result.structured), type=dict[str, Raw])
+        fields = msgspec.json.decode(msgspec.json.encode(result.structured), type=dict[str, msgspec.Raw])
         to_read = msgspec.json.decode(fields["to_read"]) | {"notes": len(msgspec.json.encode(notes))}
-        return replace(result, structured=Raw(msgspec.json.encode(fields | {"to_read": to_read})))
+        return replace(result, structured=msgspec.Raw(msgspec.json.encode(fields | {"to_read": to_read})))

@@ -20,7 +20,6 @@ from tessera.mcp.tool_catalog import Execute, internal
 from tessera.team.leases import declines, lease_policy
 from tessera.team.leases.held_lease import HeldLease
 from tessera.team.leases.interruptions import Interruptions
-from tessera.team.leases.lease_policy import Verdict, Work
 from tessera.team.leases.news import News
 from tessera.team.notices import BETWEEN_TURNS, Announcer, Notice
 from tessera.team.sessions.holder import Activity, Holder
@@ -64,7 +63,7 @@ class Heartbeats:
         self.conversation = holder.conversation()
         self.has_delegated = False
         self._task_id = held.lease.task_id
-        self._work = Work(self._elapsed(), self._elapsed())
+        self._work = lease_policy.Work(self._elapsed(), self._elapsed())
         self._question: Question | None = None
         self.interruptions = Interruptions(execute, held, holder, self.claimed_at)
         self.announcer = Announcer(holder, runtime)
@@ -117,19 +116,21 @@ class Heartbeats:
         self._work = lease_policy.observed(self._work, activity, self._elapsed(), is_waiting=self._is_waiting)
         verdict = lease_policy.judge(self._work, activity, self._elapsed())
         turn = await asyncio.to_thread(self._holder.last_turn, self.conversation)
-        if verdict is Verdict.REMIND and turn.resets_us > self._runtime.now_us():
+        if verdict is lease_policy.Verdict.REMIND and turn.resets_us > self._runtime.now_us():
             await declines.return_after_limit(self._execute, self.held)
             return False
         reminder = Notice(f"reminder {self._work.reminders}", self._text(_REMINDER), BETWEEN_TURNS)
-        if verdict is Verdict.REMIND and await asyncio.to_thread(self.announcer.prompt, reminder):
+        if verdict is lease_policy.Verdict.REMIND and await asyncio.to_thread(
+            self.announcer.prompt, reminder
+        ):
             self._work = lease_policy.reminded(self._work, self._elapsed())
-        if verdict is Verdict.RELEASE and self._holder.has_joined:
+        if verdict is lease_policy.Verdict.RELEASE and self._holder.has_joined:
             await self._give_back(activity)
             return False
         # Other agents keep a lease until its first hard deadline. After that, a late call reclaims it.
-        if verdict is Verdict.RELEASE and self._was_renewed_for_agent:
+        if verdict is lease_policy.Verdict.RELEASE and self._was_renewed_for_agent:
             return False
-        await self._beat(may_renew=verdict in (Verdict.RENEW, Verdict.REMIND))
+        await self._beat(may_renew=verdict in (lease_policy.Verdict.RENEW, lease_policy.Verdict.REMIND))
         return True
 
     async def _activity(self) -> Activity:

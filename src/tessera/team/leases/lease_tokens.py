@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
@@ -20,7 +19,7 @@ from tessera.core.system.atomic_write import write_atomically
 KEPT_SECONDS: Final = 7 * 86_400
 
 
-class Chain(Struct, frozen=True):
+class Chain(msgspec.Struct, frozen=True):
     """The consecutive tokens of one agent's work on a task, and the one to send for any of them.
 
     `current` is from the last claim or renewal. A reclaimed lease has a later token, but only this one can

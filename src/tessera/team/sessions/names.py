@@ -16,7 +16,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.team.sessions import identities
-from tessera.team.sessions.identities import Identity
 from tessera.wake.reporting.presence import Member, Presence, Process, Stake
 
 NO_PROCESS: Final = Process(0, "")
@@ -47,9 +46,11 @@ def take(
         resumed = _resumed(presence, [member.conversation, *earlier])
         cleared = [_carried_over(each, member) for each in own]
         nearby = [
-            Identity(each.name, Stake.NONE, False) for each in known if each.directory == member.directory
+            identities.Identity(each.name, Stake.NONE, False)
+            for each in known
+            if each.directory == member.directory
         ]
-        unused = (Identity(f"{stem}{number}", Stake.NONE, False) for number in count(1))
+        unused = (identities.Identity(f"{stem}{number}", Stake.NONE, False) for number in count(1))
         chosen = next(
             each
             for each in chain(resumed, cleared, nearby, unused)
@@ -70,7 +71,7 @@ def is_same_session(one: Member, other: Member) -> bool:
     return (one.process, one.thread) == (other.process, other.thread)
 
 
-def _resumed(presence: Presence, conversations: Sequence[str | None]) -> list[Identity]:
+def _resumed(presence: Presence, conversations: Sequence[str | None]) -> list[identities.Identity]:
     """Return the identity of the first of these conversations that has one, as a list."""
     for conversation in conversations:
         if identity := identities.recall(presence, conversation):
@@ -78,16 +79,16 @@ def _resumed(presence: Presence, conversations: Sequence[str | None]) -> list[Id
     return []
 
 
-def _carried_over(before: Member, member: Member) -> Identity:
+def _carried_over(before: Member, member: Member) -> identities.Identity:
     identity = identities.of(before)
     return identity if before.conversation in ("", member.conversation) else _established(identity)
 
 
-def _established(identity: Identity) -> Identity:
+def _established(identity: identities.Identity) -> identities.Identity:
     return replace(identity, stake=max(identity.stake, Stake.KNOWN))
 
 
-def _wins(identity: Identity, holder: Member | None) -> bool:
+def _wins(identity: identities.Identity, holder: Member | None) -> bool:
     return holder is None or identity.stake > holder.stake
 
 

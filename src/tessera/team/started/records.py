@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Any, Final, Literal
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.locations.repository_store import TEAM_CONSENT, Repository
@@ -21,7 +20,7 @@ ANY: Final = "*"  # in place of a name, in the address of every agent
 Worktree = Literal["read", "change"]
 
 
-class Startable(Struct, frozen=True):
+class Startable(msgspec.Struct, frozen=True):
     """An `[[agents]]` block whose agents a lead may start."""
 
     name: str
@@ -29,7 +28,7 @@ class Startable(Struct, frozen=True):
     model: str | None = None
 
 
-class Consent(Struct, frozen=True):
+class Consent(msgspec.Struct, frozen=True):
     """What the user has agreed to. Do not rename fields."""
 
     root: str  # the checkout whose `swarm.toml` applies
@@ -50,7 +49,7 @@ class Consent(Struct, frozen=True):
         return reserved_address(f"*lander.{reviewer}", self.team)
 
 
-class Supervisor(Struct, frozen=True):
+class Supervisor(msgspec.Struct, frozen=True):
     """The last report of the process that runs the team's agents. It stays after that process has exited."""
 
     process: Process
@@ -59,13 +58,13 @@ class Supervisor(Struct, frozen=True):
     problem: str = ""  # why it could not run
 
 
-class Start(Struct, frozen=True):
+class Start(msgspec.Struct, frozen=True):
     """A request to start the supervisor, unless it runs."""
 
     worktree: Worktree | None = None  # also describe the lead's checkout for such a task
 
 
-class Started(Struct, frozen=True):
+class Started(msgspec.Struct, frozen=True):
     """The response to `Start`."""
 
     problem: str = ""  # why no agent can start, and what the user can do

@@ -13,7 +13,6 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 import msgspec
-from msgspec import UNSET, UnsetType, structs
 
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, TesseraError
@@ -46,12 +45,12 @@ _REFUSED: Final = "Your message was not submitted as the result of the Tessera t
 class NextTask(Model, frozen=True):
     """A request for a task, with the result of the previous one if there was one."""
 
-    task_id: KnownId | UnsetType = UNSET
-    fencing_token: Token | UnsetType = UNSET
-    output: Any = UNSET
+    task_id: KnownId | msgspec.UnsetType = msgspec.UNSET
+    fencing_token: Token | msgspec.UnsetType = msgspec.UNSET
+    output: Any = msgspec.UNSET
 
 
-TOOL: Final = structs.replace(
+TOOL: Final = msgspec.structs.replace(
     own_tool(
         NEXT_TASK,
         NextTask,

@@ -14,7 +14,6 @@ import msgspec
 
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
-from tessera.wake.states import Result
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 
@@ -48,15 +47,19 @@ class FileEndpoint:
         """Return None, because a file is always ready."""
         return None
 
-    async def write(self, delivery: Delivery, gate: Gate) -> Result:
+    async def write(self, delivery: Delivery, gate: Gate) -> states.Result:
         """Append the wake-up prompt's text to the file."""
         if not await gate.typing() or gate.late():
-            return Result(states.NOT_READY, "lease_lost")
+            return states.Result(states.NOT_READY, "lease_lost")
         try:
             await asyncio.to_thread(self._append, delivery.framed().encode() + b"\n")
         except OSError as error:
-            return Result(states.STAGED, f"cannot append: {error.strerror}")
-        return Result(states.WRITTEN) if await gate.typed() else Result(states.STAGED, "lease_lost")
+            return states.Result(states.STAGED, f"cannot append: {error.strerror}")
+        return (
+            states.Result(states.WRITTEN)
+            if await gate.typed()
+            else states.Result(states.STAGED, "lease_lost")
+        )
 
     def _append(self, data: bytes) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK

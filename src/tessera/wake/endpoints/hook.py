@@ -12,13 +12,11 @@ import subprocess
 from typing import Annotated
 
 import msgspec
-from msgspec import Meta
 
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.limits import HOOK_SECONDS_MAX
 from tessera.wake.message_text import frame
-from tessera.wake.states import Result
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 from tessera.wake.system.processes import is_running
@@ -30,7 +28,7 @@ class HookTarget(msgspec.Struct, frozen=True):
     `{text}` and `{id}` in arguments are substituted. Without `{text}`, the text is passed on stdin.
     """
 
-    command: Annotated[list[str], Meta(min_length=1, max_length=64)]
+    command: Annotated[list[str], msgspec.Meta(min_length=1, max_length=64)]
     cwd: str | None = None
     environment: dict[str, str] = {}  # Added to the service's own environment.
 
@@ -64,7 +62,7 @@ class HookEndpoint:
         """
         return None
 
-    async def write(self, delivery: Delivery, gate: Gate) -> Result:
+    async def write(self, delivery: Delivery, gate: Gate) -> states.Result:
         """Pass a wake-up prompt to the user's delivery command. Exit code 0 means delivered.
 
         If the command accepted the prompt in an earlier attempt, it is not run again, and this attempt
@@ -72,14 +70,18 @@ class HookEndpoint:
         """
         message = delivery.message
         if delivery.typed_before and delivery.written_before:
-            return Result(states.WRITTEN, "already_queued")
+            return states.Result(states.WRITTEN, "already_queued")
         text = frame(message.message_id, message.sender_repo, message.body)
         if not await gate.typing() or gate.late():
-            return Result(states.NOT_READY, "lease_lost")
+            return states.Result(states.NOT_READY, "lease_lost")
         failure = await asyncio.to_thread(self._run, message.message_id, text)
         if failure is not None:
-            return Result(states.STAGED, failure)
-        return Result(states.WRITTEN) if await gate.typed() else Result(states.STAGED, "lease_lost")
+            return states.Result(states.STAGED, failure)
+        return (
+            states.Result(states.WRITTEN)
+            if await gate.typed()
+            else states.Result(states.STAGED, "lease_lost")
+        )
 
     def _run(self, message_id: str, text: str) -> str | None:
         argv = [arg.replace("{text}", text).replace("{id}", message_id) for arg in self._target.command]

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from tessera.wake import states
-from tessera.wake.states import Result
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import MessageRow
 
@@ -53,5 +52,5 @@ class Endpoint(Protocol):
         Asking does not use up a delivery attempt.
         """
 
-    async def write(self, delivery: Delivery, gate: Gate) -> Result:
+    async def write(self, delivery: Delivery, gate: Gate) -> states.Result:
         """Make one attempt to deliver a wake-up prompt to the agent."""

@@ -13,7 +13,6 @@ from typing import Any
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
 from tessera.wake.limits import LEASE_MS, WRITE_US
-from tessera.wake.states import Result
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 
@@ -83,14 +82,14 @@ class PtyEndpoint:
         reason = response.get("reason")
         return None if reason is None else str(reason)
 
-    async def write(self, delivery: Delivery, gate: Gate) -> Result:
+    async def write(self, delivery: Delivery, gate: Gate) -> states.Result:
         """Ask `tessera wake run` to type a prompt into the agent's terminal, and return the outcome."""
         wrapper = self._wrappers.get(self._endpoint_id)
         message = delivery.message
         if wrapper is None:
-            return Result(states.LOST, "not_connected")
+            return states.Result(states.LOST, "not_connected")
         if not await gate.typing() or gate.late():
-            return Result(states.NOT_READY, "lease_lost")
+            return states.Result(states.NOT_READY, "lease_lost")
         payload = {
             "event": "inject",
             "message_id": message.message_id,
@@ -102,9 +101,9 @@ class PtyEndpoint:
         try:
             response = await wrapper.request(delivery.lease_id, payload, WRITE_SECONDS)
         except (TimeoutError, ConnectionError) as error:
-            return Result(states.STAGED, f"wrapper_silent: {type(error).__name__}")
+            return states.Result(states.STAGED, f"wrapper_silent: {type(error).__name__}")
         outcome = response.get("outcome")
         if outcome not in states.OUTCOMES:
-            return Result(states.STAGED, "wrapper_unclear")
+            return states.Result(states.STAGED, "wrapper_unclear")
         await gate.typed()
-        return Result(outcome, None if response.get("reason") is None else str(response["reason"]))
+        return states.Result(outcome, None if response.get("reason") is None else str(response["reason"]))

@@ -19,7 +19,6 @@ from tessera.wake.message_text import frame
 from tessera.wake.protocol import INTERRUPT_METADATA
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.sessions.session import Session
-from tessera.wake.states import Result
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 
@@ -65,19 +64,19 @@ class SessionEndpoint:
             return None
         return {"busy": states.BUSY, "blocked": states.BLOCKED}.get(session.status)
 
-    async def write(self, delivery: Delivery, gate: Gate) -> Result:
+    async def write(self, delivery: Delivery, gate: Gate) -> states.Result:
         """Send a wake-up prompt to the session, unless an earlier attempt may have delivered it."""
         message = delivery.message
         session = await self._current()
         if session is None:
-            return Result(states.NOT_READY, "session_not_found")
+            return states.Result(states.NOT_READY, "session_not_found")
         program = self._sessions.programs[session.program]
         if delivery.handed_before:
-            return Result(states.WRITTEN, "already_queued")
+            return states.Result(states.WRITTEN, "already_queued")
         if message.total_attempts > 1 and await program.taken(session, [message.message_id]):
-            return Result(states.WRITTEN, "already_queued")
+            return states.Result(states.WRITTEN, "already_queued")
         if not await gate.typing() or gate.late():
-            return Result(states.NOT_READY, "lease_lost")
+            return states.Result(states.NOT_READY, "lease_lost")
         # The transcript acknowledges the wake. A shell command would stop the agent at a permission prompt.
         text = frame(message.message_id, message.sender_repo, message.body, asks=False)
         send = program.interrupt if message.metadata == INTERRUPTING else program.deliver

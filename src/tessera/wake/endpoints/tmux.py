@@ -23,7 +23,6 @@ from tessera.core.runtime import Runtime
 from tessera.wake import states
 from tessera.wake.endpoints import screen_analysis
 from tessera.wake.endpoints.protocol import ALIVE, Gate, Liveness
-from tessera.wake.endpoints.screen_analysis import PromptStyle, Screen
 from tessera.wake.endpoints.typing_attempt import Action, Snapshot, TypingAttempt
 from tessera.wake.limits import (
     ENTER_PAUSES_US,
@@ -34,7 +33,6 @@ from tessera.wake.limits import (
     TMUX_SECONDS_MAX,
 )
 from tessera.wake.message_text import frame, one_line
-from tessera.wake.states import Result
 from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 from tessera.wake.system import foreground
@@ -74,7 +72,7 @@ class PaneSnapshot(msgspec.Struct, frozen=True):
     cursor: tuple[str, str, str]  # Visibility, column and row, as reported by tmux.
     last_keys: int  # Unix time of the last activity of a client viewing the pane, or 0.
     remote_keys: bool  # A control-mode client is attached, and tmux does not timestamp its keystrokes.
-    screen: Screen
+    screen: screen_analysis.Screen
 
 
 def run_tmux(socket: str, *args: str, stdin: bytes | None = None) -> str:
@@ -116,7 +114,7 @@ def capture(socket: str, pane: str) -> PaneSnapshot:
         cursor=(fields[8], fields[9], fields[10]),
         last_keys=max(keys, default=0),
         remote_keys=remote,
-        screen=Screen(
+        screen=screen_analysis.Screen(
             rows=tuple(screen_analysis.cells(row) for row in out), cursor=cursor, width=int(fields[11])
         ),
     )
@@ -146,7 +144,9 @@ class TmuxEndpoint:
         self._runtime = runtime
         self._bracketed = self._target.bracketed or row.harness in ("claude", "codex")
         self._pause_us = QUICK_ENTER_US if row.harness == "other" else ENTER_PAUSES_US[0]
-        self._style = PromptStyle(promptless=self._target.promptless, shell=self._target.allow_shell)
+        self._style = screen_analysis.PromptStyle(
+            promptless=self._target.promptless, shell=self._target.allow_shell
+        )
 
     async def identify(self) -> Liveness:
         """Check that the registered tmux pane still exists and has not been replaced.
@@ -182,7 +182,7 @@ class TmuxEndpoint:
             return "tmux_timeout"
         return reason
 
-    async def write(self, delivery: Delivery, gate: Gate) -> Result:
+    async def write(self, delivery: Delivery, gate: Gate) -> states.Result:
         """Paste a wake-up prompt into the agent's input box, press Enter and confirm the submission.
 
         A retry first checks what earlier attempts left behind. If the prompt is still in the input box, only
@@ -197,7 +197,7 @@ class TmuxEndpoint:
             entered = delivery.entered_before and not self._shows_wake(seen.screen, message)
             text = self._text(message, repeat=delivery.written_before or entered)
             if not self._bracketed and len(text.encode()) > PLAIN_LINE_BYTES_MAX:
-                return Result(states.NOT_READY, "too_long_for_one_line")
+                return states.Result(states.NOT_READY, "too_long_for_one_line")
             earlier = (self._text(message),) if delivery.typed_before else ()
             attempt = TypingAttempt(
                 message.message_id, text, self._style, earlier=earlier, pause_us=self._pause_us
@@ -211,7 +211,7 @@ class TmuxEndpoint:
                 mode = foreground.discipline(seen.terminal)
                 snapshot = Snapshot(seen.screen, mode.cooked, mode.unread)
                 step = attempt.next(snapshot, _now_us())
-                if isinstance(step, Result):
+                if isinstance(step, states.Result):
                     return step
                 if step is Action.WAIT:
                     await asyncio.sleep(attempt.wait_us(_now_us()) / 1e6)
@@ -228,9 +228,9 @@ class TmuxEndpoint:
                     typing = True
                 seen = await self._capture()
         except Gone as gone:
-            return Result(states.LOST, str(gone))
+            return states.Result(states.LOST, str(gone))
         except subprocess.TimeoutExpired:
-            return Result(states.STAGED if typing else states.NOT_READY, "tmux_timeout")
+            return states.Result(states.STAGED if typing else states.NOT_READY, "tmux_timeout")
 
     def _text(self, message: MessageRow, *, repeat: bool = False) -> str:
         text = frame(
@@ -242,7 +242,7 @@ class TmuxEndpoint:
         )
         return text if self._bracketed else one_line(text)
 
-    def _shows_wake(self, screen: Screen, message: MessageRow) -> bool:
+    def _shows_wake(self, screen: screen_analysis.Screen, message: MessageRow) -> bool:
         return (
             screen_analysis.presence(screen, self._style, message.message_id, (self._text(message),))
             == "alone"

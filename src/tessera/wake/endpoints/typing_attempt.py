@@ -9,11 +9,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
-from tessera.wake import states
 from tessera.wake.endpoints import screen_analysis
-from tessera.wake.endpoints.screen_analysis import PromptStyle, Screen
 from tessera.wake.limits import ENTER_PAUSES_US, GONE_US, POLL_US, PROVE_US
-from tessera.wake.states import Result
+from tessera.wake.states import NOT_READY, STAGED, WRITTEN, Result
 
 
 class Action(Enum):
@@ -31,7 +29,7 @@ class Action(Enum):
 class Snapshot:
     """A snapshot of a terminal's screen and input state."""
 
-    screen: Screen
+    screen: screen_analysis.Screen
     cooked: bool  # Canonical mode, in which every Enter submits a line.
     unread: bool  # The program has unread input.
 
@@ -48,7 +46,7 @@ class TypingAttempt:
         self,
         message_id: str,
         text: str,
-        style: PromptStyle,
+        style: screen_analysis.PromptStyle,
         *,
         earlier: tuple[str, ...] = (),
         pause_us: int = ENTER_PAUSES_US[0],
@@ -82,10 +80,10 @@ class TypingAttempt:
         self._proven_us = None
         if self._pasted_us is None:
             reason = screen_analysis.why_not(snapshot.screen, self._style)
-            return Action.PASTE if reason is None else Result(states.NOT_READY, reason)
+            return Action.PASTE if reason is None else Result(NOT_READY, reason)
         if now_us - self._pasted_us < PROVE_US:
             return Action.WAIT
-        return Result(states.STAGED, "draft_before_wake" if presence == "mixed" else "composer_not_proven")
+        return Result(STAGED, "draft_before_wake" if presence == "mixed" else "composer_not_proven")
 
     def wait_us(self, now_us: int) -> int:
         """Return how many microseconds to sleep before checking the terminal's screen again.
@@ -103,7 +101,7 @@ class TypingAttempt:
         The status is `not_ready` if nothing was typed. It is `staged` (pasted but unconfirmed) if the text
         may still be in the input box.
         """
-        return Result(states.NOT_READY if self._pasted_us is None else states.STAGED, reason)
+        return Result(NOT_READY if self._pasted_us is None else STAGED, reason)
 
     def done(self, step: Action, now_us: int) -> None:
         """Record that the caller has carried out `step`: pasting the prompt or pressing Enter."""
@@ -118,12 +116,12 @@ class TypingAttempt:
         self, snapshot: Snapshot, presence: screen_analysis.Presence, since_us: int, now_us: int
     ) -> Action | Result:
         if snapshot.cooked:
-            return Result(states.WRITTEN)
+            return Result(WRITTEN)
         if presence == "absent":
             self._left_us = now_us if self._left_us is None else self._left_us
-            return Result(states.WRITTEN) if now_us - self._left_us >= GONE_US else Action.WAIT
+            return Result(WRITTEN) if now_us - self._left_us >= GONE_US else Action.WAIT
         self._left_us = None
         if self._enters < len(ENTER_PAUSES_US):
             again = presence == "alone" and not snapshot.unread and since_us >= ENTER_PAUSES_US[self._enters]
             return Action.ENTER if again else Action.WAIT
-        return Result(states.STAGED, "enter_not_taken") if since_us >= PROVE_US else Action.WAIT
+        return Result(STAGED, "enter_not_taken") if since_us >= PROVE_US else Action.WAIT

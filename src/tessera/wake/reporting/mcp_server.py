@@ -6,7 +6,6 @@ import asyncio
 from typing import Annotated, Any, Final
 
 import msgspec
-from msgspec import Meta, Raw, Struct
 
 from tessera.core.documents.decoding_errors import expected
 from tessera.mcp import stdio
@@ -19,11 +18,11 @@ _ID: Final = r"^m_[0-9a-f]{16}$"
 _NOTE_CHARS_MAX: Final = 512
 
 
-class _Ack(Struct, frozen=True):
+class _Ack(msgspec.Struct, frozen=True):
     """The arguments of the `wake_ack` tool."""
 
-    message_id: Annotated[str, Meta(pattern=_ID)]
-    note: Annotated[str, Meta(max_length=_NOTE_CHARS_MAX)] = ""
+    message_id: Annotated[str, msgspec.Meta(pattern=_ID)]
+    note: Annotated[str, msgspec.Meta(max_length=_NOTE_CHARS_MAX)] = ""
 
 
 def serve(client: Client) -> None:
@@ -51,7 +50,7 @@ def _acknowledge(client: Client, ack: _Ack) -> Result:
         return Result(f"{error.code}: {error.detail}", is_error=True)
     result = {"message_id": ack.message_id, "state": response["state"], "already": response["already"]}
     text = msgspec.json.encode(result)
-    return Result(text.decode(), Raw(text))
+    return Result(text.decode(), msgspec.Raw(text))
 
 
 _TOOLS: Final = by_name(

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import TypeVar
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.locations.store_paths import is_file, path_of
@@ -26,7 +25,7 @@ from tessera.wake.paths import make_private
 from tessera.wake.system import processes
 
 
-class Process(Struct, frozen=True):
+class Process(msgspec.Struct, frozen=True):
     """A process, distinguished from later ones with the same id by its start time."""
 
     pid: int
@@ -37,7 +36,7 @@ class Process(Struct, frozen=True):
         return processes.is_running(self.pid, self.started)
 
 
-class Problem(Struct, frozen=True):
+class Problem(msgspec.Struct, frozen=True):
     """Why an agent is not working, as the rest of a sentence about it, and any command that helps."""
 
     reason: str
@@ -53,7 +52,7 @@ class Stake(IntEnum):
     SENDER = 2  # results or replies come back to the name
 
 
-class Registration(Struct, frozen=True):
+class Registration(msgspec.Struct, frozen=True):
     """Which session the wake service is to look up in a member's `terminal` process."""
 
     home: str
@@ -61,7 +60,7 @@ class Registration(Struct, frozen=True):
     has_siblings: bool = False  # the process can have other sessions at the same time
 
 
-class Member(Struct, frozen=True):
+class Member(msgspec.Struct, frozen=True):
     """A session that has joined queues. `name` is its worker name, wake endpoint and mail address."""
 
     name: str
@@ -94,7 +93,7 @@ class Member(Struct, frozen=True):
         return queue in self.queues and is_reachable and not self.is_mail_only and self.activity != "detached"
 
 
-class Route(Struct, frozen=True):
+class Route(msgspec.Struct, frozen=True):
     """Whom one of a bridge's rules wakes, and for which claimable tasks. None stands for all."""
 
     queue: str | None
@@ -103,7 +102,7 @@ class Route(Struct, frozen=True):
     endpoint: str | None
 
 
-class RunningBridge(Struct, frozen=True):
+class RunningBridge(msgspec.Struct, frozen=True):
     """A bridge that the user has started."""
 
     name: str

@@ -29,7 +29,6 @@ from tessera.wake.limits import (
     WRITE_SECONDS_MAX,
 )
 from tessera.wake.paths import make_private
-from tessera.wake.protocol import Attach, Subscribe
 from tessera.wake.server.service import Service
 from tessera.wake.storage import endpoint_registry, queries
 from tessera.wake.system.socket import Listener, check_peer, listen
@@ -203,7 +202,7 @@ class Daemon:
 
         The agent's session counts as live until the connection closes.
         """
-        request: Attach = protocol.decode_request(payload, Attach)
+        request: protocol.Attach = protocol.decode_request(payload, protocol.Attach)
         reader, writer = streams
         row = await self._service.run(endpoint_registry.endpoint, request.endpoint_id)
         if row.kind != "pty":
@@ -247,7 +246,7 @@ class Daemon:
         A subscriber that falls too far behind is sent the sequence number to resume after, and is then
         disconnected.
         """
-        request: Subscribe = protocol.decode_request(payload, Subscribe)
+        request: protocol.Subscribe = protocol.decode_request(payload, protocol.Subscribe)
         writer = streams[1]
         high = await self._service.run(queries.last_event)
         after = high if request.after is None else request.after

@@ -42,9 +42,7 @@ from tessera.wake.limits import (
 )
 from tessera.wake.protocol import Ack
 from tessera.wake.sessions.live_sessions import LiveSessions
-from tessera.wake.states import Result
 from tessera.wake.storage import deliveries, endpoint_registry
-from tessera.wake.storage.deliveries import Delivery
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 from tessera.wake.storage.store import Transaction
 
@@ -60,7 +58,7 @@ class WriterGate:
     `late()` returns True, because time has run out.
     """
 
-    def __init__(self, run: Run, runtime: Runtime, delivery: Delivery) -> None:
+    def __init__(self, run: Run, runtime: Runtime, delivery: deliveries.Delivery) -> None:
         self._run = run
         self._runtime = runtime
         self._delivery = delivery
@@ -289,7 +287,7 @@ class Dispatcher:
         except Storage:
             raise
         except Exception as error:
-            result = Result(states.STAGED, _error_reason(error, row))
+            result = states.Result(states.STAGED, _error_reason(error, row))
         if result.outcome == states.NOT_READY and result.reason != "too_long_for_one_line":
             reason = result.reason or result.outcome
             await self._run(deliveries.put_back, head.message_id, delivery.lease_id, reason)

@@ -22,7 +22,6 @@ from tessera.wake.endpoints.hook import HookTarget
 from tessera.wake.endpoints.tmux import TmuxTarget
 from tessera.wake.errors import InvalidRequest, NotFound, Unavailable, UnknownOp, WakeError
 from tessera.wake.gita.gita_registry import Registry
-from tessera.wake.protocol import CAPABILITIES, OPERATIONS, PROTOCOL, check_version, decode_request
 from tessera.wake.reporting import ack_files
 from tessera.wake.reporting.presence import Presence
 from tessera.wake.server.dispatch import Dispatcher
@@ -103,12 +102,12 @@ class Service:
 
     async def handle(self, payload: Fields) -> Fields:
         """Handle a request and return the response's fields. Raises `WakeError` on failure."""
-        check_version(payload)
+        protocol.check_version(payload)
         op = payload.get("op")
         operation = self._operations.get(op) if isinstance(op, str) else None
         if operation is None or not isinstance(op, str):
-            raise UnknownOp(ops=sorted(OPERATIONS))
-        return await operation(decode_request(payload, OPERATIONS[op]))
+            raise UnknownOp(ops=sorted(protocol.OPERATIONS))
+        return await operation(protocol.decode_request(payload, protocol.OPERATIONS[op]))
 
     async def collect_ack_files(self) -> None:
         """Acknowledge the wake-up prompts for which agents left a file in `.tessera/acks/`.
@@ -135,8 +134,8 @@ class Service:
         return {
             "service": "tessera-wake",
             "version": VERSION,
-            "protocols": [PROTOCOL],
-            "capabilities": list(CAPABILITIES),
+            "protocols": [protocol.PROTOCOL],
+            "capabilities": list(protocol.CAPABILITIES),
             "instance": self._instance,
             "pid": os.getpid(),
             "started_at": self._started_at,

@@ -25,7 +25,6 @@ from tessera.wake.errors import Forbidden
 from tessera.wake.limits import SOCKET_SECONDS_MAX
 from tessera.wake.sessions.session import Place, Session, Status
 from tessera.wake.sessions.transcripts import delivered_ids, last_lines
-from tessera.wake.states import Result
 from tessera.wake.system.processes import started
 from tessera.wake.system.socket import check_peer
 
@@ -142,7 +141,7 @@ def _is_own_socket(path: object) -> bool:
     return stat.S_ISSOCK(status.st_mode) and status.st_uid == os.geteuid()
 
 
-async def deliver(session: Session, message_id: str, text: str) -> Result:
+async def deliver(session: Session, message_id: str, text: str) -> states.Result:
     """Write a wake-up prompt to the Claude Code session's socket.
 
     The prompt is sent with Claude Code's priority `later`, so a busy agent finishes its current turn first.
@@ -150,12 +149,12 @@ async def deliver(session: Session, message_id: str, text: str) -> Result:
     return await _send(session, message_id, text, "later")
 
 
-async def interrupt(session: Session, message_id: str, text: str) -> Result:
+async def interrupt(session: Session, message_id: str, text: str) -> states.Result:
     """Write a prompt that a busy agent reads after its current tool call."""
     return await _send(session, message_id, text, "next")
 
 
-async def _send(session: Session, message_id: str, text: str, priority: str) -> Result:
+async def _send(session: Session, message_id: str, text: str, priority: str) -> states.Result:
     line = {
         "msgV": 1,
         "msg_id": _uuid(message_id),
@@ -173,7 +172,7 @@ def _uuid(message_id: str) -> str:
     return f"{digest[:8]}-{digest[8:12]}-8{digest[13:16]}-8{digest[17:20]}-{digest[20:32]}"
 
 
-def _write(session: Session, line: bytes) -> Result:
+def _write(session: Session, line: bytes) -> states.Result:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.settimeout(SOCKET_SECONDS_MAX)
         try:
@@ -181,8 +180,8 @@ def _write(session: Session, line: bytes) -> Result:
             check_peer(connection)
             connection.sendall(line)
         except (OSError, Forbidden):  # Claude Code ignores an incomplete line, so nothing was delivered.
-            return Result(states.NOT_READY, "no_inbox")
-    return Result(states.WRITTEN)
+            return states.Result(states.NOT_READY, "no_inbox")
+    return states.Result(states.WRITTEN)
 
 
 async def taken(session: Session, message_ids: Iterable[str]) -> set[str]:

@@ -13,11 +13,9 @@ from typing import Final, TypeVar
 
 from tessera.wake import states
 from tessera.wake.endpoints import screen_analysis
-from tessera.wake.endpoints.screen_analysis import PromptStyle
 from tessera.wake.endpoints.typing_attempt import Action, Snapshot, TypingAttempt
 from tessera.wake.limits import HOLD_US, POLL_US, QUIET_SECONDS, SECOND_MS
 from tessera.wake.message_text import one_line
-from tessera.wake.states import Result
 from tessera.wake.system.foreground import Discipline
 from tessera.wake.terminals.terminal_screen import Display
 
@@ -79,7 +77,7 @@ class Keyboard:
         self._discipline = discipline
         self._behind = behind
         self._plain = plain
-        self._style = PromptStyle(promptless=plain, lines=plain, shell=allow_shell)
+        self._style = screen_analysis.PromptStyle(promptless=plain, lines=plain, shell=allow_shell)
         self._held = b""  # The user's keystrokes, buffered while a wake is typed.
         self._held_us = 0
         self._last_key_us: int | None = None
@@ -163,7 +161,7 @@ class Keyboard:
         mode = self._discipline()
         step = injection.attempt.next(Snapshot(self._display.screen(), mode.cooked, mode.unread), now_us)
         injection.poll_us = now_us + POLL_US
-        if isinstance(step, Result):
+        if isinstance(step, states.Result):
             return self._end(injection, step)
         if step is Action.WAIT:
             return None
@@ -187,7 +185,7 @@ class Keyboard:
             return b"\x1b[200~" + injection.text.encode() + b"\x1b[201~"
         return one_line(injection.text).encode()
 
-    def _end(self, injection: Injection, result: Result) -> Ended:
+    def _end(self, injection: Injection, result: states.Result) -> Ended:
         self.injection = None
         if result.outcome == states.WRITTEN:
             _remember(self._written, injection.message_id, injection.text)

@@ -9,12 +9,10 @@ from msgspec import Struct
 
 from tessera.core.limits import CHUNK_BYTES_MAX, SECOND_US, UPLOAD_SECONDS
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.files import stored_blobs
 from tessera.features.data.files.models import Blob, BlobRef, Content, GetBlob, PutBlob
 from tessera.features.data.files.rows import BlobRow, UploadRow
-from tessera.features.data.files.stored_blobs import Staged
 from tessera.storage.port import Transaction
 
 
@@ -30,7 +28,7 @@ class StagedBlob(Struct, frozen=True):
     """A request to turn a finished upload into a readable blob."""
 
     blob: PutBlob
-    staged: Staged
+    staged: stored_blobs.Staged
 
 
 class BlobStatus(Struct, frozen=True):
@@ -47,7 +45,7 @@ class BlobStatus(Struct, frozen=True):
 
 def stage_chunk(tx: Transaction, runtime: Runtime, caller: Caller, request: Chunk) -> str:
     """Store one chunk of a blob or object, and return the upload's id."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     return add_chunk(tx, runtime, request)
 
 
@@ -78,7 +76,7 @@ def add_chunk(tx: Transaction, runtime: Runtime, request: Chunk) -> str:
 
 def publish_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: StagedBlob) -> Blob:
     """Atomically turn the chunks of a finished upload into a readable blob."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     publication = stored_blobs.prepare(tx, request.staged)
     runtime.reach("publish_blob.read")
 
@@ -98,7 +96,7 @@ def discard_upload(tx: Transaction, runtime: Runtime, caller: Caller, upload: st
 
 def blob_status(tx: Transaction, runtime: Runtime, caller: Caller, request: BlobRef) -> BlobStatus:
     """Check whether a blob is stored and still matches its hash."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     blob: BlobRow | None = tx.one("blob_named", sha256=request.sha256)
     if blob is None:
         return BlobStatus()
@@ -107,12 +105,12 @@ def blob_status(tx: Transaction, runtime: Runtime, caller: Caller, request: Blob
 
 def blob_meta(tx: Transaction, runtime: Runtime, caller: Caller, request: BlobRef) -> Blob:
     """Return a blob's hash and size, without its content."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     blob = stored_blobs.require_blob(tx, request.sha256)
     return Blob(sha256=blob.sha256, size=blob.size)
 
 
 def get_blob(tx: Transaction, runtime: Runtime, caller: Caller, request: GetBlob) -> Content:
     """Return a blob's content, or a byte range of it. The whole blob is verified against its hash first."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     return stored_blobs.content(tx, request.sha256, request.range)

@@ -16,8 +16,7 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_sizes import check_text_size
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.files import stored_blobs
 from tessera.features.data.files.buckets import (
     bucket_model,
@@ -41,7 +40,6 @@ from tessera.features.data.files.models import (
     Versions,
 )
 from tessera.features.data.files.rows import BucketRow, ObjectRow
-from tessera.features.data.files.stored_blobs import Staged
 from tessera.features.data.recall import file_ends, index
 from tessera.storage.port import Transaction
 
@@ -50,12 +48,12 @@ class StagedVersion(Struct, frozen=True):
     """A request to save uploaded content as a new version of an object."""
 
     object: PutObject
-    staged: Staged
+    staged: stored_blobs.Staged
 
 
 def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: BucketConfig) -> BucketInfo:
     """Create a bucket, or update the description of an existing one."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     check_text_size(request.description, "description", DESCRIPTION_BYTES_MAX)
     bucket: BucketRow | None = tx.one("bucket_named", name=request.name)
     runtime.reach("define_bucket.read")
@@ -75,7 +73,7 @@ def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: Bu
 
 def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Buckets:
     """List buckets sorted by name, with object counts and sizes. Only the latest versions count."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     rows = tx.all("buckets_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
     return Buckets(buckets=[bucket_model(row) for row in page], next=after)
@@ -83,7 +81,7 @@ def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListName
 
 def check_put(tx: Transaction, runtime: Runtime, caller: Caller, request: PutObject) -> None:
     """Check that the bucket exists and the expected version matches, before any content is uploaded."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     check_version(tx, require_bucket(tx, request.bucket), request.key, request.expected_version)
 
 
@@ -92,7 +90,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
 
     Raises `VersionConflict` if the object's current version is not the request's `expected_version`.
     """
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     put = request.object
     staged = request.staged
     bucket = require_bucket(tx, put.bucket)
@@ -121,7 +119,7 @@ def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: S
 
 def object_meta(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectRef) -> ObjectMeta:
     """Return the metadata of an object's latest version, or of the given version."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     bucket = require_bucket(tx, request.bucket)
     return object_model(bucket.name, require_version(tx, bucket, request.key, request.version))
 
@@ -131,7 +129,7 @@ def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetOb
 
     The whole content is verified against its hash first.
     """
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     bucket = require_bucket(tx, request.bucket)
     row = require_version(tx, bucket, request.key, request.version)
     return replace(
@@ -146,7 +144,7 @@ def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetOb
 
 def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: ListObjects) -> Objects:
     """List the latest version of each object in a bucket, sorted by key. A key prefix can filter the list."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     bucket = require_bucket(tx, request.bucket)
     rows: list[ObjectRow] = tx.all(
         "objects_page",
@@ -160,7 +158,7 @@ def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
 
 def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectVersions) -> Versions:
     """List an object's versions, oldest first."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     bucket = require_bucket(tx, request.bucket)
     require_version(tx, bucket, request.key, None)
     rows: list[ObjectRow] = tx.all(

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.limits import NOUN_TEXT_BYTES_MAX
 from tessera.core.text.terminal_text import strip_escapes
@@ -44,7 +43,7 @@ _HEADING = re.compile(r"^#{1,6}\s+\S")
 _FRONT_MATTER = re.compile(r"\A---[ \t]*\r?\n(.*?)\n(?:---|\.\.\.)[ \t]*(?:\r?\n|\Z)", re.DOTALL)
 
 
-class ExtractedText(Struct, frozen=True):
+class ExtractedText(msgspec.Struct, frozen=True):
     """The title and plain text extracted from a document. `is_cut` is True if the text lacks its middle."""
 
     title: str

@@ -10,8 +10,7 @@ from tessera.core.limits import RECORD_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_slices
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.files import buckets, stored_blobs
 from tessera.features.data.files.rows import BucketRow, ObjectRow
 from tessera.features.data.recall.index import IN_BUCKET, IN_STORE
@@ -28,7 +27,7 @@ _UTF8_BYTES_MAX = 4  # per character
 
 def noun(tx: Transaction, runtime: Runtime, caller: Caller, request: NounRef) -> Noun:
     """Return the metadata and recent versions of a stored JSON record or file, without its content."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     bucket, version = _head(tx, caller, request)
     if bucket is not None:
         params = dict(bucket=bucket.bucket, key=request.key)
@@ -65,7 +64,7 @@ def read_noun(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadNo
     A file is verified against its hash first. The content must be UTF-8. To read a binary file, use
     `get_object`.
     """
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     bucket, head = _head(tx, caller, request)
     length = request.length + _UTF8_BYTES_MAX  # read extra bytes to complete the last character
     if bucket is not None:

@@ -14,8 +14,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.files.rows import ChunkRow
 from tessera.features.data.recall import lookups, reflex_texts, similarity, words
 from tessera.features.data.recall.index import DEAD_END, STEP
@@ -38,7 +37,7 @@ def match_reflex(tx: Transaction, runtime: Runtime, caller: Caller, request: Mat
     A reflex is matched on its `trigger`, which describes when to use it. A dead task is matched on its kind,
     input and error. A dead task is omitted if it was requeued and then succeeded.
     """
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     terms = [similarity.abbreviated(term) for term in parse(request.query)]
     if not terms:
         return Recalled(matches=[], warnings=[])

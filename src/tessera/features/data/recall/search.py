@@ -12,8 +12,7 @@ from tessera.core.failures.causes import cause_of
 from tessera.core.limits import SLICE_BYTES_DEFAULT
 from tessera.core.names import is_own_store
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.files import buckets
 from tessera.features.data.files.rows import ChunkRow
 from tessera.features.data.recall import candidates, file_ends, lookups, offsets, relevance, summaries
@@ -38,7 +37,7 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
 
     Each preview has at most 150 tokens. Fails with `not_found` if the request's `bucket` does not exist.
     """
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     if request.bucket is not None:
         buckets.require_bucket(tx, request.bucket)
     terms = parse(request.query)

@@ -15,8 +15,7 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.records.models import (
     FeedHead,
     FeedItem,
@@ -32,7 +31,7 @@ from tessera.storage.port import Transaction
 
 def publish_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: PublishFeed) -> Published:
     """Append a JSON document to a feed (an append-only stream), creating the feed if needed."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     payload = canonical(request.payload, "payload", PAYLOAD_BYTES_MAX)
     feed: FeedRow | None = tx.one("feed_named", name=request.feed)
     cursor = 1 + (tx.one("epoch").value if feed is None else feed.head)
@@ -54,7 +53,7 @@ def poll_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: PollFe
     An unknown feed is treated as empty, so readers can start before publishers. A page may have fewer than
     `limit` items if they are large.
     """
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     feed: FeedRow | None = tx.one("feed_named", name=request.feed)
     rows: list[FeedItemRow] = []
     if feed is not None and feed.head > request.after:
@@ -70,7 +69,7 @@ def poll_feed(tx: Transaction, runtime: Runtime, caller: Caller, request: PollFe
 
 def feeds(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Feeds:
     """List feeds sorted by name, each with the cursor of its latest item."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     rows: list[FeedRow] = tx.all("feeds_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "name")
     heads = [FeedHead(row.name, row.head, rfc3339(row.updated_at)) for row in page]

@@ -16,8 +16,7 @@ from tessera.core.operations.batch_outcomes import only, result_or_error
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.records import dead_ends, versions
 from tessera.features.data.records.models import (
     History,
@@ -80,13 +79,13 @@ def put_records(tx: Transaction, runtime: Runtime, caller: Caller, request: PutR
 
 def get_record(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordRef) -> RecordVersion:
     """Return a record's latest version, or the given version."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     return versions.to_model(_require_record(tx, caller, request.store, request.key, request.version))
 
 
 def record_history(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordVersions) -> History:
     """List a record's versions, oldest first. A page may be shorter than `limit` if the values are large."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     _require_record(tx, caller, request.store, request.key, None)
     params = dict(store=request.store, key=request.key, after=request.after)
     page, more = _page(tx, "record_versions", "record_versions_sizes", request.limit, **params)
@@ -95,7 +94,7 @@ def record_history(tx: Transaction, runtime: Runtime, caller: Caller, request: R
 
 def stores(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Stores:
     """List the record stores that contain records, sorted by name."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     rows = tx.all("stores_page", after=request.after or "", limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "value")
     return Stores(stores=[row.value for row in page], next=after)
@@ -107,7 +106,7 @@ def list_records(tx: Transaction, runtime: Runtime, caller: Caller, request: Lis
     A key prefix can filter the list. A page may be shorter than `limit` if the values are large. Use `next`
     to check for more.
     """
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     if dead_ends.is_filtered(caller, request.store):
         page, more = dead_ends.page(tx, caller, request)
     else:
@@ -120,7 +119,7 @@ def _prepare(
     tx: Transaction, caller: Caller, request: PutRecord | PutRecords, heads: Heads
 ) -> list[RecordRow]:
     """Validate the record writes in `request` and return the rows to insert."""
-    grants.require_store_scope(caller)
+    require_store_scope(caller)
     rows = []
     staged: dict[versions.Name, int] = {}  # merged into `heads` after every write has passed
     for index, write in enumerate(_writes(request)):

@@ -23,7 +23,6 @@ from tessera.features.queue.limits.startable_tasks import Filters, Start, Starta
 from tessera.features.queue.models import Claim
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.features.queue.state import briefs
-from tessera.features.queue.state.briefs import Brief
 from tessera.storage.port import Transaction
 
 RETRY_HELD_SECONDS: Final = 5  # suggested retry delay when limits block tasks until a lease ends
@@ -126,7 +125,7 @@ class CandidateTasks(Struct):
     requests: Sequence[tuple[Caller, Claim]]
     capacity: LimitCapacity
     taken: set[int] = field(default_factory=set)  # serials of the tasks already given to a claim
-    intact_briefs: dict[int, Brief] = field(default_factory=dict)  # by task serial
+    intact_briefs: dict[int, briefs.Brief] = field(default_factory=dict)  # by task serial
     # The first tasks of each scan, and True if there are no more.
     _scans: dict[Scan, tuple[deque[TaskRow], bool]] = field(default_factory=dict)
     _demands: dict[tuple[object, ...], int] = field(default_factory=dict)  # tasks wanted, by claim signature

@@ -21,7 +21,6 @@ from tessera.features.access.grants import Caller
 from tessera.features.queue.claiming import queue_shares, retry_after, similar_claims
 from tessera.features.queue.claiming.candidates import CandidateTasks, LimitCapacity
 from tessera.features.queue.leasing import handover, leases, overdue
-from tessera.features.queue.leasing.leases import Contents
 from tessera.features.queue.limits import shared_usage
 from tessera.features.queue.limits.startable_tasks import Filters
 from tessera.features.queue.models import (
@@ -36,7 +35,6 @@ from tessera.features.queue.models import (
 )
 from tessera.features.queue.rows import QueueRow, ShownRow, TaskRow
 from tessera.features.queue.state import briefs, tasks, transitions
-from tessera.features.queue.state.briefs import Brief
 from tessera.storage.port import Overdue, Transaction
 
 Sources = tuple[list[QueueRow], Filters]  # the queues that a claim draws from, and the tasks it accepts
@@ -58,7 +56,7 @@ class Assignment(Struct, frozen=True):
     queue: QueueRow
     before: TaskRow
     after: TaskRow
-    contents: Contents
+    contents: leases.Contents
     shown: Sequence[ShownRow] = ()  # versions of the instructions that the worker receives with this lease
 
 
@@ -305,7 +303,12 @@ def _choose(
 
 
 def _assign(
-    tx: Transaction, caller: Caller, request: Claim, task: TaskRow, queue: QueueRow, brief: Brief | None
+    tx: Transaction,
+    caller: Caller,
+    request: Claim,
+    task: TaskRow,
+    queue: QueueRow,
+    brief: briefs.Brief | None,
 ) -> Assignment:
     if brief is None:
         raise Overdue(partial(overdue.settle_unreadable, task.serial))
@@ -320,8 +323,8 @@ def _assign(
 
 
 def _with_handover(
-    tx: Transaction, queue: QueueRow, leased: TaskRow, contents: Contents
-) -> tuple[Contents, list[ShownRow]]:
+    tx: Transaction, queue: QueueRow, leased: TaskRow, contents: leases.Contents
+) -> tuple[leases.Contents, list[ShownRow]]:
     """Add the task's instructions, notes, questions and checkpoint to the data sent to its worker.
 
     Return the new `Contents` and a list of rows to store. The rows record which versions of the instructions

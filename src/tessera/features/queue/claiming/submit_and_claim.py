@@ -20,9 +20,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import WAITING
 from tessera.features.access.grants import Caller
 from tessera.features.queue.claiming import claim, similar_claims
-from tessera.features.queue.claiming.claim import ScheduleHooks
 from tessera.features.queue.finishing import submit
-from tessera.features.queue.finishing.submit import SubmitGroup
 from tessera.features.queue.limits import shared_usage
 from tessera.features.queue.models import ClaimBatch, Empty, Leases, SubmitAndClaim, SubmittedAndClaimed
 from tessera.storage.port import Overdue, Transaction
@@ -51,7 +49,7 @@ def submit_and_lease(
     tx: Transaction,
     runtime: Runtime,
     requests: Sequence[tuple[Caller, SubmitAndClaim]],
-    schedules: ScheduleHooks,
+    schedules: claim.ScheduleHooks,
 ) -> list[SubmittedAndClaimed]:
     """Process `submit_and_claim` requests: save each worker's results, then lease it new tasks."""
     submits = submit.plan(
@@ -85,7 +83,7 @@ def _may_share(tx: Transaction, claims: Claims) -> bool:
     return shared_usage.apply_to(tx, (tx.one("queue_named", name=name) for name in sorted(names)))
 
 
-def _changes_candidates(submits: SubmitGroup, claims: Claims) -> bool:
+def _changes_candidates(submits: submit.SubmitGroup, claims: Claims) -> bool:
     """Return True if saving the results in `submits` could change which tasks `claims` receive.
 
     For example, a result can make a dependent task ready. A result also ends a lease, which matters if a
@@ -102,8 +100,8 @@ def _lease_afterwards(
     tx: Transaction,
     runtime: Runtime,
     requests: Sequence[tuple[Caller, SubmitAndClaim]],
-    schedules: ScheduleHooks,
-    written: SubmitGroup,
+    schedules: claim.ScheduleHooks,
+    written: submit.SubmitGroup,
 ) -> list[Any]:
     """Run the claim part of each `submit_and_claim` request, once the submit part is written.
 
@@ -129,8 +127,8 @@ def _lease(
     tx: Transaction,
     runtime: Runtime,
     claims: Claims,
-    schedules: ScheduleHooks,
-    unwritten: SubmitGroup | None = None,
+    schedules: claim.ScheduleHooks,
+    unwritten: submit.SubmitGroup | None = None,
 ) -> list[Any]:
     """Lease tasks for `claims`, and return the outcome of each claim.
 

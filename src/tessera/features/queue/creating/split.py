@@ -15,8 +15,7 @@ from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import label_text
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_effect_class, require_task_access
 from tessera.features.queue.creating import requirements
 from tessera.features.queue.leasing import leases
 from tessera.features.queue.limits import resources, task_groups
@@ -31,7 +30,6 @@ from tessera.features.queue.state import (
     tasks,
     transitions,
 )
-from tessera.features.queue.state.transitions import NewTask
 from tessera.storage.port import Transaction
 
 NESTING_LEVELS_MAX: Final = 4
@@ -132,7 +130,9 @@ def accepted_briefs(children: Sequence[Child]) -> list[str]:
     return [briefs.accepted(child.brief, f"children[{i}].brief") for i, child in enumerate(children)]
 
 
-def _with_existing_dependencies(child: NewTask, omitted: Mapping[str, TaskRow | None]) -> NewTask:
+def _with_existing_dependencies(
+    child: transitions.NewTask, omitted: Mapping[str, TaskRow | None]
+) -> transitions.NewTask:
     is_pending = {task_id: True for task_id in child.depends_on if task_id not in omitted}
     is_pending |= {row.task_id: row.state not in ENDED for row in map(omitted.get, child.depends_on) if row}
     return replace(child, depends_on=tuple(is_pending), pending_deps=sum(is_pending.values()))
@@ -157,13 +157,13 @@ def _child(
     child: Child,
     brief: str,
     trace: str | None,
-) -> NewTask:
+) -> transitions.NewTask:
     """Build a child task with defaults from its parent, and check that the caller may create it."""
     effect = parent.effect if child.effect_class is None else EFFECT_RANK[child.effect_class]
     parent_queue, queue = queue, queue if child.queue is None else tasks.get_queue(tx, caller, child.queue)
     kind = child.kind or parent.kind
-    grants.require_task_access(caller, queue.name, kind)
-    grants.require_effect_class(caller, effect)
+    require_task_access(caller, queue.name, kind)
+    require_effect_class(caller, effect)
     if effect > parent.effect:
         raise ScopeDenied(
             f"children[{index}].effect_class: must not be broader than the parent's (from narrowest to "

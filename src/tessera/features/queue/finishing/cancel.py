@@ -18,10 +18,8 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, ENDED, LEASED, READY, STATE_WORDS
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of
 from tessera.core.text import label_text, text_sizes
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_effect_class
 from tessera.features.queue.finishing import dependencies, target_moves
-from tessera.features.queue.finishing.dependencies import Waiter
 from tessera.features.queue.jobs import cancelled_jobs
 from tessera.features.queue.limits import budget_questions, reservations, task_groups
 from tessera.features.queue.models import Cancel, TaskView
@@ -39,7 +37,7 @@ class Cancellation(Struct, frozen=True):
     The tasks in `family` will be cancelled. `waiters` are other tasks, which will stop waiting for them.
     """
 
-    waiters: list[Waiter] = []
+    waiters: list[dependencies.Waiter] = []
     roots: list[TaskRow] = []
     under: dict[int, list[Descendant]] = {}  # descendants by the root's serial
     branches: dict[Cause, list[Descendant]] = {}  # delegated parts, and the descendants of ended tasks
@@ -58,7 +56,7 @@ def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     task = tasks.writable_task(tx, caller, request.task_id)
-    grants.require_effect_class(caller, task.effect)
+    require_effect_class(caller, task.effect)
     if task.state in ENDED:
         raise InvalidState(f"the task is already {STATE_WORDS[task.state]}")
     target_moves.require_not_moving(tx, task)

@@ -17,10 +17,8 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_task_access, sees_workspace
 from tessera.features.queue.finishing import endings, failures
-from tessera.features.queue.finishing.failures import Failure
 from tessera.features.queue.leasing import leases
 from tessera.features.queue.models import Receipt, Submit, SubmitBatch, Submitted
 from tessera.features.queue.rows import ResultRow, TaskRow
@@ -34,7 +32,7 @@ class PlannedSubmit(Struct, frozen=True):
     key_id: str | None
     before: TaskRow
     after: TaskRow
-    failure: Failure | None
+    failure: failures.Failure | None
     result: ResultRow
 
 
@@ -141,9 +139,9 @@ def _decide(
         return removed_tasks.replayed(tx, caller, request, is_taken=key in group.results)
     if group.permitted != (access := (caller, task.queue, task.kind)):
         queue = tasks.queue_of(tx, task)
-        if not grants.sees_workspace(caller, queue.workspace_id):
+        if not sees_workspace(caller, queue.workspace_id):
             raise NotFound("the task does not exist")
-        grants.require_task_access(caller, queue.name, task.kind)
+        require_task_access(caller, queue.name, task.kind)
         group.permitted = access
     first = group.results.get(key)
     if first is not None:

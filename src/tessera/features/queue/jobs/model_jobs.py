@@ -18,8 +18,13 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCEL_REQUESTED, JOB_ENDED, LEASED
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import (
+    Caller,
+    owns_lease,
+    require_queue_access,
+    require_task_access,
+    sees_workspace,
+)
 from tessera.features.queue.finishing import endings, failures
 from tessera.features.queue.jobs import cancelled_jobs
 from tessera.features.queue.jobs.token_counts import tokens_in
@@ -44,7 +49,7 @@ def register_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Reg
     model is a conflict.
     """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
-    grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
+    require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
     known: JobRow | None = tx.one("job_named", job_id=request.job_id)
     if known is not None:
         return _same_job(caller, known, request, tx.now)
@@ -87,8 +92,8 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     if usage is not None and not usage.startswith("{"):
         raise InvalidRequest("usage: this field must be a JSON object")
     job = _get_job(tx, caller, request.job_id)
-    grants.require_queue_access(caller, tasks.queue_of(tx, job).name)
-    grants.owns_lease(caller, job.key_id)
+    require_queue_access(caller, tasks.queue_of(tx, job).name)
+    owns_lease(caller, job.key_id)
     status = _next_status(_status_at(job, tx.now), request.status)
     task: TaskRow = tx.one("task_numbered", serial=job.serial)
     failure = None
@@ -134,7 +139,7 @@ def jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListJobs) -
 
 def _get_job(tx: Transaction, caller: Caller, job_id: str) -> JobRow:
     job: JobRow | None = tx.one("job_named", job_id=job_id)
-    if job is None or not grants.sees_workspace(caller, tasks.queue_of(tx, job).workspace_id):
+    if job is None or not sees_workspace(caller, tasks.queue_of(tx, job).workspace_id):
         raise NotFound("the model job (LLM call record) does not exist")
     return job
 
@@ -145,7 +150,7 @@ def _same_job(caller: Caller, known: JobRow, request: RegisterJob, now: int) -> 
         raise IdempotencyConflict(
             "the job id is already used with a different task, fencing token or model: choose a different id"
         )
-    grants.owns_lease(caller, known.key_id)
+    owns_lease(caller, known.key_id)
     return KnownJob(**structs.asdict(_to_model(known, now)))
 
 

@@ -24,7 +24,6 @@ from tessera.features.queue.leasing import handover, leases
 from tessera.features.queue.models import Extended, Heartbeat, HeartbeatBatch, Lease
 from tessera.features.queue.rows import ProgressRow, QueueRow, TaskRow
 from tessera.features.queue.state import briefs, event_log, tasks, transitions
-from tessera.features.queue.state.briefs import Brief
 from tessera.storage.port import Overdue, OverdueStep, Transaction
 
 _TWICE = "task_id: an earlier heartbeat in this batch extends the same lease; send one per task"
@@ -95,7 +94,7 @@ def heartbeat_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: 
 
 
 def _plan(
-    tx: Transaction, caller: Caller, request: Heartbeat, row: TaskRow | None, intact: dict[int, Brief]
+    tx: Transaction, caller: Caller, request: Heartbeat, row: TaskRow | None, intact: dict[int, briefs.Brief]
 ) -> _Planned:
     """Validate a heartbeat and return the changes to write.
 

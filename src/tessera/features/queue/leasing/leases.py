@@ -14,13 +14,11 @@ from tessera.core.states import LEASED, STATES
 from tessera.core.task_addresses import without_delegation
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, owns_lease, require_task_access
 from tessera.features.queue.leasing import overdue
 from tessera.features.queue.models import Handover, Input, Lease, Outcome
 from tessera.features.queue.rows import OutcomeRow, QueueRow, TaskRow
 from tessera.features.queue.state import briefs, lineages, removed_tasks, stored_results, tasks
-from tessera.features.queue.state.briefs import Brief
 from tessera.storage.port import Overdue, Transaction
 
 
@@ -34,7 +32,7 @@ class Contents(Struct, frozen=True):
         inputs: The answers that the task has received through `resume`.
     """
 
-    brief: Brief
+    brief: briefs.Brief
     parent_id: str | None
     children: list[Outcome] = []
     dependencies: list[Outcome] = []
@@ -54,7 +52,7 @@ def held(
     if task is None or not tasks.is_visible(tx, caller, task):
         task = tasks.get_task(tx, caller, task_id, reject_removed=removed_tasks.reject_stale_lease)
     queue = tasks.queue_of(tx, task)
-    grants.require_task_access(caller, queue.name, task.kind)
+    require_task_access(caller, queue.name, task.kind)
     require_live(tx, caller, task, fencing_token)
     return task, queue
 
@@ -67,7 +65,7 @@ def require_live(tx: Transaction, caller: Caller, task: TaskRow, fencing_token: 
     """
     if task.state != LEASED or task.fencing_token != fencing_token:
         raise StaleLease
-    grants.owns_lease(caller, task.key_id)
+    owns_lease(caller, task.key_id)
     assert task.expires_at is not None
     if tx.now >= task.expires_at:
         raise Overdue(partial(overdue.settle_task, task.serial))
@@ -112,12 +110,12 @@ def _labels(text: str) -> dict[str, str] | UnsetType:
     return without_delegation(label_text.decode(text)) or UNSET
 
 
-def heartbeat_contents(tx: Transaction, task: TaskRow, brief: Brief | None = None) -> Contents:
+def heartbeat_contents(tx: Transaction, task: TaskRow, brief: briefs.Brief | None = None) -> Contents:
     """Return the data to send in a heartbeat response: only the task's input and its parent's id."""
     return Contents(brief or briefs.for_holder(tx, task), tasks.id_of(tx, task.parent))
 
 
-def contents(tx: Transaction, task: TaskRow, brief: Brief) -> Contents:
+def contents(tx: Transaction, task: TaskRow, brief: briefs.Brief) -> Contents:
     """Load the data that a worker receives with a new lease, such as the outputs of dependencies.
 
     In the common case of a standalone task that has never waited for input, this runs no queries.

@@ -8,8 +8,7 @@ from tessera.core.errors import StaleLease
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.text import text_slices
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, owns_lease, require_task_access
 from tessera.features.queue.leasing import handover, leases
 from tessera.features.queue.models import Handover, LeaseText, ReadLease
 from tessera.features.queue.rows import TaskRow
@@ -24,10 +23,10 @@ def read_lease(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadL
     Only the lease holder may read it.
     """
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
-    grants.require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
+    require_task_access(caller, tasks.queue_of(tx, task).name, task.kind)
     if task.state != LEASED or task.fencing_token != request.fencing_token:
         raise StaleLease
-    grants.owns_lease(caller, task.key_id)
+    owns_lease(caller, task.key_id)
     if task.expires_at is None or tx.now >= task.expires_at:
         raise StaleLease  # this is a read-only operation; the next write records the expiry
 

@@ -9,8 +9,14 @@ from msgspec.structs import replace
 from tessera.core.errors import StaleLease, Unavailable
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED, READY
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import (
+    Caller,
+    owns_lease,
+    reject_delegate,
+    reject_workspace_queue,
+    require_effect_class,
+    require_task_access,
+)
 from tessera.features.queue.claiming.candidates import LimitCapacity
 from tessera.features.queue.leasing import heartbeat, lapses, leases, overdue
 from tessera.features.queue.models import Heartbeat, Lease, Reclaim
@@ -29,18 +35,18 @@ def reclaim(tx: Transaction, runtime: Runtime, caller: Caller, request: Reclaim)
     task = tasks.get_task(tx, caller, request.task_id, reject_removed=removed_tasks.reject_stale_lease)
     queue = tasks.queue_of(tx, task)
     lapse = lapses.read(task.lapse)
-    grants.require_task_access(caller, queue.name, task.kind)
-    grants.reject_workspace_queue(queue.workspace_id)
-    grants.reject_delegate(caller, "claim tasks")
+    require_task_access(caller, queue.name, task.kind)
+    reject_workspace_queue(queue.workspace_id)
+    reject_delegate(caller, "claim tasks")
     claim_key = f"reclaim:{task.serial}:{request.fencing_token}"  # identifies a repeat
     lease = task if task.state == LEASED else lapse
     is_latest = task.state in (READY, LEASED) and lease.fencing_token == task.fencing_token
     if not is_latest or (lease.fencing_token != request.fencing_token and lease.claim_key != claim_key):
         raise StaleLease
-    grants.require_effect_class(caller, task.effect)
+    require_effect_class(caller, task.effect)
     key = None if caller.key_id in (None, lease.key_id) else tx.one("key_standing", key_id=lease.key_id)
     if key is None or (key.revoked_at is None and tx.now < key.expires_at):
-        grants.owns_lease(caller, lease.key_id)
+        owns_lease(caller, lease.key_id)
     is_due = task.cancel_at is not None and task.cancel_at <= tx.now
     if task.state == LEASED:
         held = task if key is None else replace(task, key_id=caller.key_id, claim_key=claim_key)

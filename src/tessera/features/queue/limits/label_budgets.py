@@ -18,8 +18,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_queue, sees_workspace
 from tessera.features.queue.limits import named_budgets
 from tessera.features.queue.limits.models import (
     AskBudgets,
@@ -66,7 +65,7 @@ def budgets(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBudge
     that has tasks with the label. Without a rule, it reports the month's spending as unlimited.
     """
     if request.label is not None:
-        names = [_name(request.label, request.value)] if grants.sees_workspace(caller, None) else []
+        names = [_name(request.label, request.value)] if sees_workspace(caller, None) else []
         after = None
     elif request.value is not None:
         raise InvalidRequest("value: also specify `label`, the key that has this value")
@@ -141,5 +140,5 @@ def _name(label: str, value: str | None) -> str:
 
 def _may_read(tx: Transaction, caller: Caller, label: str) -> bool:
     return caller.queues is None or all(
-        grants.sees_queue(caller, row.value) for row in tx.all("queues_of_label", name=label)
+        sees_queue(caller, row.value) for row in tx.all("queues_of_label", name=label)
     )

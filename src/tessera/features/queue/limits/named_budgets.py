@@ -18,8 +18,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DAY_SECONDS, INTEGER_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us, rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_queue_access
 from tessera.features.queue.jobs.token_counts import tokens_in
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.limits.models import Budget, CheckBudget
@@ -82,7 +81,7 @@ def _combined(budget: BudgetRow, others: list[BudgetRow], request: CheckBudget) 
 def _queue(tx: Transaction, caller: Caller, request: CheckBudget) -> int:
     """Check that the caller may read a budget, and return the number of its queue."""
     if request.scope == "queue":
-        grants.require_queue_access(caller, request.name)
+        require_queue_access(caller, request.name)
         return tasks.get_queue(tx, caller, request.name).queue
     if request.period != "total":
         raise InvalidRequest("period: only a queue's budget can have a period; omit this field")

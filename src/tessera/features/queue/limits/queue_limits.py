@@ -13,8 +13,7 @@ from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_task_access, sees_queue
 from tessera.features.queue.limits import lines, reservations, resources, waiting
 from tessera.features.queue.limits.resources import TOGETHER
 from tessera.features.queue.limits.rows import LimitStateRow, Place
@@ -57,7 +56,7 @@ def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: Def
     Omit both `at_once` and `per_minute` to remove the limit. A limit applies to new claims only, so existing
     leases continue.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     _check_single_target(request.kind, request.resource)
     queue = _queue(tx, caller, request.queue)
     kind = request.kind or ""
@@ -115,14 +114,14 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     _check_single_target(request.kind, request.resource)
     queue = _queue(tx, caller, request.queue)
     if request.kind is not None:
-        grants.require_task_access(caller, queue.name, request.kind)
+        require_task_access(caller, queue.name, request.kind)
     elif caller.kinds is not None and request.resource is None:
         raise Forbidden(
             "cannot pause the whole queue: the API key is restricted to some task kinds, so specify a kind"
         )
     check_pause_length(caller, request.seconds)
     if not request.seconds:
-        grants.require_admin(caller)
+        require_admin(caller)
     target = request.kind or "", request.resource or ""
     pauses = planned(tx, queue, [target], request.seconds, request.reason, may_shorten=caller.admin)
     shared = SharedResources(tx)
@@ -133,7 +132,7 @@ def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: Pau
     for usage in shared.usages.values():
         for row in usage.rows.values():
             if row.queue in queues and (row.paused_until or 0) > pauses[0].paused_until:
-                if caller.admin and grants.sees_queue(caller, queues[row.queue].name):
+                if caller.admin and sees_queue(caller, queues[row.queue].name):
                     shortened = structs.replace(pauses[0], queue=row.queue, sharing=(), calls=())
                     by_queue[queues[row.queue]] = [shortened]
                 else:

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.limits import SECOND_US
 from tessera.storage.port import Transaction
@@ -18,7 +17,7 @@ MINUTE_US = 60 * SECOND_US
 _STARTS = msgspec.json.Decoder(Starts)
 
 
-class Rule(Struct, frozen=True, array_like=True):
+class Rule(msgspec.Struct, frozen=True, array_like=True):
     """A concurrency limit (`at_once`) and a rate limit (`per_minute`). None means unlimited."""
 
     kind: str

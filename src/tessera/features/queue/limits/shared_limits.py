@@ -11,8 +11,7 @@ from tessera.core.errors import Forbidden, NotFound
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, sees_workspace
 from tessera.features.queue.limits import lines, shared_usage
 from tessera.features.queue.limits.rows import SharedLimitRow
 from tessera.features.queue.limits.rules import Rule, SharedRules
@@ -81,7 +80,7 @@ def shared_limits(
     `resource`, you need an admin key for all queues.
     """
     if request.resource is not None:
-        rule = SharedRules(tx).of(request.resource) if grants.sees_workspace(caller, None) else None
+        rule = SharedRules(tx).of(request.resource) if sees_workspace(caller, None) else None
         found = [] if rule is None else [shown(rule)]
         return SharedLimits(limits=found, used=[], next=None)
     require_admin_of_all_queues(caller)
@@ -142,6 +141,6 @@ def _changed(
 
 def require_admin_of_all_queues(caller: Caller, subject: str = "a shared limit") -> None:
     """Raise an error unless the caller may manage `subject`, which applies to every queue."""
-    grants.require_admin(caller)
+    require_admin(caller)
     if caller.queues is not None:
         raise Forbidden(f"{subject} applies to every queue: use an admin key that covers all queues")

@@ -12,8 +12,7 @@ from tessera.core.limits import PAGE_BYTES_MAX
 from tessera.core.models import NULL
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, FAILED, LEASED, STATES
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_queue_access
 from tessera.features.queue.models import ChildResult, ChildResults, ListChildResults
 from tessera.features.queue.rows import ChildRow, ChildText, ListedTask, TaskRow
 from tessera.features.queue.state import stored_results, tasks
@@ -60,7 +59,7 @@ def page_of(
     page = _within_page(tx.all("children_numbered", serials=json_text(serials)))
     if parent.state != LEASED or parent.key_id != caller.key_id:  # a lease includes every child's output
         for queue in sorted({child.queue for child in page}):
-            grants.require_queue_access(caller, tx.one("queue_numbered", queue=queue).name)
+            require_queue_access(caller, tx.one("queue_numbered", queue=queue).name)
     texts: list[ChildText] = tx.all("child_texts", serials=json_text(serials[: len(page)]))
     return [_result(*each) for each in zip(current, page, texts, strict=False)]
 

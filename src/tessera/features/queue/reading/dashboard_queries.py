@@ -19,8 +19,7 @@ from tessera.core.names import ADMIN_EFFECTS, EFFECT_RANK
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339_or_none
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_queue
 from tessera.features.queue.define_queue import shown
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.models import AskTask, Event, QueueConfig, Result, TaskRef, TaskView
@@ -145,9 +144,7 @@ def task_labels(
 
 
 def _visible_tasks(tx: Transaction, caller: Caller, task_ids: list[str]) -> list[TaskRow]:
-    queues = {
-        row.queue for row in task_rows.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)
-    }
+    queues = {row.queue for row in task_rows.visible_queues(tx, caller) if sees_queue(caller, row.name)}
     rows = task_rows.tasks_by_id(tx, task_ids).values()
     return [row for row in rows if row.queue in queues and (caller.kinds is None or row.kind in caller.kinds)]
 

@@ -8,8 +8,7 @@ from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.states import DONE, STATES
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, sees_queue
 from tessera.features.queue.state import removed_tasks
 from tessera.storage.port import Transaction
 
@@ -43,7 +42,7 @@ def of_task(tx: Transaction, caller: Caller, task_id: str) -> Ending | None:
         if not rows:
             return Ending(task_id) if ending else None
         last = rows[-1]
-        if not grants.sees_queue(caller, last.queue_name):
+        if not sees_queue(caller, last.queue_name):
             return None
         if last.at < ended_at:  # the last replacement links back to an earlier one
             break

@@ -15,8 +15,7 @@ from tessera.core.errors import IdempotencyConflict, NotFound, StaleLease, Tesse
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.states import DONE, STATES
 from tessera.core.times.timestamps import instant_us, rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_task_access, sees_workspace
 from tessera.features.queue.models import Receipt, Submit
 from tessera.features.queue.rows import NamedTask, RemovedTask
 from tessera.storage.port import Transaction
@@ -87,7 +86,7 @@ def visible(tx: Transaction, caller: Caller, task_id: str) -> list[RemovedTask]:
     Return an empty list if the task belongs to a workspace (a tenant) that the caller cannot see.
     """
     rows = of_tasks(tx, [task_id]).get(task_id)
-    return rows if rows and grants.sees_workspace(caller, rows[-1].workspace_id) else []
+    return rows if rows and sees_workspace(caller, rows[-1].workspace_id) else []
 
 
 def named(tx: Transaction, task_ids: Iterable[str]) -> dict[str, NamedTask]:
@@ -129,7 +128,7 @@ def reject_not_found(tx: Transaction, caller: Caller, task_id: str) -> None:
 def reject_stale_lease(tx: Transaction, caller: Caller, task_id: str) -> None:
     """Raise `StaleLease` if the retention policy has deleted the task."""
     if rows := visible(tx, caller, task_id):
-        grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
+        require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
         raise StaleLease(removal_message(rows[-1]))
 
 
@@ -159,7 +158,7 @@ def replayed(tx: Transaction, caller: Caller, request: Submit, *, is_taken: bool
     rows = visible(tx, caller, request.task_id)
     if not rows:
         raise NotFound("the task does not exist")
-    grants.require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
+    require_task_access(caller, rows[-1].queue_name, rows[-1].kind)
     first = under_keys(tx, [request.idempotency_key]).get(request.idempotency_key)
     if is_taken or (first is not None and first.task != rows[0].task):
         raise IdempotencyConflict("the idempotency key was used for another task: choose a different key")

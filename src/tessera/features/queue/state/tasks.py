@@ -11,16 +11,31 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec import UNSET, Raw
 
-from tessera.core import states
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
 from tessera.core.models import NULL
 from tessera.core.names import EFFECT_CLASSES
-from tessera.core.states import CANCELLED, ENDED, INPUT, LEASED, NEW, READY, WAITING
+from tessera.core.states import (
+    CANCELLED,
+    ENDED,
+    INPUT,
+    LEASED,
+    NEW,
+    READY,
+    STATES,
+    TASK,
+    WAIT_REASONS,
+    WAITING,
+)
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import (
+    Caller,
+    require_queue_access,
+    require_task_access,
+    sees_queue,
+    sees_workspace,
+)
 from tessera.features.queue.limits import recipients, reservations, task_groups
 from tessera.features.queue.models import TaskView
 from tessera.features.queue.rows import JobRow, ListedTask, NamedTask, QueueRow, TaskRow
@@ -57,7 +72,7 @@ def get_task(
 def readable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
     """Return a task's row, after checking that the caller's API key can access the task's queue."""
     task = get_task(tx, caller, task_id)
-    grants.require_queue_access(caller, queue_of(tx, task).name)
+    require_queue_access(caller, queue_of(tx, task).name)
     return task
 
 
@@ -70,13 +85,13 @@ def readable_survivor(tx: Transaction, caller: Caller, task: TaskRow) -> TaskRow
 def writable_task(tx: Transaction, caller: Caller, task_id: str) -> TaskRow:
     """Return a task's row, after checking that the caller's API key can access the task's queue and kind."""
     task = get_task(tx, caller, task_id)
-    grants.require_task_access(caller, queue_of(tx, task).name, task.kind)
+    require_task_access(caller, queue_of(tx, task).name, task.kind)
     return task
 
 
 def is_visible(tx: Transaction, caller: Caller, task: TaskRow) -> bool:
     """Return True unless the task is in a workspace (tenant) that is hidden from the caller."""
-    return grants.sees_workspace(caller, queue_of(tx, task).workspace_id)
+    return sees_workspace(caller, queue_of(tx, task).workspace_id)
 
 
 def tasks_by_id(tx: Transaction, task_ids: Sequence[str]) -> dict[str, TaskRow]:
@@ -126,7 +141,7 @@ def replacements(tx: Transaction, dependencies: Iterable[NamedTask]) -> dict[str
 def get_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     """Return a queue's row. Raise `NotFound` if it is missing or in a workspace hidden from the caller."""
     queue: QueueRow | None = tx.one("queue_named", name=name)
-    if queue is None or queue.is_removed or not grants.sees_workspace(caller, queue.workspace_id):
+    if queue is None or queue.is_removed or not sees_workspace(caller, queue.workspace_id):
         raise NotFound(f"no queue {name}: define it first")
     return queue
 
@@ -134,7 +149,7 @@ def get_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
 def accessible_queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
     """Return a queue's row, after checking that the caller's API key can access the queue."""
     queue = get_queue(tx, caller, name)
-    grants.require_queue_access(caller, name)
+    require_queue_access(caller, name)
     return queue
 
 
@@ -144,7 +159,7 @@ def visible_queues(tx: Transaction, caller: Caller, *, with_removed: bool = Fals
     Callers without a tenant get the queues without one. Per-queue permissions are not checked.
     """
     queues: list[QueueRow] = [queue for queue in tx.all("all_queues") if with_removed or not queue.is_removed]
-    return [queue for queue in queues if grants.sees_workspace(caller, queue.workspace_id)]
+    return [queue for queue in queues if sees_workspace(caller, queue.workspace_id)]
 
 
 def queue_of(tx: Transaction, task: TaskRow | JobRow) -> QueueRow:
@@ -170,7 +185,7 @@ def all_covered(tx: Transaction, caller: Caller) -> str | None:
     """
     if caller.queues is None and caller.admin:
         return None
-    return json_text([row.queue for row in visible_queues(tx, caller) if grants.sees_queue(caller, row.name)])
+    return json_text([row.queue for row in visible_queues(tx, caller) if sees_queue(caller, row.name)])
 
 
 def move(
@@ -198,7 +213,7 @@ def move_all(
     """
     old_state = before[0].state
     new_state = after[0].state
-    assert event in states.TASK[old_state, new_state], event
+    assert event in TASK[old_state, new_state], event
     begins = new_state == LEASED
     ends = old_state == LEASED
     tx.save_all("save_task", after)
@@ -373,8 +388,8 @@ def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
         queue=queue_of(tx, task).name,
         kind=task.kind,
         effect_class=EFFECT_CLASSES[task.effect],
-        state=states.STATES[task.state],
-        wait_reason=None if task.wait_reason is None else states.WAIT_REASONS[task.wait_reason],
+        state=STATES[task.state],
+        wait_reason=None if task.wait_reason is None else WAIT_REASONS[task.wait_reason],
         brief=NULL if brief is None else Raw(brief.text.encode()),
         parent_id=id_of(tx, task.parent),
         depth=task.depth,

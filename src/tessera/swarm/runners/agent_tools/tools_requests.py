@@ -8,7 +8,6 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, get_args
 
 import msgspec
-from msgspec import Raw, structs
 
 from tessera.client import task_socket
 from tessera.core.errors import InvalidState, TesseraError, Unavailable
@@ -112,7 +111,7 @@ class ToolRequests:
         hidden = _NOT_ON_SNAPSHOTS if call.snapshot else ("split",) if call.change else ()
         instructions = _SNAPSHOT_INSTRUCTIONS if call.snapshot else _INSTRUCTIONS
 
-        def offered() -> Raw:
+        def offered() -> msgspec.Raw:
             return listing({name: tool for name, tool in _tools().items() if name not in hidden})
 
         return Server("tessera", "Tessera", instructions, offered)
@@ -124,7 +123,7 @@ class ToolRequests:
             return await asyncio.to_thread(tool.function, self, arguments)
         result = await tool.function(tool, arguments, self._execute)
         if result.text is None:
-            return structs.replace(result, text=bytes(result.structured).decode())
+            return msgspec.structs.replace(result, text=bytes(result.structured).decode())
         return result
 
     def report(self, arguments: dict[str, Any]) -> Result:
@@ -148,7 +147,7 @@ class ToolRequests:
             response = self._run(message.param("name", str), message.param("request", dict[str, Any]))
         except TesseraError as error:
             return task_socket.SocketReply(problem=error.problem())
-        return task_socket.SocketReply(Raw(msgspec.json.encode(response)))
+        return task_socket.SocketReply(msgspec.Raw(msgspec.json.encode(response)))
 
     def _run(self, operation: str, request: dict[str, Any]) -> Any:
         context = self.context
@@ -194,7 +193,7 @@ def _tools() -> dict[str, Declaration]:
     }
     del tools["split"].takes["properties"]["children"]["items"]["properties"]["kind"]
     searches = (
-        structs.replace(
+        msgspec.structs.replace(
             tool,
             title="",
             description=f"{_SEARCH_TOOLS[name]} {_UNTRUSTED}",

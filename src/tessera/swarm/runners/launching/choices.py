@@ -10,14 +10,13 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.swarm.config import Agents
 
 _ASSIGNMENT: Final = re.compile(r"\w+=")
 
 
-class Choice(Struct, frozen=True):
+class Choice(msgspec.Struct, frozen=True):
     """One way to run an agent: a program (such as Claude Code), model, permission mode and account."""
 
     runs: str  # the `program` or `command` setting

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
@@ -19,7 +18,7 @@ from tessera.swarm.processes import strays
 WORKTREE: Final = "live."  # the prefix of a session's worktree name
 
 
-class Entry(Struct, frozen=True):
+class Entry(msgspec.Struct, frozen=True):
     """The details of one interactive agent in tmux, as listed by `tessera top` and `tessera open`."""
 
     name: str

@@ -20,17 +20,16 @@ from pathlib import Path
 from typing import Annotated
 
 import msgspec
-from msgspec import Meta, Struct
 
 from tessera.core.system.socket_paths import socket_address
 from tessera.swarm.runners.live.events import Event
 from tessera.swarm.runners.live.inbox import Inbox
 from tessera.wake.sessions.session import Status
 
-_Name = Annotated[str, Meta(max_length=200)]
+_Name = Annotated[str, msgspec.Meta(max_length=200)]
 
 
-class Poll(Struct, frozen=True, tag=True):
+class Poll(msgspec.Struct, frozen=True, tag=True):
     """A request from the worker to its helper process in the sandbox, for the agent's activity.
 
     The response is a `Report`. The helper needs the terminal's state but cannot read it, so the worker
@@ -50,7 +49,7 @@ class Poll(Struct, frozen=True, tag=True):
         return self.screen_is_drawn
 
 
-class Deliver(Struct, frozen=True, tag=True):
+class Deliver(msgspec.Struct, frozen=True, tag=True):
     """The worker's request to send a prompt to the agent.
 
     The response is null on success, or the reason for the failure.
@@ -60,7 +59,7 @@ class Deliver(Struct, frozen=True, tag=True):
     message: str
 
 
-class Report(Struct, frozen=True):
+class Report(msgspec.Struct, frozen=True):
     """A sandboxed agent's status, messages and usage, sent from the sandbox to the worker.
 
     The agent could forge a report. The names, token counts and cost therefore have limits, which protect the
@@ -74,8 +73,8 @@ class Report(Struct, frozen=True):
     error: str
     last_tool: str
     model: _Name
-    tokens: Annotated[dict[_Name, Annotated[int, Meta(ge=0, le=10**15)]], Meta(max_length=32)]
-    usd: Annotated[float, Meta(ge=0, le=10**9)] | None
+    tokens: Annotated[dict[_Name, Annotated[int, msgspec.Meta(ge=0, le=10**15)]], msgspec.Meta(max_length=32)]
+    usd: Annotated[float, msgspec.Meta(ge=0, le=10**9)] | None
     events: list[Event] = []
 
 

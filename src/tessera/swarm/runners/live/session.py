@@ -10,8 +10,7 @@ from collections.abc import Callable, Collection
 from contextlib import ExitStack, closing
 from typing import Final
 
-from tessera import agent_programs
-from tessera.agent_programs import opencode
+from tessera.agent_programs import PROGRAMS, opencode
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
@@ -40,7 +39,7 @@ SEARCH_SECONDS: Final = 10  # between searches for the current conversation, whi
 # These are set if Tessera itself was started by an agent.
 _NOT_INHERITED: Final = (
     "TESSERA_TASK_ID",
-    *(name for program in agent_programs.PROGRAMS.values() for name in program.session_variables),
+    *(name for program in PROGRAMS.values() for name in program.session_variables),
 )
 
 

@@ -17,11 +17,10 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.runners import checkpoint
-from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.worker import Context
 
 
-def author_of(context: Context, repository: Repository) -> Checkpoint | None:
+def author_of(context: Context, repository: Repository) -> checkpoint.Checkpoint | None:
     """Return the saved state of the attempt that wrote the code which this task must revise.
 
     The agent can then read the review comments in its original conversation. Return None, to start a new

@@ -11,7 +11,6 @@ from typing import Final
 
 from tessera.swarm.sandbox import policy, toolchains
 from tessera.swarm.sandbox.backend import PYTHON, Backend
-from tessera.swarm.sandbox.policy import Mode, Policy
 
 TIMEOUT_SECONDS: Final = 60.0
 # An action is a mode of `open` or a socket family, and its target as seen from the workspace.
@@ -64,8 +63,10 @@ def _probe(backend: Backend, root: Path) -> str | None:
         file.parent.mkdir(exist_ok=True)
         file.touch()
     (work / "link").symlink_to(root / "hidden")
-    rules = [(path, Mode.READ) for path in (*toolchains.find({}, Path.home()), readable)]
-    paths, links = policy.resolve([*rules, (work, Mode.WRITE), (readable / "secret", Mode.HIDDEN)])
+    rules = [(path, policy.Mode.READ) for path in (*toolchains.find({}, Path.home()), readable)]
+    paths, links = policy.resolve(
+        [*rules, (work, policy.Mode.WRITE), (readable / "secret", policy.Mode.HIDDEN)]
+    )
     with (
         socket.create_server(str(root / "socket"), family=socket.AF_UNIX),
         socket.create_server(str(work / "socket"), family=socket.AF_UNIX),
@@ -77,7 +78,7 @@ def _probe(backend: Backend, root: Path) -> str | None:
         actions = needed | _FORBIDDEN
         if not is_open:
             actions["connect to a port that `network` does not list"] = ("tcp", unlisted.getsockname()[1])
-        allowed = Policy(work, work, paths, links, None if is_open else (f"127.0.0.1:{port}",))
+        allowed = policy.Policy(work, work, paths, links, None if is_open else (f"127.0.0.1:{port}",))
         try:
             argv, env = backend.confine(allowed, [*PYTHON, "-c", _SCRIPT, json.dumps(actions)], {})
             result = subprocess.run(  # noqa: S603

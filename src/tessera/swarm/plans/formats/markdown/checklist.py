@@ -23,7 +23,6 @@ from tessera.swarm.plans.formats.markdown import (
 )
 from tessera.swarm.plans.formats.markdown.document import Document, Entry, Section
 from tessera.swarm.plans.model import CRITERION, DONE, PLACEHOLDER, Item, Plan
-from tessera.swarm.plans.numbering import Kind
 
 NAME: Final = "checklist"
 OPENSPEC: Final = "openspec"
@@ -89,7 +88,8 @@ def _is_one_change(title: str) -> bool:
     number = numbering.split(title)
     is_id = number is not None and number.label in ("t", "us")  # these only name an item
     return bool(
-        _UNNUMBERED_TASK.match(title) or (number and number.kind in (Kind.TASK, Kind.STEP) and not is_id)
+        _UNNUMBERED_TASK.match(title)
+        or (number and number.kind in (numbering.Kind.TASK, numbering.Kind.STEP) and not is_id)
     )
 
 
@@ -100,7 +100,7 @@ def _is_ordered(document: Document, found: dict[Entry, Item]) -> bool:
     titles = [entry.text for entry, item in found.items() if not item.is_group and not item.parent]
     ordered = sum(
         _is_one_change(title)
-        or number.kind is Kind.PHASE
+        or number.kind is numbering.Kind.PHASE
         or (not number.label and not number.value.isdigit())
         for title in titles
         if (number := numbering.split(title) or numbering.Number("", "0", title))

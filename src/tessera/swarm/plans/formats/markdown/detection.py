@@ -20,8 +20,6 @@ from tessera.swarm.plans.formats.markdown import (
     todos,
 )
 from tessera.swarm.plans.formats.markdown.document import Document, Entry
-from tessera.swarm.plans.formats.markdown.headings import Role
-from tessera.swarm.plans.formats.markdown.series import Series
 from tessera.swarm.plans.model import WHOLE
 
 
@@ -49,7 +47,7 @@ def list_format(document: Document) -> str | None:
     return checklist.variant(document) if name == checklist.NAME else name
 
 
-def _are_tasks(document: Document, best: Series, listed: str | None) -> bool:
+def _are_tasks(document: Document, best: series.Series, listed: str | None) -> bool:
     """Return True if numbered sections are the tasks, and False if the file's checklist or table is."""
     grouping = sum(any(map(series.is_work, series.boxes_in(document, unit))) for unit in best.units)
     trackers = sections.tracking_boxes(document, best.sections + best.units)
@@ -62,7 +60,7 @@ def _are_tasks(document: Document, best: Series, listed: str | None) -> bool:
     ):
         return False
     if outside := boxes_outside(document, best):
-        if all(headings.role_above(box) is Role.PROGRESS for box in outside):
+        if all(headings.role_above(box) is headings.Role.PROGRESS for box in outside):
             return bool(trackers) and all(box.mark for box in outside)
         is_minor = is_list or 3 * best.size < len(document.lines)
         return len(best.units) > 1 and not (is_minor and is_weak)
@@ -74,7 +72,7 @@ def _are_tasks(document: Document, best: Series, listed: str | None) -> bool:
     return not (is_weak and is_list and listed == bullets.NAME and not bullets.are_details(document))
 
 
-def boxes_outside(document: Document, found: Series) -> list[Entry]:
+def boxes_outside(document: Document, found: series.Series) -> list[Entry]:
     """Return the checkboxes that could be tasks, and neither are in a series' sections nor stand for one."""
     inside = (series.boxes_in(document, unit) for unit in found.units)
     trackers = sections.tracking_boxes(document, found.sections + found.units)
@@ -97,7 +95,7 @@ def _heading_of_steps(document: Document) -> str | None:
     lists: dict[str, list[Entry]] = defaultdict(list)
     for entry in document.entries:
         name = entry.label or entry.section.title
-        if entry.parent is None and headings.role_of(name) is Role.WORK:
+        if entry.parent is None and headings.role_of(name) is headings.Role.WORK:
             lists[name].append(entry)
     numbered = [name for name, found in lists.items() if all(each.marker[:1].isdigit() for each in found)]
     return numbered[0] if len(numbered) == 1 and len(lists[numbered[0]]) > 1 else None

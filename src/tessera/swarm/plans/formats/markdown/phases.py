@@ -12,7 +12,6 @@ from tessera.swarm.plans import numbering
 from tessera.swarm.plans.formats.markdown import references
 from tessera.swarm.plans.formats.markdown.document import Document, Section
 from tessera.swarm.plans.model import Doubt, Item
-from tessera.swarm.plans.numbering import Kind
 from tessera.swarm.plans.references import ancestors
 
 _VERSIONS: Final = ("", "v", "version", "release")
@@ -58,7 +57,9 @@ def order(document: Document, items: list[Item], summaries: Mapping[Item, Sectio
 def is_phase(title: str) -> bool:
     """Return True if the number of a heading implies an order, as in "Milestone 2" or "Version 0.3"."""
     number = numbering.parts(title)
-    return number.kind not in (None, Kind.OTHER) or (number.label in _VERSIONS and "." in number.value)
+    return number.kind not in (None, numbering.Kind.OTHER) or (
+        number.label in _VERSIONS and "." in number.value
+    )
 
 
 def _check_stated_order(document: Document) -> None:

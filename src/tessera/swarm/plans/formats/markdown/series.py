@@ -17,8 +17,6 @@ from typing import Final
 from tessera.swarm.plans import numbering
 from tessera.swarm.plans.formats.markdown import headings
 from tessera.swarm.plans.formats.markdown.document import Document, Entry, Section
-from tessera.swarm.plans.formats.markdown.headings import Role
-from tessera.swarm.plans.numbering import Kind
 
 _PATH: Final = re.compile(r"[\w-]\.(?:[a-z]{2,4}|[ch])(?:`|\]|:\d|$)|\w/[\w-]+\.[a-z]{1,4}\b", re.M)
 VERB: Final = re.compile(
@@ -135,7 +133,7 @@ class _Finder:
                 inner = []
         return [unit for each in inner for unit in self.units(each)] or [section]
 
-    def _rank_children(self, parent: Section, role: Role | None) -> None:
+    def _rank_children(self, parent: Section, role: headings.Role | None) -> None:
         runs: dict[str, list[Section]] = defaultdict(list)
         for child in parent.children:
             number = numbering.parts(child.title)
@@ -145,27 +143,35 @@ class _Finder:
             self.ranks |= dict.fromkeys(run, self._rank(run, role))
         for child in parent.children:
             own = None if child.is_title else headings.role_of(child.title)
-            self._rank_children(child, Role.WORK if self.ranks[child] > Rank.POSSIBLE else own or role)
+            self._rank_children(
+                child, headings.Role.WORK if self.ranks[child] > Rank.POSSIBLE else own or role
+            )
 
-    def _rank(self, run: list[Section], above: Role | None) -> Rank:
+    def _rank(self, run: list[Section], above: headings.Role | None) -> Rank:
         number = numbering.parts(run[0].title)
-        if number.kind is Kind.OTHER or above in (Role.CRITERIA, Role.CHECKS) or run[0].is_title:
+        if (
+            number.kind is numbering.Kind.OTHER
+            or above in (headings.Role.CRITERIA, headings.Role.CHECKS)
+            or run[0].is_title
+        ):
             return Rank.NONE
         if number.kind:
-            return Rank.TASK if number.kind in (Kind.TASK, Kind.STEP) else Rank.PHASE
+            return Rank.TASK if number.kind in (numbering.Kind.TASK, numbering.Kind.STEP) else Rank.PHASE
         roles = [headings.role_of(section.title) for section in run]
         explaining = sum(role in headings.EXPLAINING for role in roles)
-        if above is Role.WORK:
+        if above is headings.Role.WORK:
             is_series = len(run) > 1 or "." in number.value or not number.label
             return Rank.LIKELY if is_series and 2 * explaining < len(run) else Rank.NONE
         has_work_chapter = any(
             numbering.parts(child.title).kind for section in run for child in section.children
         )
-        if above is Role.BACKGROUND or explaining or has_work_chapter or len(run) < 2:
+        if above is headings.Role.BACKGROUND or explaining or has_work_chapter or len(run) < 2:
             return Rank.NONE
         # An outline would number its last chapter, such as "Verification", too.
         siblings = run[0].parent.children if run[0].parent else run
-        is_verified = siblings[-1] is not run[-1] and headings.role_of(siblings[-1].title) is Role.CHECKS
+        is_verified = (
+            siblings[-1] is not run[-1] and headings.role_of(siblings[-1].title) is headings.Role.CHECKS
+        )
         changes = sum(map(self._describes_a_change, run))
         is_likely = is_verified or 3 * changes >= 2 * len(run) or headings.is_list(self._document)
         return Rank.LIKELY if (number.is_first if number.label else is_likely) else Rank.POSSIBLE
@@ -177,4 +183,4 @@ class _Finder:
 
 def _is_first_step(box: Entry) -> bool:
     number = numbering.split(box.text) if box.parent is None else None
-    return number is not None and number.kind is Kind.STEP and number.is_first
+    return number is not None and number.kind is numbering.Kind.STEP and number.is_first

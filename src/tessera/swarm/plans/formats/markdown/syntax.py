@@ -7,7 +7,6 @@ from functools import cache
 from typing import Final
 
 from markdown_it import MarkdownIt, rules_block
-from markdown_it.rules_block import StateBlock
 from markdown_it.token import Token
 
 from tessera.core.errors import InvalidRequest
@@ -69,11 +68,11 @@ def _parser() -> MarkdownIt:
     return parser
 
 
-def _starts_with(state: StateBlock, line: int, prefix: str) -> bool:
+def _starts_with(state: rules_block.StateBlock, line: int, prefix: str) -> bool:
     return state.src.startswith(prefix, state.bMarks[line] + state.tShift[line])
 
 
-def _comment(state: StateBlock, start: int, end: int, silent: bool) -> bool:
+def _comment(state: rules_block.StateBlock, start: int, end: int, silent: bool) -> bool:
     """Parse an HTML comment as a block, but leave all other HTML as text.
 
     By default, markdown-it treats everything from an HTML tag to the next blank line as HTML. That would hide
@@ -82,7 +81,7 @@ def _comment(state: StateBlock, start: int, end: int, silent: bool) -> bool:
     return _starts_with(state, start, "<!--") and rules_block.html_block(state, start, end, silent)
 
 
-def _quote(state: StateBlock, start: int, end: int, silent: bool) -> bool:
+def _quote(state: rules_block.StateBlock, start: int, end: int, silent: bool) -> bool:
     """Parse a `>` block quote, looking only a limited distance ahead.
 
     The built-in rule of markdown-it may scan the whole file for each block quote.
