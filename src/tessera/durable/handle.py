@@ -195,8 +195,9 @@ class Handle(Generic[R]):
             NotFound: The task does not exist.
         """
         if children:
-            asked = [wait.question for wait in self.waits() if wait.question]
-            asked.sort(key=lambda each: each.asked_at)
+            asked = sorted(
+                (wait.question for wait in self.waits() if wait.question), key=lambda each: each.asked_at
+            )
         else:
             asked = list(all_items(self._app.store.questions, self._view().task_id, open=True))
         return [each for each in asked if each.purpose == "general"]

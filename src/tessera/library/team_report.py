@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.grouping import group_by
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import RECIPIENT, SENDER, barred_agent, is_reserved, recipient_of, sender_of
@@ -113,10 +114,7 @@ def _waiting(
 def _unread(sent: list[models.SentTask], agents: AgentList, now_us: int) -> Iterator[Unread]:
     running = {agent.name for agent in agents.running}
     expecting = {task.sender for task in sent if task.state == "leased"}  # they are woken when all have ended
-    ended: dict[str, list[models.SentTask]] = {}
-    for task in sent:
-        if task.state in ENDED_STATES:
-            ended.setdefault(task.sender, []).append(task)
+    ended = group_by((task for task in sent if task.state in ENDED_STATES), lambda task: task.sender)
     for sender, tasks in ended.items():
         is_recent = any(now_us - instant_us(task.since) < UNREAD_SECONDS * SECOND_US for task in tasks)
         if sender in running and (is_recent or sender in expecting):

@@ -14,6 +14,7 @@ import click
 from click.core import ParameterSource
 
 from tessera.cli.common import options
+from tessera.core.grouping import group_by
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
@@ -153,10 +154,7 @@ def _show(total: int, problems: list[Problem], doubts: list[Doubted]) -> None:
 
 
 def _grouped(findings: list[Finding]) -> list[list[Finding]]:
-    groups: dict[tuple[str, str], list[Finding]] = {}
-    for each in findings:
-        groups.setdefault((each.kind, each.reason), []).append(each)
-    return list(groups.values())
+    return list(group_by(findings, lambda each: (each.kind, each.reason)).values())
 
 
 def _show_group(subject: str, group: Sequence[Problem | Doubted], *advice: str) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
+from tessera.core.grouping import group_by
 from tessera.core.states import CANCELLED, DEAD, ENDED, FAILED
 from tessera.features.lineage.rows import Link
 from tessera.features.queue.rows import TaskRow
@@ -160,11 +161,12 @@ def waiters_of(
         (link.waiter, lineages.origin(link.prerequisite) if link.is_child else link.prerequisite): link
         for link in links
     }
-    found: dict[int, list[Link]] = {}
-    for link in effective.values():
-        if link.prerequisite not in states or states[link.prerequisite] in FAILED:
-            found.setdefault(lineages.origin(link.prerequisite), []).append(link)
-    return found
+    failed = (
+        link
+        for link in effective.values()
+        if link.prerequisite not in states or states[link.prerequisite] in FAILED
+    )
+    return group_by(failed, lambda link: lineages.origin(link.prerequisite))
 
 
 def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:

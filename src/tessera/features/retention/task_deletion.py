@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from types import SimpleNamespace
 
 from tessera.core.canonical_json import json_text
+from tessera.core.grouping import group_by
 from tessera.core.states import ENDED
 from tessera.features.alerts import removed_tasks as alerts
 from tessera.features.queue.state import removed_tasks
@@ -85,9 +86,7 @@ def _save_receipts(
     Return the ids of the tasks that already have a receipt because their output was deleted earlier. The
     caller must set the removal date of those receipts to today.
     """
-    by_task: dict[int, list[KeptResult]] = {}
-    for result in results:
-        by_task.setdefault(result.serial, []).append(result)
+    by_task = group_by(results, lambda result: result.serial)
     emptied = []
     for task in to_remove:
         assert task.state in ENDED

@@ -11,6 +11,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import asdict
 
+from tessera.core.grouping import group_by
 from tessera.core.limits import AGENT_KEEP_ALIVE_SECONDS, SECOND_US
 from tessera.core.models import Nothing
 from tessera.core.runtime import Runtime
@@ -56,9 +57,7 @@ def joined_agents(tx: Transaction, runtime: Runtime, caller: Caller, request: No
         queues=queues,
         limit=AGENT_ROWS_MAX,
     )
-    by_agent: dict[tuple[str, str], list[AgentReport]] = {}
-    for row in rows:
-        by_agent.setdefault((row.name, row.machine), []).append(row)
+    by_agent = group_by(rows, lambda row: (row.name, row.machine))
     agents = [_view(by_agent[key], tx.now) for key in sorted(by_agent)]
     return JoinedAgents(agents, workers.running(tx, queues) or UNSET)
 

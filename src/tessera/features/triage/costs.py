@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from tessera.core.canonical_json import json_text
+from tessera.core.grouping import group_by
 from tessera.core.limits import INTEGER_MAX, JOBS_SCANNED_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.text import label_text
@@ -119,9 +120,7 @@ def _by(jobs: Sequence[DailyCost], name: Callable[[DailyCost], str]) -> list[Cos
 
     The most expensive group comes first.
     """
-    groups: dict[str, list[DailyCost]] = {}
-    for job in jobs:
-        groups.setdefault(name(job), []).append(job)
+    groups = group_by(jobs, name)
     sums = [
         Cost(
             name=key,

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
+from tessera.core.grouping import group_by
 from tessera.core.limits import SECOND_US
 from tessera.core.needs import ANSWER_SCHEMA as ANSWER_SCHEMA
 from tessera.core.needs import RECHECK
@@ -163,11 +164,9 @@ def _parked(
     Yield `(dependency, questions)` pairs. `dependency` is None if it has since recovered, for example by
     being requeued.
     """
-    by_dependency: dict[str, list[Question]] = {}
-    for queue in queues or (None,):
-        for question in blockers.all_open_questions(store, queue):
-            if question.purpose == "dependency" and not question.timed_out:
-                by_dependency.setdefault(question.subject.get("task", ""), []).append(question)
+    asked = (each for queue in queues or (None,) for each in blockers.all_open_questions(store, queue))
+    parked = (each for each in asked if each.purpose == "dependency" and not each.timed_out)
+    by_dependency = group_by(parked, lambda each: each.subject.get("task", ""))
     for task_id, questions in by_dependency.items():
         dependency = resolution.resolve(store, task_id) or resolution.Dependency(
             task_id, resolution.State.FAILED, failure="failed"

@@ -6,10 +6,11 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Final
 
+from tessera.core.grouping import group_by
 from tessera.core.text.safe_text import visible
 from tessera.features.queue.models import TaskView
 from tessera.swarm.plans.comparison import NOT_RUN, Counts, Status
-from tessera.swarm.plans.model import Item, Plan, Remark
+from tessera.swarm.plans.model import Plan, Remark
 from tessera.swarm.plans.tasks import PlannedTask
 
 WARNINGS_MAX: Final = 10  # in a real run
@@ -30,9 +31,7 @@ def tree(plan: Plan, planned: Sequence[PlannedTask], counts: Counts | None = Non
     for join in (task for task in planned if task.is_join):
         sizes[join.task_id] = sum(sizes.get(name, 1) for name in join.request["depends_on"])
         names[join.task_id] = f"{sizes[join.task_id]:,} tasks"
-    parts: dict[Item | None, list[Item]] = {}
-    for item in reversed(plan.items):
-        parts.setdefault(item.parent, []).append(item)
+    parts = group_by(reversed(plan.items), lambda item: item.parent)
     lines: list[str] = []
     headings: tuple[str, ...] = ()
     stack = [(item, 0) for item in parts.get(None, ())]

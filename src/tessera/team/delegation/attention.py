@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Container, Iterator, Sequence
 from typing import Final
 
+from tessera.core.grouping import group_by
 from tessera.core.limits import SECOND_US
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, origin_of
@@ -19,10 +20,7 @@ RESTART_SECONDS: Final = 120  # for which a missing recipient may just be restar
 def by_waiter(sent: Sequence[SentTask], held: Collection[str]) -> dict[str | None, list[SentTask]]:
     """Group tasks by the id of the held task that waits for them. None stands for the conversation."""
     waiters = {origin_of(task_id): task_id for task_id in held}
-    groups: dict[str | None, list[SentTask]] = {}
-    for task in sent:
-        groups.setdefault(waiters.get(task.labels.get(ORIGIN, "")), []).append(task)
-    return groups
+    return group_by(sent, lambda task: waiters.get(task.labels.get(ORIGIN, "")))
 
 
 def reasons(

@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from tessera.core.grouping import group_by
 from tessera.swarm.gates.additions import data_files, source_files
 from tessera.swarm.gates.additions.surroundings import Surroundings
 from tessera.swarm.gates.edits import Edit, applied
@@ -25,10 +26,7 @@ def additions_in(
 
     `read` returns the text of one of the target's files, and `search` those that contain a word.
     """
-    files: dict[str, list[Edit]] = {}
-    for edit in edits:
-        if not edit.is_product:
-            files.setdefault(edit.path, []).append(edit)
+    files = group_by((edit for edit in edits if not edit.is_product), lambda edit: edit.path)
 
     def change_by(chosen: Sequence[Edit]) -> Change:
         before = read(chosen[0].path)
