@@ -28,7 +28,7 @@ from tessera.client.retries import repeatable
 from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX, SECOND_US
-from tessera.core.models import Model
+from tessera.core.models import NULL, Model
 from tessera.core.names import OTHER_BRIEFS
 from tessera.core.network import retry_after, trace_context
 from tessera.core.runtime import Runtime
@@ -45,7 +45,6 @@ _KEY: Final = re.compile(r"[\x21-\x7e]{1,512}")
 _VISIBLE: Final = re.compile(r"[\x21-\x7e]+")
 _PLAIN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]*")
 _PATH_FIELD: Final = re.compile(r"\{(\w+)\}")
-_NULL: Final = Raw(b"null")
 _decode_members: Final = msgspec.json.Decoder(dict[str, Raw]).decode
 _ANSWERS: Final = {"answer": "answer", "resume": "input"}  # the field with the answer, by operation
 _SLOW_SECONDS: Final = 900
@@ -298,7 +297,7 @@ def _required(model: type[models.Model]) -> frozenset[str]:
 def _without_nulls(row: Row, fields: dict[str, Raw]) -> dict[str, Raw]:
     """Drop optional request fields that are null. A required field is always sent, even if it is null."""
     required = _required(row.request)
-    return {name: value for name, value in fields.items() if name in required or value != _NULL}
+    return {name: value for name, value in fields.items() if name in required or value != NULL}
 
 
 def _seconds(value: Raw) -> float:

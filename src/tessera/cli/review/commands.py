@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 _LINE_COMMENT: Final = re.compile(r"(.+?):(-?[1-9][0-9]{0,8}):\s*(\S.*)", re.DOTALL)
-_TASK = click.argument("task_id", metavar="TASK", type=options.TASK_ID)
 
 
 def _line_comments(
@@ -82,7 +81,7 @@ def list_reviews(store: Tessera, emit: Any, queue: str | None) -> None:
 
 
 @review.command()
-@_TASK
+@options.task
 @click.option("--whole", is_flag=True, help="Show the whole diff, even after an earlier review.")
 @options.prints
 @options.takes_store
@@ -102,7 +101,7 @@ def show(store: Tessera, emit: Any, task_id: str, whole: bool) -> None:
 
 
 @review.command()
-@_TASK
+@options.task
 @verdict_options
 @options.prints
 @options.takes_store
@@ -117,7 +116,7 @@ def approve(store: Tessera, emit: Any, **given: Any) -> None:
 
 
 @review.command("request-changes")
-@_TASK
+@options.task
 @verdict_options
 @options.prints
 @options.takes_store
@@ -132,7 +131,7 @@ def request_changes(store: Tessera, emit: Any, **given: Any) -> None:
 
 
 @review.command()
-@_TASK
+@options.task
 @verdict_options
 @options.prints
 @options.takes_store
@@ -171,7 +170,7 @@ def decide(
 
 
 @click.command()
-@_TASK
+@options.task
 @click.option("--refuse", is_flag=True, help="End the task as failed instead.")
 @options.prints
 @options.takes_store

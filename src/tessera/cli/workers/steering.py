@@ -14,8 +14,6 @@ from tessera.library import Tessera
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
 
-_TASK = click.argument("task_id", metavar="TASK", type=options.TASK_ID)
-
 
 def person() -> str:
     """Return the name of the person who runs the command. Raise `Forbidden` if an agent runs it."""
@@ -27,7 +25,7 @@ def person() -> str:
 
 
 @click.command()
-@_TASK
+@options.task
 @click.argument("comment", type=options.TEXT)
 @options.takes_swarm_store
 def redo(store: Tessera, task_id: str, comment: str) -> None:
@@ -48,7 +46,7 @@ def redo(store: Tessera, task_id: str, comment: str) -> None:
 
 
 @click.command("take-over")
-@_TASK
+@options.task
 @click.option("--done", is_flag=True, help="Return the branch to the merge queue.")
 @options.takes_swarm_store
 def take_over(store: Tessera, task_id: str, done: bool) -> None:

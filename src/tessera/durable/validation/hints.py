@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from types import CellType, FunctionType, GenericAlias, ModuleType, SimpleNamespace
-from typing import Any, Final, get_args, get_origin, get_type_hints
+from typing import Any, Final, get_args, get_origin
 from weakref import WeakValueDictionary
 
 from tessera.core.documents.plain_json import InvalidValue
@@ -61,7 +61,7 @@ def evaluate(annotation: Any, owner: Any, namespace: Mapping[str, Any]) -> Any:
     holder = SimpleNamespace(__annotations__={"hint": annotation})
     while True:
         try:
-            return get_type_hints(holder, global_names, names, include_extras=True)["hint"]
+            return typing.get_type_hints(holder, global_names, names, include_extras=True)["hint"]
         except NameError as error:
             name = error.name or ""
             found = _search(owner.__module__, scope + local + name) if local else None

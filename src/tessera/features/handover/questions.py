@@ -19,8 +19,13 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
 from tessera.core.text import text_sizes
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import (
+    Caller,
+    may_answer,
+    may_start,
+    require_queue_access,
+    require_task_access,
+)
 from tessera.features.handover.models import (
     AnswerQuestion,
     AskQuestion,
@@ -98,8 +103,8 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     """
     document = canonical(request.answer, "answer", INPUT_BYTES_MAX)
     row, task = _get_question(tx, caller, request.question_id)
-    grants.require_task_access(caller, row.queue, task.kind)
-    grants.may_start(caller, task.effect)
+    require_task_access(caller, row.queue, task.kind)
+    may_start(caller, task.effect)
     question = handover.question(row, tx.now)
     worker = request.worker
     withdraws = request.withdraw
@@ -118,7 +123,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
         closed_as = "withdrawn" if question.withdrawn_at else "answered"
         raise InvalidState(f"the question was already {closed_as} at {question.answered_at}")
     ends_own_hold = withdraws and INTERRUPTED_AT in question.subject  # the user has prompted the agent
-    grants.may_answer(caller, None if ends_own_hold else row.key_id)
+    may_answer(caller, None if ends_own_hold else row.key_id)
     if question.awaited is False:
         cause = "its deadline has passed" if question.timed_out else "the task no longer waits for it"
         raise InvalidState(f"the question cannot be answered: {cause}")
@@ -159,7 +164,7 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
 def question(tx: Transaction, runtime: Runtime, caller: Caller, request: QuestionRef) -> Question:
     """Get a question and its answer. `answered_at` is null until it is answered."""
     row, _ = _get_question(tx, caller, request.question_id)
-    grants.require_queue_access(caller, row.queue)
+    require_queue_access(caller, row.queue)
     return handover.question(row, tx.now)
 
 

@@ -10,8 +10,7 @@ from msgspec import UNSET
 from tessera.core.errors import InvalidState
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, DONE, ENDED
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, may_start, require_admin
 from tessera.features.lineage.selection import Selection, check_mode
 from tessera.features.lineage.succession import Succession
 from tessera.features.queue.models import Requeue, Successor
@@ -25,9 +24,9 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
     The original task stays dead. While the successor is unfinished, requeuing again returns the successor's
     id and creates no new task.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     dead = tasks.writable_task(tx, caller, request.task_id)
-    grants.may_start(caller, dead.effect)
+    may_start(caller, dead.effect)
     if dead.state != DEAD:
         raise InvalidState("only a failed task can be requeued")
     check_mode(request.from_scratch, request.from_failure)

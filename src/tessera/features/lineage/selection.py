@@ -17,8 +17,7 @@ from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.names import FAILED_CHILDREN
 from tessera.core.runtime import Runtime
 from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, READY, STATE_WORDS
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, may_start, require_task_access, sees_queue
 from tessera.features.lineage.cleanups import Cleanups
 from tessera.features.lineage.discards import Plan, plans_of, predates_plans
 from tessera.features.lineage.links import Links, Prerequisite, waiters_of
@@ -158,8 +157,8 @@ class Selection:
                 task holds the same unique key.
         """
         source = self.current(task)
-        grants.require_task_access(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
-        grants.may_start(self._caller, source.effect)
+        require_task_access(self._caller, tasks.queue_of(self._tx, source).name, source.kind)
+        may_start(self._caller, source.effect)
         brief = self._briefs.get(source.serial)
         if brief is None:
             raise InvalidState("the task's stored input (`brief`) is damaged: enqueue the task again")
@@ -317,7 +316,7 @@ class Selection:
         return {
             row.task_id: _warning(row, missed[row.serial].task_id)
             for row in tasks.numbered(self._tx, unresolved).values()
-            if grants.sees_queue(self._caller, tasks.queue_of(self._tx, row).name) and not row.cancel_reason
+            if sees_queue(self._caller, tasks.queue_of(self._tx, row).name) and not row.cancel_reason
         }
 
     def _add_unnamed(self, task: TaskRow, *, is_listed: bool = True) -> bool:

@@ -9,8 +9,7 @@ from tessera.core.models import ListNames
 from tessera.core.operations.paging import page_of
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, workspace_filter
 from tessera.features.lite import workspace_views
 from tessera.features.lite.claim_details import proof_of
 from tessera.features.lite.eligibility import CLAIM_STATES
@@ -28,7 +27,7 @@ from tessera.storage.port import Transaction
 
 def workspaces(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Workspaces:
     """List the workspaces that the caller can see, sorted by id."""
-    visible_id = grants.workspace_filter(caller)
+    visible_id = workspace_filter(caller)
     rows = tx.all("workspaces_page", after=request.after or "", only=visible_id, limit=request.limit + 1)
     page, after = page_of(rows, request.limit, "workspace_id")
     return Workspaces(workspaces=[workspace_views.workspace_model(row) for row in page], next=after)

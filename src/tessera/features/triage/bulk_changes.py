@@ -20,8 +20,14 @@ from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import DEAD, ENDED, FAILED, STATE_WORDS
 from tessera.core.text import text_sizes
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import (
+    Caller,
+    may_start,
+    require_admin,
+    require_effect_class,
+    require_task_access,
+    sees_queue,
+)
 from tessera.features.lineage.selection import Selection, check_mode
 from tessera.features.lineage.succession import Succession
 from tessera.features.queue.finishing import target_moves
@@ -51,7 +57,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
     A task is skipped if it was already requeued or cannot be requeued. The response's `passed_over` field
     gives the reason for each skipped task.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_requeue)
     check_mode(request.from_scratch, request.from_failure)
@@ -95,7 +101,7 @@ def cancel_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Can
     A task that cannot be cancelled is skipped. The response's `passed_over` field gives the reason for each
     skipped task.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, partial(_may_cancel, tx))
@@ -121,7 +127,7 @@ def dismiss_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Di
     The tasks stay dead, but are no longer reported as unresolved failures. A task that is not dead is
     skipped. The response's `passed_over` field gives the reason for each skipped task.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_dismiss)
     data = json_text({"change": change_id, "dismissed": request.dismissed})
@@ -141,14 +147,14 @@ def change(tx: Transaction, runtime: Runtime, caller: Caller, request: AskChange
     an undo can requeue each one after its dependencies. The tasks are found in the event log, and each call
     searches up to 500,000 events.
     """
-    grants.require_admin(caller)
+    require_admin(caller)
     last = tx.one("last_seq").value or 0
     first = request.beyond or first_event_at(tx, int(request.change_id[2:17], 16), last)
     until = first + EVENTS_SEARCHED_MAX
     rows: list[EventRow] = tx.all(
         "events_of_change", first=first, until=until, pattern=f'%"change":"{request.change_id}"%'
     )
-    seen = [row for row in rows if row.queue is not None and grants.sees_queue(caller, row.queue)]
+    seen = [row for row in rows if row.queue is not None and sees_queue(caller, row.queue)]
     requeued = {
         str(msgspec.json.decode(row.data or "")["requeued_from"]): str(row.task_id)
         for row in seen
@@ -190,7 +196,7 @@ def each_allowed(
         try:
             if row is None or not tasks.is_visible(tx, caller, row):
                 raise NotFound("the task does not exist")
-            grants.require_task_access(caller, tasks.queue_of(tx, row).name, row.kind)
+            require_task_access(caller, tasks.queue_of(tx, row).name, row.kind)
             check(caller, row)
             rows.append(row)
         except TesseraError as error:
@@ -199,7 +205,7 @@ def each_allowed(
 
 
 def _may_requeue(caller: Caller, row: TaskRow) -> None:
-    grants.may_start(caller, row.effect)
+    may_start(caller, row.effect)
     if row.state not in FAILED:
         raise InvalidState(f"the task is {STATE_WORDS[row.state]}, not failed or cancelled")
 
@@ -210,7 +216,7 @@ def _may_dismiss(caller: Caller, row: TaskRow) -> None:
 
 
 def _may_cancel(tx: Transaction, caller: Caller, row: TaskRow) -> None:
-    grants.require_effect_class(caller, row.effect)
+    require_effect_class(caller, row.effect)
     if row.state in ENDED:
         raise InvalidState(f"the task is already {STATE_WORDS[row.state]}")
     target_moves.require_not_moving(tx, row)

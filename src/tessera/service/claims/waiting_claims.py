@@ -17,8 +17,7 @@ from msgspec import Struct
 
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import WAITERS_TICK_SECONDS
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, may_claim
 from tessera.features.queue.claiming import similar_claims
 from tessera.features.queue.models import Claim, Empty
 from tessera.storage.jobs import resolve
@@ -212,7 +211,7 @@ def _group_of(caller: Caller, params: Claim) -> Group:
 
     Claims with equal keys accept the same tasks.
     """
-    kinds, effects = grants.may_claim(caller, params)
+    kinds, effects = may_claim(caller, params)
     return (
         tuple(sorted(set(_queues(params)))),
         None if kinds is None else tuple(kinds),

@@ -16,8 +16,13 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.core.operations.batch_outcomes import result_or_error
 from tessera.core.runtime import Runtime
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import (
+    Caller,
+    may_claim,
+    reject_workspace_queue,
+    require_queue_access,
+    sees_queue,
+)
 from tessera.features.queue.claiming import queue_shares, retry_after, similar_claims
 from tessera.features.queue.claiming.candidates import CandidateTasks, LimitCapacity
 from tessera.features.queue.leasing import handover, leases, overdue
@@ -148,7 +153,7 @@ def preview(
 ) -> ClaimableTasks:
     """Search each queue exactly as a claim does, but lease nothing."""
     if request.queue is None:
-        queues = [each for each in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, each.name)]
+        queues = [each for each in tasks.visible_queues(tx, caller) if sees_queue(caller, each.name)]
     else:
         queues = [tasks.accessible_queue(tx, caller, request.queue)]
     claim = ClaimBatch(
@@ -257,13 +262,13 @@ def _require_current(
 def _permitted_sources(tx: Transaction, caller: Caller, request: Claim) -> Sources:
     queues = [tasks.get_queue(tx, caller, name) for name in _queue_names(request)]
     for queue in queues:
-        grants.require_queue_access(caller, queue.name)
-        grants.reject_workspace_queue(queue.workspace_id)
+        require_queue_access(caller, queue.name)
+        reject_workspace_queue(queue.workspace_id)
     return queues, _filters(caller, request)
 
 
 def _filters(caller: Caller, request: Claim) -> Filters:
-    kinds, effects = grants.may_claim(caller, request)
+    kinds, effects = may_claim(caller, request)
     return Filters(_json_or_none(kinds), _json_or_none(effects), similar_claims.addresses(request))
 
 

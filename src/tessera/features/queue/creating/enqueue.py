@@ -17,8 +17,7 @@ from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, FAILED
 from tessera.core.text import label_text
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, may_start, require_task_access, sees_queue
 from tessera.features.queue.creating import unique_tasks
 from tessera.features.queue.limits import resources, task_groups
 from tessera.features.queue.models import (
@@ -221,13 +220,13 @@ def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
 
 def authorize(caller: Caller, spec: TaskSpec, workspace_id: str | None) -> None:
     """Raise an error if the caller may not enqueue this task. `workspace_id` is that of its queue."""
-    grants.require_task_access(caller, spec.queue, spec.kind)
+    require_task_access(caller, spec.queue, spec.kind)
     if workspace_id is not None:
         raise Forbidden(
             "cannot enqueue in a queue that belongs to a workspace (a tenant): add the task with "
             "`tessera lite task define` (or `define_lite_task` in the API), using an admin key"
         )
-    grants.may_start(caller, EFFECT_RANK[spec.effect_class])
+    may_start(caller, EFFECT_RANK[spec.effect_class])
 
 
 def validate(spec: TaskSpec) -> None:
@@ -311,7 +310,7 @@ def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[t
         for task_id in named
         if (task := known.dependency(task_id)) and task.workspace_id is None
     }
-    if not all(grants.sees_queue(caller, task.queue_name) for task in found.values()):
+    if not all(sees_queue(caller, task.queue_name) for task in found.values()):
         raise Forbidden(HIDDEN_DEPENDENCY)
     for index, task_id in enumerate(named):
         if task_id in known.removed:

@@ -7,8 +7,7 @@ from tessera.core.errors import InvalidState
 from tessera.core.limits import INPUT_BYTES_MAX
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED, INPUT, STATE_WORDS, WAITING
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, may_resume, may_start
 from tessera.features.queue.limits import budgets
 from tessera.features.queue.models import Resume, TaskView
 from tessera.features.queue.parking import input_schema, stored_questions
@@ -68,11 +67,11 @@ def resumable_task(
     If the input answers a question of `update_waits`, also return that question.
     """
     task = tasks.writable_task(tx, caller, task_id)
-    grants.may_start(caller, task.effect)
+    may_start(caller, task.effect)
     question = questions.open_question(tx, task, park)
     if question is None:
         require_parked(tx, task)
-    grants.may_resume(caller, task.parked_by if question is None else question.key_id)
+    may_resume(caller, task.parked_by if question is None else question.key_id)
     return task, question
 
 

@@ -17,8 +17,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATE_NUMBER, STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, require_admin, require_queue_access, workspace_filter
 from tessera.features.queue.define_queue import shown
 from tessera.features.queue.leasing import leases
 from tessera.features.queue.limits import recipients, stalled, waiting
@@ -75,7 +74,7 @@ def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames
     A queue that belongs to a workspace (a tenant) is visible only to that tenant's API keys and to admin
     keys.
     """
-    sight = grants.workspace_filter(caller)
+    sight = workspace_filter(caller)
     rows: list[QueueRow] = tx.all(
         "queues_page", after=request.after or "", workspace_id=sight, limit=request.limit + 1
     )
@@ -99,7 +98,7 @@ def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) ->
         row = lineages.current(tx, task_rows.readable_survivor(tx, caller, row))
         if survivor_id := duplicates.survivor_id(row.cancel_reason):
             reject_not_found(tx, caller, survivor_id)
-        grants.require_queue_access(caller, task_rows.queue_of(tx, row).name)
+        require_queue_access(caller, task_rows.queue_of(tx, row).name)
     reasons = wait_reasons(tx, [row])
     view = replace(task_rows.view(tx, caller, row), wait_reason=reasons.get(row.serial))
     if request.original and task_rows.shows_brief(caller, row):
@@ -223,7 +222,7 @@ def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) 
 
 def events(tx: Transaction, runtime: Runtime, caller: Caller, request: ListEvents) -> Events:
     """List the events after a given `seq`."""
-    grants.require_admin(caller)
+    require_admin(caller)
     return Events(
         events=[event(row) for row in tx.all("events_after", after=request.after, limit=request.limit)]
     )

@@ -17,8 +17,7 @@ from tessera.core.names import STOP_MAILBOX
 from tessera.core.runtime import Runtime
 from tessera.core.states import DONE, ENDED, STATE_WORDS
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.access import grants
-from tessera.features.access.grants import Caller
+from tessera.features.access.grants import Caller, may_start, reject_workspace_queue
 from tessera.features.queue.parking import input_schema, schema_text
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import lineages, tasks
@@ -46,8 +45,8 @@ def send_message(tx: Transaction, runtime: Runtime, caller: Caller, request: Sen
     value = canonical(request.value, "value", MESSAGE_VALUE_BYTES_MAX)
     current_id = lineages.current(tx, tasks.writable_task(tx, caller, request.task_id)).task_id
     task = tasks.writable_task(tx, caller, current_id)
-    grants.reject_workspace_queue(tasks.queue_of(tx, task).workspace_id)
-    grants.may_start(caller, task.effect)
+    reject_workspace_queue(tasks.queue_of(tx, task).workspace_id)
+    may_start(caller, task.effect)
     if request.key and (known := tx.one("message_keyed", serial=task.serial, key=request.key)):
         if (known.mailbox, known.value) != (request.mailbox, value):
             raise IdempotencyConflict("the key was already used for a different message: use a new key")
