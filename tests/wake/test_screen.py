@@ -6,8 +6,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tessera.wake.endpoints.screen_analysis import REASONS, PromptStyle, Screen, cells, presence, why_not
+from tessera.wake.endpoints.screen_analysis import (
+    DIALOG,
+    NO_PROMPT,
+    NOT_AT_PROMPT,
+    PromptStyle,
+    Screen,
+    cells,
+    presence,
+    why_not,
+)
 from tessera.wake.message_text import frame, one_line
+from tessera.wake.states import DRAFT
 
 ID = "m_0123456789abcdef"
 TEXT = frame(ID, "api", "hello")
@@ -198,5 +208,5 @@ def test_any_screen_is_read(rows: list[str], cursor: tuple[int, int] | None) -> 
     """Any screen can be analysed, and a screen without the wake's text never contains the wake."""
     drawn = screen("\n".join(rows), cursor)
 
-    assert why_not(drawn, TYPED) in (None, *REASONS)
+    assert why_not(drawn, TYPED) in (None, NO_PROMPT, DIALOG, NOT_AT_PROMPT, DRAFT)
     assert presence(drawn, TYPED, ID, (TEXT,)) == "absent"

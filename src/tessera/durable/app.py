@@ -22,6 +22,7 @@ from tessera.durable.context import SyncTaskContext, TaskContext
 from tessera.durable.costs.pauses import ExceptionClasses, Limit, exception_classes
 from tessera.durable.declaring import options
 from tessera.durable.declaring.declaration import Declaration
+from tessera.durable.declaring.options import Duration, TaskOptions
 from tessera.durable.deploying.background import BackgroundWorker
 from tessera.durable.deploying.connection import Connection
 from tessera.durable.deploying.notices import NoticeLog
@@ -135,21 +136,21 @@ class App(BaseApp):
         self,
         function: Callable[Concatenate[TaskContext, P], Coroutine[Any, Any, R]],
         /,
-        **given: Unpack[options.TaskOptions],
+        **given: Unpack[TaskOptions],
     ) -> Task[P, R]: ...
     @overload
     def task(
-        self, function: Callable[P, Coroutine[Any, Any, R]], /, **given: Unpack[options.TaskOptions]
+        self, function: Callable[P, Coroutine[Any, Any, R]], /, **given: Unpack[TaskOptions]
     ) -> Task[P, R]: ...
     @overload
     def task(
-        self, function: Callable[Concatenate[SyncTaskContext, P], R], /, **given: Unpack[options.TaskOptions]
+        self, function: Callable[Concatenate[SyncTaskContext, P], R], /, **given: Unpack[TaskOptions]
     ) -> Task[P, R]: ...
     @overload
-    def task(self, function: Callable[P, R], /, **given: Unpack[options.TaskOptions]) -> Task[P, R]: ...
+    def task(self, function: Callable[P, R], /, **given: Unpack[TaskOptions]) -> Task[P, R]: ...
     @overload
-    def task(self, /, **given: Unpack[options.TaskOptions]) -> TaskDecorator: ...
-    def task(self, function: Any = None, /, **given: Unpack[options.TaskOptions]) -> Any:
+    def task(self, /, **given: Unpack[TaskOptions]) -> TaskDecorator: ...
+    def task(self, function: Any = None, /, **given: Unpack[TaskOptions]) -> Any:
         """Turn a synchronous or async function into a task. Use it as `@app.task` or `@app.task(...)`.
 
         Arguments and the result are stored as JSON and checked against the type annotations. Use JSON types,
@@ -216,7 +217,7 @@ class App(BaseApp):
         per_minute: int | None = None,
         tokens_per_minute: int | None = None,
         pause_on: ExceptionClasses | Callable[[Any], bool] = (),
-        pause_seconds: options.Duration = 30,
+        pause_seconds: Duration = 30,
     ) -> Limit:
         """Declare a concurrency or rate limit on a resource, across all queues and workers.
 
@@ -479,7 +480,7 @@ class App(BaseApp):
         if thread.error is not None:
             raise thread.error
 
-    def _declare(self, function: Any, given: options.TaskOptions, caller: FrameType) -> Task[..., Any]:
+    def _declare(self, function: Any, given: TaskOptions, caller: FrameType) -> Task[..., Any]:
         if isinstance(function, Task):
             raise TypeError(
                 f"{function.name} is already a task; use .options(...) to change its options, or "

@@ -27,6 +27,7 @@ from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.errors import ApprovalTimeout, ContinueAsNew, InvalidMessage, MessageTimeout
 from tessera.durable.handle import Handle
 from tessera.durable.history import entries as events
+from tessera.durable.history.entries import Entry
 from tessera.durable.inputs import Inputs
 from tessera.durable.running.await_guard import GuardedCall, tracked
 from tessera.durable.running.dispatch import Dispatcher
@@ -371,7 +372,7 @@ class BaseContext:
         seconds = None if timeout is None else _duration("an approval's timeout", timeout)
         return self._placed(Question(text, hint, seconds, remark), lambda: ["approval", text + remark])
 
-    def _answer(self, question: Question, entry: events.Entry) -> Any:
+    def _answer(self, question: Question, entry: Entry) -> Any:
         """Return the answer in `entry`, or the question to ask again if the answer is not valid."""
         if isinstance(entry.event, events.Expired):
             raise self._execution.raising(ApprovalTimeout(f"no answer in time: {question.text}"), entry)
@@ -391,7 +392,7 @@ class BaseContext:
         seconds = None if timeout is None else _duration("the timeout of receive", timeout)
         return self._placed(Receive(mailbox, hint, seconds), lambda: ["receive", mailbox])
 
-    def _message(self, wait: Receive, entry: events.Entry) -> Any:
+    def _message(self, wait: Receive, entry: Entry) -> Any:
         event = entry.event
         if isinstance(event, events.Expired):
             raise self._execution.raising(
@@ -424,7 +425,7 @@ class BaseContext:
         return self._placed(wait, partial(self._calls.waits.family.name_as_legacy, wait))
 
     def _results(
-        self, task: BaseTask[..., Any], wait: Children, entry: events.Entry, return_exceptions: bool
+        self, task: BaseTask[..., Any], wait: Children, entry: Entry, return_exceptions: bool
     ) -> Any:
         if isinstance(entry.event, events.Abandoned):
             self._execution.changed(f"{task.name} was cancelled in an earlier attempt, but is awaited now")
@@ -438,7 +439,7 @@ class BaseContext:
             raise failed[0]
         return results
 
-    def _result(self, task: BaseTask[..., Any], child: dict[str, Any], entry: events.Entry) -> Any:
+    def _result(self, task: BaseTask[..., Any], child: dict[str, Any], entry: Entry) -> Any:
         if "error" in child:
             return self._execution.raising(
                 TaskFailed(child["task_id"], child["state"], child["error"]), entry
@@ -668,7 +669,7 @@ class TaskContext(BaseContext):
             wait, partial(self._results, task, wait, return_exceptions=return_exceptions)
         )
 
-    def _tracked_wait(self, wait: Wait, finish: Callable[[events.Entry], T]) -> Coroutine[Any, Any, T]:
+    def _tracked_wait(self, wait: Wait, finish: Callable[[Entry], T]) -> Coroutine[Any, Any, T]:
         return tracked(self._calls, f"the call of {wait.name!r}", self._calls.result(wait, finish))
 
     async def _ask(self, answer: Any) -> Any:
