@@ -16,6 +16,7 @@ from tessera.core.task_addresses import recipient_of
 from tessera.features.access import sign_in_links
 from tessera.features.triage.agent_list import AgentList
 from tessera.features.triage.models import AgentView
+from tessera.library.briefing.untrusted import attributed
 from tessera.messages import Mail
 from tessera.service.pages.access import local_peers, user_mail
 from tests.service.pages.page_parts import table
@@ -57,6 +58,18 @@ def test_a_task_shows_its_words_and_hides_its_machinery(ui):
     for detail in ("not a person", "fencing token", "Effect class"):
         assert detail not in main_view(ui, "/admin/tasks/running")
         assert detail in ui.get("/admin/tasks/running").text
+
+
+def test_a_change_and_its_rework_show_only_the_senders_words(service, queue, ui):
+    brief = {"do": attributed("task", "Add **export**"), "tessera_call": {"target": "trunk"}}
+    service.enqueue(queue, task_id="change", brief=brief, sender=CLAUDE)
+    service.enqueue(queue, task_id="again1:change", brief=brief)
+    service.enqueue(queue, task_id="unsigned", brief=brief)
+    for task_id in ("change", "again1:change"):
+        shown = main_view(ui, f"/admin/tasks/{task_id}")
+        assert "Input from claude-2 Add export" in " ".join(shown.split())
+        assert "trunk" not in shown.partition("Input")[2]
+    assert "not a person" in main_view(ui, "/admin/tasks/unsigned").partition("Input")[2]
 
 
 @pytest.mark.parametrize("path", ["/admin", "/work", "/work/tasks/asking"])

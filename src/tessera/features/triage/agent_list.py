@@ -61,7 +61,8 @@ class AgentList:
     def short_name(self, name: str | None) -> str:
         """Return a name for people, such as `codex-1`, or the full name if that would be ambiguous."""
         if name and is_reserved(name):
-            return name.removeprefix(WORKTREE_PREFIX).partition("@")[0] + " in a worktree"
+            agent = name.removeprefix(WORKTREE_PREFIX).partition("@")[0]
+            return "the team's workers" if agent.startswith("*") else f"{agent} in a worktree"
         if not (name and self.has_joined(name) and name.rpartition("-")[2].isdecimal()):
             return name or ""
         return min((each for each in addresses(name, name) if self._named(each) == {name}), key=len)

@@ -13,12 +13,13 @@ from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
 from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LITE, STOP_MAILBOX
+from tessera.core.task_addresses import sender_of
 from tessera.features.access.guard import Guarded
 from tessera.features.data.recall.rows import NamedFileRow
 from tessera.features.queue.models import TaskRef
 from tessera.features.queue.reading import dashboard_queries
 from tessera.features.triage.task_details import About, about
-from tessera.features.user_tasks.names import LANDING_KIND
+from tessera.features.user_tasks.names import LANDING_KIND, original_id
 from tessera.features.user_tasks.recent import Recent
 from tessera.features.workflows.details import AskDetails, AskHistory, History
 from tessera.features.workflows.folding import group
@@ -27,6 +28,7 @@ from tessera.service.http.responses import Response
 from tessera.service.pages.drawing import timeline
 from tessera.service.pages.handlers import Handlers
 from tessera.service.pages.managing.store import FILES_NAMED
+from tessera.service.pages.monitoring.attention import LABELS
 from tessera.service.pages.page_request import PageRequest, check_query, query_number
 from tessera.service.pages.questions import reviews
 from tessera.service.pages.task_pages.steps import HISTORY
@@ -63,6 +65,8 @@ class TaskPage(Handlers):
         traceback = _traceback(recent, task) if error else None
         errors = {each.fencing_token: each.error for each in results if each.error and each.error != error}
         agents = (await self._attention.summary(request)).agents
+        # A round of rework repeats the input of the task that was delegated.
+        first_id = task.task_id if task.kind == LANDING_KIND else original_id(task.task_id)
         parks = {question.park for question in asked.questions}
         return await self._attention.page(
             request,
@@ -74,6 +78,7 @@ class TaskPage(Handlers):
             traceback=(traceback or "").strip().removesuffix(error or "").rstrip(),
             result=result,
             words_field=text_tasks.WORDS if text_tasks.is_text(task.labels) else None,
+            sender=sender_of((await read(request, LABELS, [first_id])).get(first_id)),
             is_whole=bool(request.fields.get("whole")),
             review_path=await reviews.path_for_task(self._actions, request, task),
             files=await self._files(request, task),
