@@ -96,7 +96,9 @@ def test_a_non_loopback_address_needs_protection(tmp_path: Path) -> None:
 
 def test_a_port_in_use_is_reported(tmp_path: Path, service: RunningService) -> None:
     """A port in use gives a one-line error and creates no store."""
-    assert "cannot listen on" in startup_error(tmp_path, "--port", str(service.port))
+    error = startup_error(tmp_path, "--port", str(service.port))
+    assert "cannot listen on" in error
+    assert "pass --port 0" in error
     taken = startup_error(tmp_path, "--port", "0", TESSERA_METRICS_PORT=str(service.port))
     assert "TESSERA_METRICS_PORT" in taken
     assert "cannot listen on" in taken

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import gc
 import os
 import signal
@@ -225,5 +226,8 @@ def _listener(host: str, port: int, prefix: str = "") -> socket.socket:
             raise
     except OSError as error:
         reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
-        raise InvalidRequest(f"{prefix}cannot listen on {host}:{port}: {reason}") from error
+        advice = (
+            ". To use a free port, pass --port 0" if error.errno == errno.EADDRINUSE and not prefix else ""
+        )
+        raise InvalidRequest(f"{prefix}cannot listen on {host}:{port}: {reason}{advice}") from error
     return listener
