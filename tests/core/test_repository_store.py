@@ -124,7 +124,7 @@ def test_an_invalid_location_is_not_recorded(root: Path, location: str) -> None:
 def test_a_damaged_record_is_an_error(root: Path) -> None:
     record(found(root), "jobs.db")
     (root / ".git/tessera/store").write_bytes(b"")
-    with pytest.raises(InvalidRequest, match="is damaged: remove that file"):
+    with pytest.raises(InvalidRequest, match="is damaged: delete that file"):
         recorded(found(root))
 
 

@@ -101,7 +101,7 @@ def _portable(repository: Repository, path: Path) -> str:
 
 
 def _read(file: Path) -> str:
-    advice = "remove that file and run `tessera team` or your set-up again, or pass --store"
+    advice = "delete that file and run `tessera team` or `tessera mcp install` again, or pass --store"
     try:
         location = os.fsdecode(file.read_bytes()).rstrip("\r\n")
     except OSError as error:
