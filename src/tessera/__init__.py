@@ -1,4 +1,4 @@
-"""Tessera: an atomic work queue and store that coordinates swarms of agents.
+"""Tessera: a durable work queue and store on which AI agents work as one team.
 
 - `App` turns typed functions into tasks with durable steps.
 - `open` returns a `Tessera` store, with the same methods for a file, a database or a running service.

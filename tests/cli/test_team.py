@@ -95,6 +95,8 @@ def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
     shown = run("team").stdout
     assert "idle" in shown
     assert "0 running" in shown
+    run("enqueue", "jobs", "Look")
+    assert [each["command"] for each in run.json("status")["attention"]] == ["claude"]
     assert "tessera serve" in shown
 
     run("team", "--remove", "--yes")

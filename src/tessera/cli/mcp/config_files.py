@@ -49,12 +49,15 @@ def default_path(client: str, environ: Mapping[str, str]) -> Path:
     return CODEX.config_directory(environ) / "config.toml"
 
 
-def start_command(client: str, name: str) -> str:
-    """Return the command that starts a client with permission to use the tools of the server `name`."""
+def start_command(client: str, name: str, *, is_allowed: bool = False) -> str:
+    """Return the command that starts a client with permission to use the tools of the server `name`.
+
+    If `is_allowed`, its settings already give that permission.
+    """
     if client == "opencode":
         # No setting gives a terminal its own server, which wakes need.
         return "opencode --standalone" if is_version_2() else "opencode --port 0"
-    return f"claude --allowedTools mcp__{name}" if client == "claude" else "codex"
+    return f"claude --allowedTools mcp__{name}" if client == "claude" and not is_allowed else client
 
 
 def entry(

@@ -80,7 +80,10 @@ class Agents(AgentReasons):
         text = (
             "no agent has joined yet: start one in this repository, or restart one that predates the set-up"
         )
-        return Reason(text, config_files.start_command(installed.client, installed.name))
+        return Reason(
+            text,
+            config_files.start_command(installed.client, installed.name, is_allowed=installed.allows_tools),
+        )
 
     def _without_bridge(self, queue: str) -> Reason | None:
         """Report a missing bridge, if the repository is in gita and an agent has the tools."""

@@ -180,6 +180,6 @@ def _conclude(checkout: Checkout, clients: list[str], consent: Consent, warnings
         click.echo(f"warning: {warning}", err=True)
     lead = clients[0]
     other = next((each for each in consent.agents if each.program != lead), consent.agents[0])
-    command = config_files.start_command(lead, leads.SERVER) if lead == "opencode" else lead
+    command = config_files.start_command(lead, leads.SERVER, is_allowed=True)
     click.echo(f"Start or restart `{command}` here, and ask it: Have {other.program} review my changes.")
     click.echo(f"To watch the team in a browser: {summary.WEB_UI}")
