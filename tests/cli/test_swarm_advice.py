@@ -50,7 +50,9 @@ def test_waking_a_swarm_agent_gets_a_hint(cli: Cli, tmp_path: Path, monkeypatch:
     assert "tessera wake serve" in wake_error("claude-1")
     (tmp_path / "repos.csv").unlink()
 
-    def reject(_client: Client, _op: str, *, target_repo: str, sender_repo: str, **_: object) -> None:
+    def reject(_client, operation, *, target_repo=None, sender_repo=None, **_):
+        if operation == "endpoints":
+            return {"endpoints": []}
         raise UnknownRepo("gita add PATH", repo=target_repo if sender_repo == "cli" else sender_repo)
 
     monkeypatch.setattr(Client, "call", reject)

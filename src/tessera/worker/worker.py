@@ -152,7 +152,6 @@ class Worker:
             async def edit_image(lease, context):
                 return {"url": await transform(lease.kind, lease.brief)}
         """
-
         if not all(isinstance(kind, str) for kind in kinds):
             raise TypeError('kinds must be strings; write @worker.handles("KIND") or @worker.handles()')
 

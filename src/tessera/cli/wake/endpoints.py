@@ -197,7 +197,6 @@ def alias(client: Client, emit: Any, name: str, endpoint: str | None, repo: str 
       tessera wake alias dev4.reviewer
       tessera wake alias dev4.reviewer --endpoint e_0123456789abcdef
     """
-
     if endpoint is None and repo is None:
         repo = common.current_repo(real_runtime())
     response = client.call(

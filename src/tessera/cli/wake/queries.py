@@ -80,7 +80,6 @@ def history(client: Client, emit: Any, states: tuple[str, ...], oldest_first: bo
     Example:
       tessera wake history --repo api --state failed
     """
-
     response = client.call("history", state=list(states), order="asc" if oldest_first else "desc", **filters)
     rows = (
         (
@@ -104,7 +103,6 @@ def _legend(messages: list[dict[str, Any]]) -> str:
 
     Each code says why a prompt has not been delivered. The text is printed below the table.
     """
-
     codes = dict.fromkeys(word(reason) for item in messages if (reason := why(item)) is not None)
     lines = [f"{name}: {SENTENCES[name]}" for name in codes if name in SENTENCES]
     return "\n\n" + "\n".join(lines) if lines else ""

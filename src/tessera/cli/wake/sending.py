@@ -70,7 +70,6 @@ def send(
     Example:
       tessera wake send api -m "The review of pr-7 is in." --key pr-7 --wait acked
     """
-
     if (text is None) == (file is None):
         raise click.UsageError("pass exactly one of -m TEXT and -f FILE")
     try:
@@ -81,14 +80,15 @@ def send(
         raise click.UsageError(f"cannot read the text from --file: {error}") from error
     runtime = real_runtime()
     try:
-        response = client.call(
-            "send",
+        response = _send_to(
+            client,
+            repo,
+            endpoint_id,
             client_id="cli",
             idempotency_key=key or runtime.new_id("cli_"),
             sender_repo=sender,
             body=body,
             provenance="cli",
-            **_target(client, repo, endpoint_id, runtime),
         )
     except (NoService, UnknownRepo) as error:
         if error.extra.get("repo", repo) == repo and (advice := _advice_for_agent(repo, runtime)):
@@ -104,16 +104,19 @@ def send(
         raise click.exceptions.Exit(1)
 
 
-def _target(client: Client, name: str, endpoint: str | None, runtime: Runtime) -> dict[str, Any]:
-    """Return the fields that address a wake to the repository `name`, or else to the agent of that name."""
-
-    if endpoint is None and user_registry(runtime).paths(name):
-        return {"target_repo": name, "endpoint_id": None}
+def _send_to(client: Client, name: str, endpoint: str | None, **fields: Any) -> dict[str, Any]:
+    """Send a wake to the repository `name` or, if the service knows none, to the agent of that name."""
     from tessera.cli.common import agent_names
 
-    if endpoint is None and (found := addressing.find(client, agent_names.endpoint(client, name))):
-        return {"target_repo": found["repos"][0], "endpoint_id": found["endpoint_id"]}
-    return {"target_repo": name, "endpoint_id": agent_names.endpoint_id(client, endpoint)}
+    try:
+        return client.call(
+            "send", target_repo=name, endpoint_id=agent_names.endpoint_id(client, endpoint), **fields
+        )
+    except UnknownRepo as error:
+        may_be_agent = endpoint is None and error.extra.get("repo") == name
+        if not (found := may_be_agent and addressing.find(client, agent_names.endpoint(client, name))):
+            raise
+    return client.call("send", target_repo=found["repos"][0], endpoint_id=found["endpoint_id"], **fields)
 
 
 def _advice_for_agent(name: str, runtime: Runtime) -> str | None:
@@ -134,7 +137,6 @@ def _require_deliverable(message_id: str, response: dict[str, Any]) -> None:
 
     In both cases, the prompt will not be delivered unless the user retries it.
     """
-
     if response["state"] == "failed":
         why = delay_reasons.explained(response.get("last_failure_reason") or "failed")
         click.echo(f"{visible(why)} To try again: tessera wake retry {message_id}", err=True)
@@ -150,7 +152,6 @@ def _outcome(client: Client, message: dict[str, Any]) -> str:
 
     If the prompt is queued behind an earlier one, give the reason why the earlier prompt is delayed.
     """
-
     reason = delay_reasons.why(message)
     behind = ""
     if reason is None and message["state"] == "pending":
