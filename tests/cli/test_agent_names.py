@@ -72,6 +72,17 @@ def test_an_exact_name_wins_and_an_ambiguous_one_is_an_error(cli, mailbox):
     assert "in dev.claude-2 inbox" in cli("mail", "ls", "claude-2").stdout
 
 
+def test_other_names_keep_their_meaning(cli, mailbox):
+    mailbox(LEAD)
+    for address in ("dev3.builder", "dev4.builder", "dev4.reviewer"):
+        cli("mail", "agents", "add", address)
+
+    assert (
+        cli("mail", "ls", "dev4.reviewer", "--as", "builder", "--from", "builder", "--count").stdout == "0\n"
+    )
+    assert "not_found" in cli("mail", "agents", "retire", "claude", code=1).stderr
+
+
 def test_a_short_name_does_not_stand_for_the_user(cli, mailbox):
     lead = mailbox(LEAD)
     cli("mail", "send", LEAD, "Yes", "--as", "user", code=1)
@@ -146,7 +157,8 @@ def test_worker_filters_take_a_short_name(cli, store, here):
     held_by("build-box-1")
     assert (found("claude-2"), found("codex-1"), found("box-1")) == ([joined], [started], [])
     assert cli.json("stats", "--worker", "claude-2")["series"][0]["name"] == SECOND
-    assert "1 task" in cli("tasks", "cancel", "--worker", "claude-2", "--dry-run").stderr
+    assert f"--worker {SECOND}" in cli("tasks", "cancel", "--worker", "claude-2", "--yes").stderr
+    assert store.task(joined).state == "leased"
 
     held_by("claude-2@pc:/api")
     assert f"claude-2@pc:/api, {SECOND}" in cli("search", "--worker", "claude-2", code=1).stderr

@@ -70,6 +70,40 @@ def test_retries_appear_once_with_all_their_costs(harness: StoreHarness) -> None
     assert [(job.cost_usd, job.unmeasured) for job in store.team_jobs().jobs] == [(2.0, 0)]
 
 
+def spend(harness, lease, dollars):
+    harness.store.record_steps(
+        lease.task_id, lease.fencing_token, [{"key": "s", "name": "s", "cost_usd": dollars}]
+    )
+
+
+def test_the_total_includes_children_that_a_restart_has_discarded(harness):
+    store = harness.store
+    harness.queue("q", max_attempts=1)
+    delegate(harness, "part")
+    lease = harness.claim(worker=HELPER)
+    store.split("part", lease.fencing_token, [{"brief": {}}])
+    child = harness.claim()
+    spend(harness, child, 10.0)
+    store.submit(child.task_id, child.fencing_token, 1, "child")
+    harness.fail(harness.claim(worker=HELPER))
+    store.requeue("part", from_scratch=True)
+    spend(harness, harness.claim(worker=HELPER), 1.0)
+
+    assert [job.cost_usd for job in store.team_jobs().jobs] == [11.0]
+
+
+def test_a_recorded_zero_is_a_cost(harness):
+    delegate(harness, "free")
+    lease = harness.claim(worker=HELPER)
+    assert [job.cost_usd for job in harness.store.team_jobs().jobs] == [None]
+
+    harness.store.register_job("free", lease.fencing_token, "call", model="local")
+    harness.store.update_job("call", status="completed", cost_usd=0.0)
+
+    (job,) = harness.store.team_jobs().jobs
+    assert (job.cost_usd, job.tasks[0].cost_usd, job.unmeasured) == (0.0, 0.0, 0)
+
+
 def test_a_held_task_is_found_behind_a_backlog(
     harness: StoreHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -80,7 +80,9 @@ def takes_catalog(command: Body) -> Body:
 
 
 def expanded(mail: Mail, name: str) -> str:
-    """Return the address for a name, which may be short. An exact or unknown name is returned as it is."""
+    """Return the address for a short name such as `claude-2`. Other names stay as they are."""
+    if not name.rpartition("-")[2].isdecimal():
+        return name
     with suppress(NotFound):
         mail.shown(name)
         return name

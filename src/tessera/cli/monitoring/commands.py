@@ -205,7 +205,8 @@ def _show_unmeasured(store: Tessera, found: models.Costs, **filters: Any) -> Non
     own_queues = helper_queues(swarm_queues(store, None))  # landing a change calls no model
     tasks = store.find_tasks(limit=PAGE_MAX, **options.given(**filters)).tasks
     names = {task.worker for task in tasks if task.worker and task.queue not in own_queues}
-    names |= {agent.name for agent in agents_of(store).listed.known}
+    if not any(filters.values()):  # a lead's own work belongs to no task
+        names |= {agent.name for agent in agents_of(store).listed.known}
     if missing := sorted(names - {each.name for each in found.workers}):
         more = f" and {len(missing) - NAMES_SHOWN_MAX:,} more" if len(missing) > NAMES_SHOWN_MAX else ""
         shown = one_line(", ".join(missing[:NAMES_SHOWN_MAX]))

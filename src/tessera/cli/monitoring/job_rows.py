@@ -55,7 +55,7 @@ def section(job: TeamJob) -> Section:
     total = sum(job.counts.values())
     counts = ", ".join(f"{count:,} {_stage(name)}" for name, count in job.counts.items())
     amount = f"{amount_text(job.cost_usd or 0)} USD"
-    cost = measured_text(job.cost_usd or 0, amount, unmeasured=bool(job.unmeasured or job.is_truncated))
+    cost = measured_text(job.cost_usd, amount, unmeasured=bool(job.unmeasured or job.is_truncated))
     shown = f" ({len(job.tasks):,} of {total:,} shown)" if len(job.tasks) < total else ""
     title = f"Job of {one_line(job.lead)}: {counts}; cost {cost}{shown}"
     return Section(
@@ -65,8 +65,9 @@ def section(job: TeamJob) -> Section:
 
 def _row(task: TeamTask) -> Row:
     branch = "  " * (task.depth - 1) + "└ " if task.depth else ""
-    dollars = task.cost_usd or 0
-    cost = measured_text(dollars, amount_text(dollars), unmeasured=task.is_unmeasured, short=True)
+    cost = measured_text(
+        task.cost_usd, amount_text(task.cost_usd or 0), unmeasured=task.is_unmeasured, short=True
+    )
     question = task.question
     is_review = bool(question and question.purpose == "review")
     commits = (commit[:COMMIT_CHARS_SHOWN] for commit in task.commits)
@@ -75,7 +76,7 @@ def _row(task: TeamTask) -> Row:
         _stage(task.stage),
         branch + one_line(task.title),
         task.agent or (task.recipient and f"for {task.recipient}"),
-        cost if dollars or task.is_unmeasured else "",
+        cost if task.cost_usd is not None or task.is_unmeasured else "",
         shortened(one_line(", ".join(filter(None, (*commits, task.review, note)))), _DETAILS_CHARS_MAX),
     )
     return Row(

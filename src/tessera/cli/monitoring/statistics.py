@@ -116,7 +116,10 @@ def _statistics(answer: models.Statistics) -> Renderable:
             name,
             *(_attempts(totals) if has_attempts else ()),
             *(
-                (_cost(totals.cost_usd, totals.unpriced), f"{totals.tokens:,}" if totals.tokens else None)
+                (
+                    _cost(totals.cost_usd, totals.unpriced, totals.tokens),
+                    f"{totals.tokens:,}" if totals.tokens else None,
+                )
                 if total.jobs
                 else ()
             ),
@@ -161,8 +164,13 @@ def _by_time(answer: models.Statistics) -> Renderable:
     return text_layout.table(columns, rows, none="No activity in this period.")
 
 
-def _cost(dollars: float, unpriced: int) -> str:
-    return measured_text(dollars, f"${amount_text(dollars)}", unmeasured=unpriced > 0, short=True)
+def _cost(dollars: float, unpriced: int, tokens: int = 0) -> str:
+    return measured_text(
+        dollars if dollars or tokens else None,
+        f"${amount_text(dollars)}",
+        unmeasured=unpriced > 0,
+        short=True,
+    )
 
 
 def _duration(seconds: float | None) -> str | None:

@@ -329,7 +329,9 @@ def _change(
 
     Filters also match the done tasks in `continued`, which maps each to its unfinished round or landing.
     """
-    filters = options.given(**filters | {"worker": worker_named(store, filters["worker"])})
+    filters = options.given(**filters)
+    if (worker := worker_named(store, filters.get("worker"))) != filters.get("worker"):
+        options.hint(f"To change tasks, give the worker's full name: --worker {worker}")
     if preview and not (filters or dry_run):
         preview(task_ids, not yes)
     result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None

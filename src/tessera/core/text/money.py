@@ -24,13 +24,15 @@ def total_text(amount: str, unpriced: int, *, short: bool = False) -> str:
     return f"{amount}+" if short else f"{amount} + {unpriced:,} unpriced call{'' if unpriced == 1 else 's'}"
 
 
-def measured_text(dollars: float, amount: str, *, unmeasured: bool = False, short: bool = False) -> str:
-    """Return the formatted `amount` of `dollars`, or "not measured" if nothing was recorded.
+def measured_text(
+    dollars: float | None, amount: str, *, unmeasured: bool = False, short: bool = False
+) -> str:
+    """Return the formatted `amount` of `dollars`, or "not measured" if it is None.
 
     If `unmeasured`, the amount leaves out work that reported no usage, such as that of joined agents. The
     result is then "$0.32 + work that was not measured", or "$0.32+" in the `short` form.
     """
-    if not dollars:
+    if dollars is None or (unmeasured and not dollars):
         return NOT_MEASURED
     if not unmeasured:
         return amount

@@ -269,6 +269,13 @@ class CardMaker:
             is_delegated=ORIGIN in (first.row.labels or ""),
         )
 
+    def has_prices(self, chain: Chain[CardTask]) -> bool:
+        """Return True if a task has a cost, or all its model calls were recorded as free."""
+        spending = [
+            row for step in (*chain.tasks, *chain.landings) if (row := self._spending.get(step.row.serial))
+        ]
+        return any(row.cost_usd or not row.unpriced for row in spending)
+
     def _is_reviewed(self, landing: CardTask) -> bool:
         saved = self.checkpoints.get(landing.row.serial)
         return bool(saved and saved.review and saved.review.verdict)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from tessera.core.canonical_json import json_text
@@ -121,11 +121,17 @@ class Job:
             updated_at=rfc3339(max(step.row.updated_at for step in self.loader.steps.values())),
             counts={name: counts[name] for name in STAGES if name in counts},
             is_finished=counts.keys().isdisjoint(UNFINISHED),
-            cost_usd=self.maker.cost_usd or None,
+            cost_usd=self._cost_usd(nodes.values()),
             unmeasured=sum(node.is_unmeasured for node in nodes.values()),
             is_truncated=self._flow.is_truncated or self._flow.has_hidden or "submitted" in counts,
             tasks=[node for member, node in nodes.items() if member in listed],
         )
+
+    def _cost_usd(self, nodes: Iterable[TeamTask]) -> float | None:
+        """Return the recorded cost, with that of the children that a restart from scratch has discarded."""
+        discarded = round(self._flow.cost_usd - sum(each.cost_usd for each in self._flow.members), 9)
+        is_recorded = discarded or any(node.cost_usd is not None for node in nodes)
+        return self.maker.cost_usd + discarded if is_recorded else None
 
     def _node(self, member: Member) -> TeamTask:
         chain = self.chains[member]
@@ -148,7 +154,7 @@ class Job:
             review=self._review(chain),
             commits=[each.landed for each in outcomes if isinstance(each, stored.Landed)],
             has_diff=any(not isinstance(each, stored.Accepted) for each in outcomes),
-            cost_usd=card.cost_usd or None,
+            cost_usd=card.cost_usd if self.maker.has_prices(chain) else None,
             is_unmeasured=card.is_unmeasured,
         )
 

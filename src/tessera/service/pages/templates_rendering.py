@@ -165,9 +165,24 @@ def money(dollars: float, unpriced: int = 0, *, short: bool = False) -> str:
     return total_text(f"${amount_text(dollars)}", unpriced, short=short)
 
 
-def cost(dollars: float, unpriced: int = 0, *, unmeasured: bool = False, short: bool = False) -> str:
-    """Format what work has cost, or "not measured". `unmeasured` means that part of it reported no usage."""
-    return measured_text(dollars, money(dollars, unpriced, short=short), unmeasured=unmeasured, short=short)
+def cost(
+    dollars: float,
+    unpriced: int = 0,
+    *,
+    unmeasured: bool = False,
+    short: bool = False,
+    is_recorded: bool = False,
+) -> str:
+    """Format what work has cost, or "not measured". `unmeasured` means that part of it reported no usage.
+
+    Zero counts as a cost only if it `is_recorded`, as for a free model.
+    """
+    return measured_text(
+        dollars if dollars or is_recorded else None,
+        money(dollars, unpriced, short=short),
+        unmeasured=unmeasured,
+        short=short,
+    )
 
 
 def figure(value: float | None, unit: str, unpriced: int = 0) -> str:
