@@ -1,9 +1,9 @@
 """A fake Claude Code 2.1.357 session, with a session file, a messaging socket and a transcript.
 
-Usage: `claude_session.py CONFIG_DIR SESSION_ID [--deaf] [--print]`
+Usage: `claude_session.py CONFIG_DIR SESSION_ID [--deaf] [--print] [--no-inbox]`
 
 Every received message is logged. Tests change the session's status or id by editing the session file.
-`--deaf` reads messages and discards them. `--print` simulates `claude -p`.
+`--deaf` reads messages and discards them. `--print` simulates `claude -p`. `--no-inbox` announces no socket.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def main() -> None:
             "procStart": start.read_text().rpartition(")")[2].split()[19] if start.exists() else "",
             "kind": "interactive",
             "entrypoint": "sdk-cli" if "--print" in options else "cli",
-            "messagingSocketPath": str(path),
+            "messagingSocketPath": None if "--no-inbox" in options else str(path),
             "status": "idle",
         }
         (home / "sessions").mkdir(exist_ok=True)

@@ -172,8 +172,7 @@ def test_session_without_an_inbox_is_reported(
     daemon: Daemon, start_session: Callable[..., ClaudeSession]
 ) -> None:
     """Both the send error and `doctor` report a session that does not accept messages."""
-    agent = start_session("one")
-    agent.change(messagingSocketPath=None)
+    start_session("one", "--no-inbox")
     with pytest.raises(Unavailable, match=r"no_inbox.*The agent does not accept messages"):
         daemon.send("k")
     assert any(
