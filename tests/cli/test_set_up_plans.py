@@ -13,7 +13,7 @@ from tessera.errors import InvalidRequest
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.support import allowed_set_up, opencode_version
 
-pytestmark = pytest.mark.usefixtures("home")
+pytestmark = [pytest.mark.costly, pytest.mark.usefixtures("home")]
 CLIENTS = ["claude", "codex", "opencode"]
 CLAUDE = Path(".claude/settings.local.json")
 CODEX = Path(".codex/config.toml")

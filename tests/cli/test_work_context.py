@@ -7,6 +7,8 @@ import pytest
 
 from tessera.library import Tessera
 
+pytestmark = pytest.mark.costly
+
 NOTES = "# Notes on this task (not part of the text above)"
 
 

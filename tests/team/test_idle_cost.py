@@ -9,6 +9,8 @@ import pytest
 from tessera.team.sessions import joining
 from tests.team.joined_agents import enqueue, ignores, machine, store  # noqa: F401
 
+pytestmark = pytest.mark.costly
+
 # ruff: noqa: F811 - the fixtures are imported
 MINUTE = 60
 SOON = 0.5  # well before the next regular pass

@@ -20,6 +20,8 @@ from tessera.wake.storage import deliveries
 from tests.support.long_runs import LONG
 from tests.wake.conftest import WakeHarness
 
+pytestmark = pytest.mark.costly
+
 KEYS = st.sampled_from(["k1", "k2", "k3"])
 
 
