@@ -40,6 +40,22 @@ def test_a_total_names_the_work_that_it_leaves_out(cli, store):
     assert "$0.00" not in cli("stats").stdout
 
 
+def test_started_workers_and_reviewers_have_names_for_people(cli, store):
+    titles = {
+        "team-landing@vm:/a": "reviews",
+        "landing-q@vm:/a": "reviews of q",
+        "landing-page@vm:/a": "landing-page (started)",
+        "claude-1@vm:/a": "claude-1 (started) in vm:/a",
+        "claude-1@vm:/b": "claude-1 (started) in vm:/b",
+        "ann@example.com": "ann@example.com",
+    }
+    for worker in titles:
+        work(store, "q", worker, cost_usd=1.0)
+
+    assert {line.partition("  ")[0] for line in cli("costs").stdout.splitlines()} >= {*titles.values()}
+    assert {each["name"] for each in cli.json("costs")["workers"]} == {*titles}
+
+
 def test_tokens_without_a_price_are_not_free(cli, store):
     work(store, "q", "codex", usage={"input_tokens": 900})
 

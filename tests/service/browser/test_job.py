@@ -30,12 +30,12 @@ def test_a_user_follows_a_job_and_answers_its_questions(tmp_path: Path, browser:
         messages = page.locator(".job-messages > li")
         commit = job.project.git("log", "-1", "--format=%H", "--", "export.py")[:12]
 
-        export = rf"reviewer approved\s*Diff\s*Commit {commit}\s*sonnet\s*Landed\s*\$0\.62\+"
+        export = rf"reviewer approved\s*Diff\s*Commit {commit}\s*sonnet #1\s*Landed\s*\$0\.62\+"
         expect(rows.first).to_contain_text(re.compile(export))
         expect(rows.nth(3)).to_contain_text(re.compile(r"Level 2: .*opencode-1\s*Done\s*not measured", re.S))
         expect(page.locator(".flow-summary")).to_contain_text("$0.89+")
         expect(messages.filter(has_text="Add CSV export").locator(".said-by")).to_contain_text(
-            ["(lead) delegated", "sonnet finished", "requested changes", "finished", "approved", "Landed"]
+            ["(lead) delegated", "sonnet #1 finished", "requested changes", "finished", "approved", "Landed"]
         )
         assert "not a person" not in page.content()
 
@@ -63,13 +63,24 @@ def test_a_user_follows_a_job_and_answers_its_questions(tmp_path: Path, browser:
         expect(page.locator("table.diff")).to_contain_text("csv.writer")
         page.get_by_role("link", name="View job").click()
         expect(rows).to_have_count(6)
+        visit(page, "/admin/costs")
+        workers = page.get_by_role("region", name="Costs by worker")
+        expect(workers.get_by_role("link", name="reviews", exact=True)).to_be_visible()
+        expect(workers.get_by_role("link", name="sonnet (started)")).to_be_visible()
+        runs = page.get_by_role("region", name="Most expensive runs")
+        expect(runs.get_by_role("row", name=re.compile(r"Add CSV export.*\(repair\)"))).to_have_count(1)
+        expect(page.get_by_text("Each repair and review of a change is a run of its own")).to_be_visible()
+        expect(page.get_by_text("Agents in your own terminals report no usage")).to_be_visible()
         page.close()
 
         job.project.env |= {"TESSERA_STORE": url, "TESSERA_KEY": service.admin}
         for command in (["status"], ["top"], ["show", job.ids["notes"]]):
             text = job.project.run(*command)
-            assert re.search(rf"landed +Add CSV export +sonnet +0\.62\+ +{commit}, reviewer approved", text)
+            assert re.search(
+                rf"landed +Add CSV export +sonnet #1 +0\.62\+ +{commit}, reviewer approved", text
+            )
             assert re.search(r"done +└ Run the guide's examples +opencode-1 +not measured", text)
+        assert re.search(r"(?m)^sonnet \(started\) +0\.62 +2", job.project.run("costs"))
         assert "delegated-" in json.loads(job.project.run("show", job.ids["notes"], "--json"))["task_id"]
 
 

@@ -168,8 +168,8 @@ def costs(
     the same date, the command shows that whole day. Without a period or a label, it also lists a swarm's
     most expensive tasks.
 
-    Leads, other joined agents and plain commands report no usage. Their work is not measured, and is named
-    below the total.
+    Plain commands and agents in your own terminals, such as a lead, report no usage. Their work is not
+    measured, and is named below the total.
 
     \b
     Example:

@@ -13,6 +13,7 @@ from tessera.cli.tasks.views import shown_state
 from tessera.core.failures.causes import error_summary
 from tessera.core.text.money import NOT_MEASURED, amount_text, total_text
 from tessera.core.text.safe_text import one_line, visible
+from tessera.features.user_tasks.names import worker_titles
 
 NEW_IDS_MAX: Final = 10
 
@@ -155,6 +156,7 @@ def cost_tables(answer: models.Costs, unit: str, column: str) -> Renderable:
     parts: list[Renderable] = [Text(f"{summary}.")]
     if not answer.whole:
         parts.append(Text("Older calls are not included. Select a shorter period or one queue."))
+    titles = worker_titles([each.name for each in answer.workers], (each.name for each in answer.queues))
     for name, entries in (
         ("label", answer.labels or []),
         ("queue", answer.queues),
@@ -165,7 +167,7 @@ def cost_tables(answer: models.Costs, unit: str, column: str) -> Renderable:
         if entries:
             rows = (
                 (
-                    cost.name or "(none)",
+                    titles.get(cost.name, cost.name) if name == "worker" else cost.name or "(none)",
                     amount_text(cost.cost_usd) if cost.jobs > cost.unpriced else NOT_MEASURED,
                     cost.jobs,
                     cost.unpriced or None,

@@ -47,7 +47,7 @@ def table(store: Tessera, swarms: Sequence[str], task_ids: Container[str]) -> te
 def show_costs(store: Tessera, swarms: Sequence[str], costs: models.Costs, *, by_task: bool) -> None:
     """Print costs that include those of `swarms`, where a job is an agent's run with many model requests."""
     has_only_runs = {each.name for each in costs.queues} <= {*swarms, *helper_queues(swarms)}
-    unit, column = ("agent run", "runs") if has_only_runs else ("job", "calls or agent runs")
+    unit, column = ("agent run", "runs") if has_only_runs else ("model call", "calls or agent runs")
     text_layout.write(cost_tables(costs, unit, column))
     if by_task:
         text_layout.write(text_layout.Group(text_layout.Text(), _cost_table(store, swarms)))

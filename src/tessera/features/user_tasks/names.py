@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from enum import StrEnum
 from typing import Any, Final
 
@@ -28,6 +28,7 @@ CLOSED_IN_PLAN: Final = "Its item in the plan is no longer open"
 LEFT_PLAN: Final = (REPLACED, CLOSED_IN_PLAN)  # tasks that were cancelled for these reasons are not reported
 WITHDRAWN: Final = old_markers.NOTE_TEXTS["issue_closed"]  # why an issue's task was cancelled
 TASK_ID_CHARS_MAX: Final = 128
+STARTED_WORKER: Final = re.compile(r"([^@]+)@(.*:/.*)")  # such as claude-1@laptop:/src/app
 _REWORK: Final = re.compile(r"again(\d{1,9}):(.+)")
 _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
 
@@ -92,6 +93,22 @@ def with_landings(queues: Collection[str]) -> list[str]:
 def helper_queues(swarms: Collection[str]) -> set[str]:
     """Return the names of the queues in which these swarms keep their own tasks, as opposed to the user's."""
     return {name + suffix for name in swarms for suffix in (LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX)}
+
+
+def worker_titles(workers: Collection[str], queues: Iterable[str]) -> dict[str, str]:
+    """Return the names under which the costs of a supervisor's `workers` are shown. Others are left out.
+
+    A merge worker pays only for reviews. It is named after the team, or after one of `queues`. A name keeps
+    its machine and checkout if it would otherwise be ambiguous.
+    """
+    swarms = {queue.removesuffix(LANDING_QUEUE_SUFFIX) for queue in queues}
+    landers = {"team-landing": "reviews"} | {f"landing-{queue}": f"reviews of {queue}" for queue in swarms}
+    started = [found for worker in workers if (found := STARTED_WORKER.fullmatch(worker))]
+    titles = [landers.get(found[1], f"{found[1]} (started)") for found in started]
+    return {
+        found[0]: title if titles.count(title) == 1 else f"{title} in {found[2]}"
+        for found, title in zip(started, titles, strict=True)
+    }
 
 
 def short_title(title: str, brief: Any) -> str:

@@ -90,7 +90,7 @@ def job_page(tx: Transaction, runtime: Runtime, caller: Caller, request: AskJob)
             members[task_id].task_id,
             job.cards[members[task_id]].title,
             verb,
-            job.short_name(author),
+            job.short_name(author, task_id),
             bool(author) and author == job.lead,
             redact(text)[:TEXT_CHARS_MAX],
             len(text) > TEXT_CHARS_MAX,

@@ -27,7 +27,7 @@ from tessera.features.user_tasks import stored
 from tessera.features.user_tasks.cards import Card, CardMaker
 from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.loading import CardTask, Loader, swarm_queues
-from tessera.features.user_tasks.names import with_landings
+from tessera.features.user_tasks.names import STARTED_WORKER, with_landings
 from tessera.features.user_tasks.stages import Stage, Stages
 from tessera.features.workflows.members import Member, Workflow, workflow
 from tessera.features.workflows.models import ListTeamJobs, TeamJob, TeamJobs, TeamTask
@@ -90,9 +90,18 @@ class Job:
         self.lead = next(filter(None, senders), "")
         names = {*filter(None, senders), *(card.worker for card in cards)}
         self._namesakes = Counter(found[1] for name in names if (found := _JOINED_NAME.fullmatch(name)))
+        oldest_first = sorted(self.chains.values(), key=lambda chain: chain.tasks[0].row.serial)
+        self._numbers = {step.task_id: n for n, chain in enumerate(oldest_first, 1) for step in chain.tasks}
 
-    def short_name(self, name: str | None) -> str:
-        """Return an agent's name without its machine and directory, unless that would be ambiguous."""
+    def short_name(self, name: str | None, task_id: str = "") -> str:
+        """Return an agent's name without its machine and directory, unless that would be ambiguous.
+
+        A worker starts a separate agent for each task. That of `task_id` is named after the task's position
+        in the job, as in `claude #2`. All tasks count, so the name does not depend on which starts first.
+        """
+        if task_id in self._numbers and (started := STARTED_WORKER.fullmatch(name or "")):
+            block = re.sub(r"^(claude|codex|opencode)-\d+$", r"\1", started[1])
+            return f"{block} #{self._numbers[task_id]}"
         found = _JOINED_NAME.fullmatch(name or "")
         if found and self._namesakes[found[1]] <= 1:
             return found[1]
@@ -148,7 +157,7 @@ class Job:
             title=card.title,
             stage=self._stage(chain, card),
             note=redact(self._note(member, card)),
-            agent=self.short_name(card.worker or (question.worker if question else "")),
+            agent=self.short_name(card.worker or (question.worker if question else ""), card.task_id),
             recipient=self.short_name(recipient.removeprefix(WORKTREE_PREFIX).partition("@")[0]),
             question=handover.question(question, self.loader.tx.now) if question else None,
             review=self._review(chain),

@@ -14,6 +14,7 @@ from typing import Final
 
 from tessera.core.limits import WORKER_CHARS_MAX
 from tessera.core.system.host_name import host_name
+from tessera.features.user_tasks.names import STARTED_WORKER
 from tessera.library import Tessera
 from tessera.swarm.config import FILE
 from tessera.swarm.lifecycle import tasks as landing_tasks
@@ -30,15 +31,6 @@ def _shortened(full: str) -> str:
     if len(full) <= WORKER_CHARS_MAX:
         return full
     return full[: WORKER_CHARS_MAX - _HASH_CHARS] + hashlib.sha256(full.encode()).hexdigest()[:_HASH_CHARS]
-
-
-def location_of(worker: str) -> str | None:
-    """Return the `HOST:PATH` part of a worker name such as `claude-1@laptop:/src/app`, or None.
-
-    `tessera up` gives its workers names of this form.
-    """
-    location = worker.partition("@")[2]
-    return location if ":/" in location else None
 
 
 def is_own(worker: str, root: Path) -> bool:
@@ -89,5 +81,5 @@ def explanation(locations: Iterable[str]) -> str:
 
 def foreign(workers: Iterable[str], root: Path) -> set[str]:
     """Return the clones other than `root` in which `workers` run, as `HOST:PATH`."""
-    locations = (location_of(worker) for worker in workers if not is_own(worker, root))
-    return {location for location in locations if location}
+    others = (worker for worker in workers if not is_own(worker, root))
+    return {found[2] for found in map(STARTED_WORKER.fullmatch, others) if found}

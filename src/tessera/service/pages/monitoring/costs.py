@@ -9,6 +9,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import JOBS_SCANNED_MAX, SECOND_US
 from tessera.features.access.guard import Guarded
 from tessera.features.triage.costs import costliest_runs
+from tessera.features.user_tasks.names import original_id, worker_titles
 from tessera.service.http.responses import Response
 from tessera.service.pages.drawing.chart_data import Link, Split, buckets, chart
 from tessera.service.pages.handlers import Handlers
@@ -66,6 +67,11 @@ class CostsPage(Handlers):
             chart=chart("cost", found, buckets(found, period, open_day), Split(colours, open_model)),
             found=found,
             groups=groups,
+            worker_titles=worker_titles(
+                [each.name for each in groups["worker"].series],
+                (each.name for each in groups["queue"].series),
+            ),
+            original_id=original_id,
             runs=await self._actions.read(
                 request, _RUNS, (period.since * SECOND_US, period.until * SECOND_US)
             ),
