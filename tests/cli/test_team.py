@@ -11,8 +11,9 @@ from tessera.agent_programs import PROGRAMS
 from tessera.core.locations.repository_store import repository_of
 from tessera.errors import InvalidRequest
 from tessera.swarm import config
+from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.init import sandbox
-from tessera.swarm.supervisor import consent
+from tessera.swarm.supervisor import consent, default_store
 from tessera.team.started.records import Records
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.system.pages.comparison import matches
@@ -104,6 +105,18 @@ def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
     with pytest.raises(InvalidRequest, match="has not allowed"):
         approved()
     assert "not set up" in run("team", "--remove").stdout
+
+
+@pytest.mark.costly
+def test_after_removal_git_still_ignores_the_link_to_the_store(run):
+    run("team", "--yes")
+    default_store.link_if_default(Checkout(Path.cwd()), "tessera.db", print)  # as `tessera up` does
+    run("enqueue", "jobs", "Look", "--id", "kept")
+
+    run("team", "--remove", "--yes")
+
+    assert git("status", "--porcelain") == ""
+    assert "kept" in run("tasks", "list").stdout
 
 
 def test_it_warns_that_the_sandbox_hides_a_registrys_settings(run, monkeypatch):

@@ -29,7 +29,7 @@ def clear(
     """Remove `swarm.toml`, the worktrees, Tessera's private clone and merged task branches.
 
     Unmerged work stays on its branch, and the store at `location` stays too. `say` receives a line for each
-    branch or worktree that is kept.
+    branch or worktree that is kept. If `location` is empty, git continues to ignore the store and its link.
     """
     control = checkout.root / CONTROL_DIRECTORY
     head = checkout.commit_of("HEAD")
@@ -57,7 +57,7 @@ def clear(
         say(f"kept: the signed statements about landings, in {ref}. To remove them: git update-ref -d {ref}")
     if Path(location).is_relative_to(checkout.root) and Path(location).exists():
         say(f"kept: the store {location}, with your tasks. Git no longer ignores it")
-    for path in (location, str(checkout.root / default_store.NAME)):
+    for path in (location, str(checkout.root / default_store.NAME)) if location else ():
         checkout.unignore_store(path)
     settings = checkout.root / FILE
     if checkout.git.succeeds("ls-files", "--error-unmatch", FILE):
