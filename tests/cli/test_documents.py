@@ -104,6 +104,16 @@ def test_store_option_wins_over_the_environment(cli, tmp_path) -> None:
     assert cli.json("records", "stores") == {"stores": [], "next": None}
 
 
+def test_the_task_list_shows_a_delay_until_it_has_passed(cli, store) -> None:
+    cli("enqueue", "q", "Send tomorrow", "--delay", "1d", "--id", "tm")
+    listed = cli("tasks", "list").stdout
+    assert "delayed until" in listed.lower()
+    assert store.task("tm").not_before[:19].replace("T", " ") in listed
+
+    cli("enqueue", "past", "Send now", "--delay", "0.001")
+    assert "delayed" not in cli("tasks", "list", "--queue", "past").stdout.lower()
+
+
 def test_durations_have_one_syntax_everywhere(cli) -> None:
     """`5m` works as a delay and as a queue setting."""
     task_id = cli("enqueue", "q", "k", "{}", "--delay", "5m").stdout.strip()

@@ -13,9 +13,11 @@ from tessera.core import task_addresses, text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.names import LITE
+from tessera.core.runtime import real_runtime
 from tessera.core.states import state_word
 from tessera.core.text import label_text
 from tessera.core.text.safe_text import one_line, visible
+from tessera.core.times.timestamps import instant_us
 
 IDS_SHOWN: Final = 10  # of a task's children or dependencies
 BRIEF_LINES: Final = 40
@@ -72,6 +74,7 @@ def _tasks(answer: models.Tasks) -> Renderable:
             task.kind,
             "waiting" if task.wait_reason else state_word(task.state),
             task.wait_reason,
+            _delayed_until(task),
             task.priority,
             task.attempts,
             task.failures,
@@ -82,13 +85,19 @@ def _tasks(answer: models.Tasks) -> Renderable:
         for task in answer.tasks
     )
     columns = (
-        "task, title*?, queue, kind-, state, waits for?, priority-, attempts-, failures-, worker-?, "
-        "updated-, error*?"
+        "task, title*?, queue, kind-, state, waits for?, delayed until?, priority-, attempts-, "
+        "failures-, worker-?, updated-, error*?"
     )
     table = text_layout.table(columns, rows, none="No matching tasks.")
     if isinstance(answer, TitledTasks) and answer.swarm_table:
         return text_layout.Group(answer.swarm_table, Text(), table) if answer.tasks else answer.swarm_table
     return table
+
+
+def _delayed_until(task: models.TaskView) -> str | None:
+    """Return when a queued task may start, if that is in the future."""
+    start = task.not_before if task.state == "ready" and not task.wait_reason else None
+    return text_layout.moment(start) if start and instant_us(start) > real_runtime().now_us() else None
 
 
 def _output_text(output: object) -> str:
