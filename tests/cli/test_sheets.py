@@ -163,6 +163,40 @@ def test_a_repeated_import_adds_only_new_rows_and_duplicates_keep_their_own_answ
     assert answers(cli) == ["third", "first", "second"]
 
 
+@pytest.mark.costly
+def test_a_repeated_import_counts_the_new_rows_and_says_how_to_run_the_others_again(cli, store):
+    store.define_queue("q", max_attempts=1)
+    ids = add(cli).stdout.split()
+    finish(store, "fine")
+    finish(store, error="broken")
+    cli("tasks", "cancel", ids[2])
+
+    again = add(cli, SHEET + "4,four,SECRET\n").stderr
+    assert "Stored 1 task " in again
+    assert "not added again: 1 done, 1 failed, 1 cancelled." in again
+    assert "dismiss" not in again
+    for command in suggested(again)[:2]:
+        cli(*command)
+    retried = add(cli).stderr
+    assert "Stored 0 tasks " in retried
+    assert "not added again: 1 done, 2 queued." in retried
+    assert "retry" not in retried
+
+    cli("tasks", "cancel", "--queue", "q", "--yes")
+    assert "not added again: 1 done, 1 failed, 1 cancelled." in add(cli).stderr
+
+
+@pytest.mark.costly
+def test_the_import_of_a_corrected_row_says_how_to_dismiss_its_failure(cli, store):
+    store.define_queue("q", max_attempts=1)
+    add(cli)
+    finish(store, error="broken")
+    corrected = add(cli, SHEET.replace("one", "uno")).stderr
+    assert "tessera tasks dismiss" in corrected
+    assert "retry" not in corrected
+    assert "dismiss" not in add(cli, SHEET.replace("one", "uno")).stderr
+
+
 def test_a_sorted_or_edited_sheet_never_gets_another_rows_answer(cli):
     add(cli)
     work(cli)
@@ -248,7 +282,7 @@ def test_an_answer_that_is_too_long_for_a_cell_is_shortened_visibly(cli, store):
 def test_a_sheet_of_several_batches_and_pages(cli, store):
     add(cli, "prompt,priority\n" + "".join(f"row {n},{n // 2099}\n" for n in range(2_100)))
     finish(store, "the last")
-    cli("enqueue", "q", "--file", "in.csv", "--column", "prompt")
+    assert "2,099 queued, 1 done" in cli("enqueue", "q", "--file", "in.csv", "--column", "prompt").stderr
     assert store.count_tasks(queue="q") == 2_100
     out = exported(cli)[1:]
     assert [row[0] for row in out] == [f"row {n}" for n in range(2_100)]

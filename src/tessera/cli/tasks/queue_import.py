@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 import click
 
 from tessera.cli.common import command_lines, options, queue_names
-from tessera.cli.tasks import plan_files, sheet_rows
+from tessera.cli.tasks import plan_files, retries, sheet_rows
 from tessera.cli.tasks.file_import import FileImport
 from tessera.cli.tasks.file_options import LINES, RECORDS, SHEET, Reading
 from tessera.cli.tasks.task_files import TABLES, FileTask, TaskFile
-from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
+from tessera.core.states import state_word
 from tessera.library import Tessera
 from tessera.swarm.plans.model import Plan
 
@@ -35,6 +36,8 @@ class QueueImport(FileImport):
         self._waits = waits
         self._count = reading.mark[1] if reading.mark else 0
         self._is_sheet = reading.words is not None or reading.format == SHEET
+        self._earlier: dict[str, str] = {}  # the states, by task id, of stored rows not yet seen in the file
+        self._repeated: Counter[str] = Counter()  # the file's rows that were already stored, by state
         self.task_ids: list[str] = []
 
     def _is_lines(self, file: TaskFile) -> bool:
@@ -53,19 +56,25 @@ class QueueImport(FileImport):
 
     def _tasks(self, file: TaskFile) -> Iterator[FileTask]:
         for place, task in _lines(file) if self._is_lines(file) else self._records(file):
+            if self._earlier and task.get("task_id") in self._earlier:
+                self._repeated[self._earlier.pop(task["task_id"])] += 1
             if isinstance(task, str) and task.strip():
                 yield FileTask(place, self._defaults | text_tasks.fields(task, self._defaults.get("labels")))
             elif isinstance(task, dict) and task["queue"] != self._queue:
+                batch = [
+                    "enqueue-batch",
+                    self._name,
+                    "--queue",
+                    self._queue,
+                    "--kind",
+                    self._defaults["kind"],
+                ]
                 raise ValueError(
                     f"{place} is for the queue {task['queue']!r}. If that field is an input, rename it."
-                    f"\nTo add each task to the queue that it names: {self._batch_command()}"
+                    f"\nTo add each task to the queue that it names: {command_lines.command(*batch)}"
                 )
             else:
                 yield FileTask(place, task)
-
-    def _batch_command(self) -> str:
-        kind = self._defaults["kind"]
-        return command_lines.command("enqueue-batch", self._name, "--queue", self._queue, "--kind", kind)
 
     def _records(self, file: TaskFile) -> Iterator[FileTask]:
         table = file.open_table()
@@ -82,17 +91,21 @@ class QueueImport(FileImport):
                     "this sheet has the columns of `results --sheet`, so every row would run again. "
                     "Add the new rows to the original file, or use another queue"
                 )
-            return sheet_rows.tasks(table, self._reading.words, imports[0] if imports else {})
-        if table is not None and not self._reading.format and self._may_lack_header(table):
+            rows = imports[0] if imports else {}
+            self._earlier = dict(rows.values())
+            return sheet_rows.tasks(table, self._reading.words, rows)
+        is_named_as_table = self._name.lower().endswith(TABLES)
+        if (
+            table is not None
+            and not self._reading.format
+            and (not is_named_as_table or table.odd_name is not None)
+        ):
             raise click.UsageError(
                 f"row {table.header_row} of the file could be a header or a task.\n"
                 f"If each line is a task: {command_lines.repeated('--format', LINES)}\n"
                 f"If that row names the columns: {command_lines.repeated('--format', RECORDS)}"
             )
         return file.tasks()
-
-    def _may_lack_header(self, table: Table) -> bool:
-        return not self._name.lower().endswith(TABLES) or table.odd_name is not None
 
     def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
         super()._prepare(file, first)
@@ -111,16 +124,30 @@ class QueueImport(FileImport):
             self.task_ids = [task_id for batch in counted for task_id in batch]
         else:
             super()._report(counted)
-        options.hint(f"Stored {self._count:,} task{'s' * (self._count != 1)} in the queue {self._queue}.")
+        new = self._count - self._repeated.total()
+        options.hint(f"Stored {new:,} task{'s' * (new != 1)} in the queue {self._queue}.")
         if self._is_sheet:
+            self._hint_at_earlier_rows()
             self._hint_at_answers()
+
+    def _hint_at_earlier_rows(self) -> None:
+        if self._repeated:
+            states = ", ".join(f"{count:,} {state_word(state)}" for state, count in self._repeated.items())
+            options.hint(f"Rows that were already there, and were not added again: {states}.")
+        for word in (state_word(state) for state in retries.RETRYABLE if self._repeated[state]):
+            retry = command_lines.command("retry", self._queue, "--state", word)
+            options.hint(f"Queue all {word} tasks again: {retry}")
+        if self._count > self._repeated.total() and "dead" in self._earlier.values():
+            options.hint(
+                "If you have corrected a failed row, its old task stays failed. "
+                "Dismiss it with `tessera tasks dismiss TASK`."
+            )
 
     def _hint_at_answers(self) -> None:
         program = ["claude", "-p"] if self._reading.words else ["COMMAND"]
         encoding = ["--encoding", self._reading.encoding] if self._reading.encoding else []
         sheet = ["--sheet", self._name, *encoding, "-o", f"{self._queue}-answers.csv"]
         options.hint(
-            "Unchanged rows of an earlier import are not added again.\n"
             f"Run the tasks: {command_lines.command('work', self._queue, '--drain', '--', *program)}\n"
             f"Get the answers: {command_lines.command('results', self._queue, *sheet)}"
         )

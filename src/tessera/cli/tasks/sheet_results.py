@@ -21,7 +21,7 @@ _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped,
 
 def write(
     store: Tessera,
-    imports: list[dict[str, str]],
+    imports: list[sheet_rows.Rows],
     sheet: text_decoding.TextReader,
     file: BinaryIO,
     *,
@@ -60,9 +60,9 @@ def write(
     options.hint(f"Rows: {', '.join(f'{count:,} {state}' for state, count in states.items())}.")
 
 
-def _outcome(store: Tessera, imports: list[dict[str, str]], key: str, *, raw: bool) -> list[str]:
+def _outcome(store: Tessera, imports: list[sheet_rows.Rows], key: str, *, raw: bool) -> list[str]:
     """Return the cells of `RESULT_COLUMNS` for one row."""
-    task_ids = [rows[key] for rows in imports if key in rows]
+    task_ids = [rows[key][0] for rows in imports if key in rows]
     if len(task_ids) > 1:
         raise ValueError(
             f"one row has the tasks {' and '.join(task_ids)}, from imports with different --column. "

@@ -18,11 +18,12 @@ from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_pages
+from tessera.core.operations.paging import all_items
 from tessera.library import Tessera
 
 RESULT_COLUMNS: Final = ("answer", "error", "state", "task")
 _FIELD: Final = re.compile(r'\{([^{}"\n]+)\}')  # not a JSON object
+Rows = dict[str, tuple[str, str]]  # by row key: the id of the row's task, and its state or its retry's
 
 
 def _digest(value: object) -> str:
@@ -37,20 +38,23 @@ def row_key(table: Table, cells: list[str], seen: Counter[str]) -> str:
     return f"{content}.{seen[content]}"
 
 
-def imports_of(store: Tessera, queue: str, words: str | None) -> list[dict[str, str]]:
-    """Return the task ids by row key, for each import's `--column`, or only for the one in `words`.
+def imports_of(store: Tessera, queue: str, words: str | None) -> list[Rows]:
+    """Return the stored rows for each import's `--column`, or only for the one in `words`.
 
     The oldest task with a label is the row's own. Later ones are its retries and copies, or inherited it.
     """
-    imports: dict[str, dict[str, str]] = {}
-    for task in (task for page in all_pages(store.tasks, queue, limit=PAGE_MAX) for task in page.tasks):
+    imports: dict[str, Rows] = {}
+    for task in all_items(store.tasks, queue, limit=PAGE_MAX):
         source, _, key = (task.labels or {}).get(text_tasks.ROW_LABEL, "").partition(":")
         if key and task.parent_id is None and (words is None or source == _digest(words)):
-            imports.setdefault(source, {}).setdefault(key, task.task_id)
+            rows = imports.setdefault(source, {})
+            task_id, _ = rows.setdefault(key, (task.task_id, task.state))
+            if task.requeued_from and task.state != "cancelled":  # a cancelled retry replaces nothing
+                rows[key] = (task_id, task.state)
     return list(imports.values())
 
 
-def tasks(table: Table, words: str | None, stored: dict[str, str]) -> Iterator[FileTask]:
+def tasks(table: Table, words: str | None, stored: Rows) -> Iterator[FileTask]:
     """Yield a task for each row. `words` is a column's name or a template, or None for JSON tasks.
 
     A row whose key is in `stored` gets the id of that task, so adding it again changes nothing.
@@ -73,7 +77,7 @@ def tasks(table: Table, words: str | None, stored: dict[str, str]) -> Iterator[F
                 continue
             task |= text_tasks.fields(_filled(words, values), task.get("labels"))
         task["labels"] = {**task.get("labels", {}), text_tasks.ROW_LABEL: f"{_digest(words or '')}:{key}"}
-        yield FileTask(f"row {number}", {"task_id": stored[key], **task} if key in stored else task)
+        yield FileTask(f"row {number}", {"task_id": stored[key][0], **task} if key in stored else task)
 
 
 def _filled(words: str, values: dict[str, str]) -> str:
