@@ -174,7 +174,7 @@ def test_a_repeated_import_counts_the_new_rows_and_says_how_to_run_the_others_ag
     again = add(cli, SHEET + "4,four,SECRET\n").stderr
     assert "Stored 1 task " in again
     assert "not added again: 1 done, 1 failed, 1 cancelled." in again
-    assert "dismiss" not in again
+    assert "tasks dismiss" not in again
     for command in suggested(again)[:2]:
         cli(*command)
     retried = add(cli).stderr

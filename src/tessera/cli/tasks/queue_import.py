@@ -82,16 +82,19 @@ class QueueImport(FileImport):
             if table is None or self._reading.format not in (None, RECORDS, SHEET):
                 raise ValueError("--column and --format sheet need a CSV file with a header row")
             is_new = all(queue.name != self._queue for queue in self._store.queues())
-            imports = (
-                [] if is_new else sheet_rows.imports_of(self._store, self._queue, self._reading.words or "")
+            rows = (
+                {}
+                if is_new
+                else next(
+                    iter(sheet_rows.imports_of(self._store, self._queue, self._reading.words or "")), {}
+                )
             )
             names = {name.removeprefix("result.") for name in table.names}
-            if imports and names.issuperset(sheet_rows.RESULT_COLUMNS):
+            if rows and names.issuperset(sheet_rows.RESULT_COLUMNS):
                 raise ValueError(
                     "this sheet has the columns of `results --sheet`, so every row would run again. "
                     "Add the new rows to the original file, or use another queue"
                 )
-            rows = imports[0] if imports else {}
             self._earlier = dict(rows.values())
             return sheet_rows.tasks(table, self._reading.words, rows)
         is_named_as_table = self._name.lower().endswith(TABLES)
@@ -119,15 +122,14 @@ class QueueImport(FileImport):
 
     def _report(self, batches: Iterable[list[str]]) -> None:
         """Print the ids for a program, and only their number for a person."""
-        counted = map(self._counted, batches)
         if self._waits or (sys.stdout.isatty() and not options.wants_json()):
-            self.task_ids = [task_id for batch in counted for task_id in batch]
+            self.task_ids = [task_id for batch in batches for task_id in self._counted(batch)]
         else:
-            super()._report(counted)
+            super()._report(map(self._counted, batches))
         new = self._count - self._repeated.total()
         options.hint(f"Stored {new:,} task{'s' * (new != 1)} in the queue {self._queue}.")
+        self._hint_at_earlier_rows()
         if self._is_sheet:
-            self._hint_at_earlier_rows()
             self._hint_at_answers()
 
     def _hint_at_earlier_rows(self) -> None:
@@ -135,8 +137,10 @@ class QueueImport(FileImport):
             states = ", ".join(f"{count:,} {state_word(state)}" for state, count in self._repeated.items())
             options.hint(f"Rows that were already there, and were not added again: {states}.")
         for word in (state_word(state) for state in retries.RETRYABLE if self._repeated[state]):
-            retry = command_lines.command("retry", self._queue, "--state", word)
-            options.hint(f"Queue all {word} tasks again: {retry}")
+            options.hint(
+                f"Retry the queue's {word} tasks{', except dismissed ones' if word == 'failed' else ''}: "
+                + command_lines.command("retry", self._queue, "--state", word)
+            )
         if self._count > self._repeated.total() and "dead" in self._earlier.values():
             options.hint(
                 "If you have corrected a failed row, its old task stays failed. "
@@ -158,6 +162,5 @@ class QueueImport(FileImport):
 
 
 def _lines(file: TaskFile) -> Iterator[FileTask]:
-    for number, line in enumerate(file.text.lines(), 1):
-        if words := line.strip():
-            yield FileTask(f"line {number}", words)
+    lines = enumerate(map(str.strip, file.text.lines()), 1)
+    return (FileTask(f"line {number}", words) for number, words in lines if words)
