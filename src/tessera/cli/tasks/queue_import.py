@@ -14,6 +14,7 @@ from tessera.cli.tasks import plan_files, retries, sheet_rows
 from tessera.cli.tasks.file_import import FileImport
 from tessera.cli.tasks.file_options import LINES, RECORDS, SHEET, Reading
 from tessera.cli.tasks.task_files import TABLES, FileTask, TaskFile
+from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
 from tessera.core.states import state_word
 from tessera.library import Tessera
@@ -61,20 +62,16 @@ class QueueImport(FileImport):
             if isinstance(task, str) and task.strip():
                 yield FileTask(place, self._defaults | text_tasks.fields(task, self._defaults.get("labels")))
             elif isinstance(task, dict) and task["queue"] != self._queue:
-                batch = [
-                    "enqueue-batch",
-                    self._name,
-                    "--queue",
-                    self._queue,
-                    "--kind",
-                    self._defaults["kind"],
-                ]
                 raise ValueError(
                     f"{place} is for the queue {task['queue']!r}. If that field is an input, rename it."
-                    f"\nTo add each task to the queue that it names: {command_lines.command(*batch)}"
+                    f"\nTo add each task to the queue that it names: {self._batch_command()}"
                 )
             else:
                 yield FileTask(place, task)
+
+    def _batch_command(self) -> str:
+        kind = self._defaults["kind"]
+        return command_lines.command("enqueue-batch", self._name, "--queue", self._queue, "--kind", kind)
 
     def _records(self, file: TaskFile) -> Iterator[FileTask]:
         table = file.open_table()
@@ -82,13 +79,10 @@ class QueueImport(FileImport):
             if table is None or self._reading.format not in (None, RECORDS, SHEET):
                 raise ValueError("--column and --format sheet need a CSV file with a header row")
             is_new = all(queue.name != self._queue for queue in self._store.queues())
-            rows = (
-                {}
-                if is_new
-                else next(
-                    iter(sheet_rows.imports_of(self._store, self._queue, self._reading.words or "")), {}
-                )
+            imports = (
+                [] if is_new else sheet_rows.imports_of(self._store, self._queue, self._reading.words or "")
             )
+            rows = imports[0] if imports else {}
             names = {name.removeprefix("result.") for name in table.names}
             if rows and names.issuperset(sheet_rows.RESULT_COLUMNS):
                 raise ValueError(
@@ -97,18 +91,16 @@ class QueueImport(FileImport):
                 )
             self._earlier = dict(rows.values())
             return sheet_rows.tasks(table, self._reading.words, rows)
-        is_named_as_table = self._name.lower().endswith(TABLES)
-        if (
-            table is not None
-            and not self._reading.format
-            and (not is_named_as_table or table.odd_name is not None)
-        ):
+        if table is not None and not self._reading.format and self._may_lack_header(table):
             raise click.UsageError(
                 f"row {table.header_row} of the file could be a header or a task.\n"
                 f"If each line is a task: {command_lines.repeated('--format', LINES)}\n"
                 f"If that row names the columns: {command_lines.repeated('--format', RECORDS)}"
             )
         return file.tasks()
+
+    def _may_lack_header(self, table: Table) -> bool:
+        return not self._name.lower().endswith(TABLES) or table.odd_name is not None
 
     def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
         super()._prepare(file, first)
@@ -162,5 +154,6 @@ class QueueImport(FileImport):
 
 
 def _lines(file: TaskFile) -> Iterator[FileTask]:
-    lines = enumerate(map(str.strip, file.text.lines()), 1)
-    return (FileTask(f"line {number}", words) for number, words in lines if words)
+    for number, line in enumerate(file.text.lines(), 1):
+        if words := line.strip():
+            yield FileTask(f"line {number}", words)
