@@ -11,6 +11,8 @@ import pytest
 from tessera.core import text_tasks
 from tests.cli.hints import suggested
 
+pytestmark = pytest.mark.costly
+
 SHEET = "n,prompt,expected\n1,one,SECRET\n2,two,SECRET\n3,three,SECRET\n"
 UPPER = ("tr", "a-z", "A-Z")
 

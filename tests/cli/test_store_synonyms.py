@@ -12,6 +12,8 @@ import pytest
 import tessera
 from tests.service.running import serving
 
+pytestmark = pytest.mark.costly
+
 SYNONYMS = ["--url", "--server", "--database", "--db"]
 TASK = ["enqueue", "jobs", "Summarise this page"]
 KEY = "tessera_" + "A" * 43

@@ -15,6 +15,8 @@ import tessera
 from tests.support.raw_sql import open_sqlite
 from tests.support.terminal import run_on_terminal
 
+pytestmark = pytest.mark.costly
+
 
 def corrupt(url: str, sql: str) -> None:
     """Corrupt the store by running SQL in another process."""

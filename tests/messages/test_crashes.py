@@ -23,6 +23,8 @@ from tests.messages.catalog_helpers import ALICE, BOB, AgentFiles, run
 from tests.messages.crash_points import POINTS, PUBLISH_POINTS, crashing_runtime
 from tests.messages.fake_os import RecordingOs, SimulatedCrash
 
+pytestmark = pytest.mark.costly
+
 UNLISTED = {"message.pending", "message.active", "message.recipient", "message.row", "message.node"}
 CLEARED = ["message.pending_cleanup", "message.active_cleanup"]
 COMMITTED = ["message.head", "message.key", *CLEARED]

@@ -30,6 +30,8 @@ from tests.messages.damage_cases import (
     row,
 )
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def ledger(mail: Mail, alice: AgentFiles, world: World) -> AgentFiles:

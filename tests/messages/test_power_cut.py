@@ -46,6 +46,7 @@ def run_scenario(mail: Mail, world: World, recorder: RecordingOs) -> None:
     acknowledge(mail.send(BOB, ALICE, "five"))
 
 
+@pytest.mark.costly
 def test_cut_anywhere(
     mail: Mail, catalog: Path, world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

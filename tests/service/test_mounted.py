@@ -39,6 +39,7 @@ def test_documents_know_the_prefix(service):
     assert behind_proxy.json["servers"][0]["url"] == "/proxy"
 
 
+@pytest.mark.costly
 def test_the_applications_own_tasks_share_the_store(service):
     assert service.post("/double?number=21").json == 42
     assert service.get(f"{PREFIX}/v1/counts").json["queues"]["doubling"]["done"] == 1

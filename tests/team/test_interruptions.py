@@ -95,6 +95,7 @@ def test_an_agent_that_the_user_has_told_to_continue_is_woken_as_usual(cluster, 
     assert store.questions(open=True).questions == []
 
 
+@pytest.mark.costly
 def test_other_work_can_be_delegated_while_the_task_waits(cluster, store, machine):
     agent = interrupted(cluster, machine, reads)
     machine.start(works())
@@ -138,6 +139,7 @@ def test_the_answer_wakes_the_only_agent_for_a_task_that_it_has_lost(cluster, st
     assert store.results("t")[0].worker == agent.holder.name
 
 
+@pytest.mark.costly
 def test_the_sender_hears_of_it_once_and_cannot_decide(cluster, store, machine):
     lead = machine.start(reads)
     agent = machine.start(ignores, program="codex")
@@ -189,6 +191,7 @@ def test_a_resumed_conversation_still_has_its_interrupted_task(cluster, store, m
     assert resumed.call("submit", **agent.lease, output="done")["state"] == "done"
 
 
+@pytest.mark.costly
 def test_a_worker_does_not_run_an_interrupted_task_in_words(cluster, store, machine):
     lead = machine.start(ignores)
     agent = machine.start(ignores)

@@ -22,6 +22,8 @@ from tessera.wake.sessions.session import Session
 from tessera.wake.states import Result
 from tests.wake.conftest import Daemon
 
+pytestmark = pytest.mark.costly
+
 ONE = "m_0000000000000001"
 TWO = "m_0000000000000002"
 TEXT = frame(ONE, "web", "Look at pr-7")

@@ -37,6 +37,7 @@ def run(*words: str, code: int = 0, **env: str) -> Result:
 
 
 @pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")  # raised by Apprise on 3.11
+@pytest.mark.costly
 def test_a_test_message_reaches_each_channel(tmp_path: Path, receiver: Receiver, monkeypatch: Any) -> None:
     """A test message reaches webhooks and Apprise channels.
 

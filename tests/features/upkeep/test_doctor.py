@@ -66,6 +66,7 @@ def test_a_healthy_store_needs_no_action(sample: SampleStore) -> None:
     assert contents(sample.path) == before
 
 
+@pytest.mark.costly
 def test_a_diagnosis_leaves_the_files_unchanged(sample: SampleStore) -> None:
     """A diagnosis and a backup leave the store's file, and a crashed process's write-ahead log, unchanged."""
     before = Path(sample.path).read_bytes()

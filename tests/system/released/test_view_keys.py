@@ -33,6 +33,7 @@ with tessera.open(path) as store:
 """
 
 
+@pytest.mark.costly
 def test_version_0_5_rejects_a_view_key_but_lists_and_revokes_it(tmp_path):
     source = released_source("0781d31c")
     path = str(tmp_path / "store.db")

@@ -103,6 +103,7 @@ def test_parser_matches_a_reference_implementation(header: str, size: int) -> No
 
 
 @given(st.text(max_size=40), st.integers(0, 100))
+@pytest.mark.costly
 def test_no_header_crashes_the_parser(header: str, size: int) -> None:
     """No header crashes the parser, and every result lies within the content."""
     answer = outcome(header, size)

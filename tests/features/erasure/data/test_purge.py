@@ -83,6 +83,7 @@ def test_a_large_store_is_rewritten_only_on_request(
     assert not has_marker(harness.path)
 
 
+@pytest.mark.costly
 def test_through_the_service(tmp_path: Path) -> None:
     async def erase(url: str, key: str) -> None:
         async with tessera.AsyncClient(url, key) as client:

@@ -191,6 +191,7 @@ def test_each_open_question_has_an_alert(store: tessera.Tessera, world: World) -
         assert len(store.alerts().alerts) == len(keys)
 
 
+@pytest.mark.costly
 def test_the_web_ui_shows_every_open_question(tmp_path: Path) -> None:
     url = str(tmp_path / "store.db")
     with tessera.open(url) as store, signed_in(url, tmp_path) as ui:
