@@ -15,7 +15,6 @@ from tessera.messages.address_book import RESOURCES, SENT, Catalog
 from tessera.messages.agents import Subject
 from tessera.messages.errors import Unattributed
 from tessera.messages.ledger import ABANDONED, ACTIVE, PENDING, SUFFIX, Ledger
-from tessera.messages.ledger_documents import Record
 from tessera.messages.mailboxes import Boxes
 from tessera.messages.sending import recipient_of
 
@@ -62,7 +61,7 @@ def abandon(catalog: Catalog, sender: Subject, *, dry_run: bool = False) -> Aban
         raise Unavailable(f"could not abandon the interrupted send: {error.strerror}") from error
 
 
-def _in_flight(ledger: Ledger) -> Record:
+def _in_flight(ledger: Ledger) -> ledger_documents.Record:
     intent = ledger.intent()
     if intent.record is None:
         raise NotFound("nothing to abandon: the agent has no partly sent message")
@@ -74,7 +73,7 @@ def _in_flight(ledger: Ledger) -> Record:
     return intent.record
 
 
-def _delivered(catalog: Catalog, record: Record) -> bool | None:
+def _delivered(catalog: Catalog, record: ledger_documents.Record) -> bool | None:
     with suppress(LookupError, InvalidState, Unattributed, OSError):
         to = recipient_of(record, catalog.book(), catalog.contested(), catalog.path)
         with catalog.directory(to) as home, Boxes.open(home) as boxes:
@@ -82,7 +81,7 @@ def _delivered(catalog: Catalog, record: Record) -> bool | None:
     return None
 
 
-def _move(ledger: Ledger, record: Record) -> None:
+def _move(ledger: Ledger, record: ledger_documents.Record) -> None:
     """Delete `active.json`, then move `record` from the `pending` directory to `abandoned`.
 
     In the opposite order, a crash could leave `active.json` pointing to a missing file.

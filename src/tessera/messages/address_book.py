@@ -10,7 +10,6 @@ from typing import Final
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.messages import addresses, agents, file_lock, legacy_identities
-from tessera.messages.agents import Book, Subject
 from tessera.messages.directories import Directory, make_path
 from tessera.messages.errors import LedgerDamaged
 
@@ -59,7 +58,7 @@ class Catalog:
             self._root = Directory.open(self.path, self.runtime.token)
         return self._root
 
-    def book(self) -> Book:
+    def book(self) -> agents.Book:
         """Return a consistent snapshot of all agents, even while one is being moved or retired."""
         root = self.root
         try:
@@ -72,7 +71,7 @@ class Catalog:
             raise LedgerDamaged(f"the mail catalog {self.path} cannot be read: {error.strerror}") from error
         return book
 
-    def find(self, wanted: str) -> Subject:
+    def find(self, wanted: str) -> agents.Subject:
         """Return the agent with the given address or `AgentId`. Raises `NotFound` or `AmbiguousAgent`."""
         return addresses.resolve(self.book(), wanted, self.path)
 
@@ -83,12 +82,12 @@ class Catalog:
         """
         return legacy_identities.read(self.root)
 
-    def directory(self, subject: Subject, temps: Callable[[], str] | None = None) -> Directory:
+    def directory(self, subject: agents.Subject, temps: Callable[[], str] | None = None) -> Directory:
         """Open an agent's directory without following symlinks. Raises `OSError`."""
         with self.root.sub(agents.AGENTS) as all_hosts, all_hosts.sub(subject.host_folder) as host:
             return host.sub(subject.folder, temps)
 
-    def temps_of(self, subject: Subject) -> Callable[[], str]:
+    def temps_of(self, subject: agents.Subject) -> Callable[[], str]:
         """Return a function that generates unique suffixes for an agent's temporary files.
 
         Each suffix starts with a tag that identifies the agent, so that the agent can find and remove its own
@@ -98,6 +97,6 @@ class Catalog:
         return lambda: f"{owner}-{self.runtime.token()}"
 
 
-def owner_tag(subject: Subject) -> str:
+def owner_tag(subject: agents.Subject) -> str:
     """Return the 16 hex digits that identify an agent in the names of its temporary files."""
     return hashlib.sha256(subject.place.encode()).hexdigest()[:16]

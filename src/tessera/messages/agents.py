@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.text.text_decoding import decoded
 from tessera.messages import ledger_documents, naming
@@ -18,7 +17,7 @@ DECLARATION: Final = "agent.json"
 AGENTS: Final = "agents"
 
 
-class Agent(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class Agent(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """An agent's id, address and status, as stored in `agent.json`.
 
     An agent created before ids were introduced has no id, and is known as `<host>.<identity>`.

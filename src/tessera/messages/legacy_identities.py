@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal, TypeAlias
 
 import msgspec
-from msgspec import Struct
 
 from tessera.messages import ledger_documents, naming
 from tessera.messages.directories import Directory
@@ -28,7 +27,7 @@ Contested: TypeAlias = dict[str, frozenset[str]]  # Legacy identity -> the ids a
 
 
 class Collision(
-    Struct, frozen=True, forbid_unknown_fields=True, rename={"legacy_bus_identity": "legacyBusIdentity"}
+    msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"legacy_bus_identity": "legacyBusIdentity"}
 ):
     """An old `<host>.<identity>` name that several agents shared.
 
@@ -41,14 +40,14 @@ class Collision(
     reassigned: list[str]
 
 
-class Collisions(Struct, frozen=True, forbid_unknown_fields=True):
+class Collisions(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The contents of `legacy-id-collisions.json`: names that were used by more than one agent."""
 
     schema: Literal["st2.catalog-legacy-id-collisions.v1"]
     entries: list[Collision]
 
 
-class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
+class Reassigned(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename="camel"):
     """An agent that got a generated id, because its name was already another agent's id."""
 
     legacy_bus_identity: str
@@ -60,7 +59,7 @@ class Reassigned(Struct, frozen=True, forbid_unknown_fields=True, rename="camel"
     reassigned_plane: str
 
 
-class Migration(Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
+class Migration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
     """The contents of `agent-id-migration.json`, written when agents switched from names to ids.
 
     Most agents kept their name as their id. `reassigned` lists those that needed a new id, because their name

@@ -28,12 +28,9 @@ from tessera.messages import (
     verify,
 )
 from tessera.messages.address_book import Catalog
-from tessera.messages.addresses import AgentId
 from tessera.messages.agents import Book, Subject
 from tessera.messages.errors import LedgerDamaged, Unattributed
 from tessera.messages.ledger_documents import Record
-from tessera.messages.mailboxes import Boxes
-from tessera.messages.sending import Draft
 
 Endpoint: TypeAlias = Subject | str  # An agent, or the name of the external mailbox.
 
@@ -131,7 +128,7 @@ class Mail:
             PendingStuck: An earlier interrupted send cannot be completed. See `abandon`.
             MessageCollision: The recipient has a different message under the same filename.
         """
-        draft = Draft(body, subject, in_reply_to, tags, idempotency_key)
+        draft = sending.Draft(body, subject, in_reply_to, tags, idempotency_key)
         draft.validate()
         book = self.catalog.book()
         return self._send(book, self._endpoint(book, sender), self._endpoint(book, to), draft)
@@ -170,7 +167,7 @@ class Mail:
         if subject is None and parsed.subject is not None:
             subject = naming.one_line(parsed.subject)
             subject = subject if subject[:3].lower() == "re:" else naming.one_line(f"re: {subject}")
-        draft = Draft(body, subject, filename, (), idempotency_key)
+        draft = sending.Draft(body, subject, filename, (), idempotency_key)
         return self._send(book, replier, self._author(book, parsed, filename), draft)
 
     def author(self, wanted: str, filename: str) -> str:
@@ -189,7 +186,7 @@ class Mail:
         """
         book = self.catalog.book()
         author = self._author(book, self._parse_message(self._endpoint(book, wanted), filename), filename)
-        return AgentId(author.agent.known_id) if isinstance(author, Subject) else author
+        return addresses.AgentId(author.agent.known_id) if isinstance(author, Subject) else author
 
     def sent(
         self, wanted: str, *, include_body: bool = False, since: int | None = None, to: str | None = None
@@ -465,7 +462,7 @@ class Mail:
         """
         return change_agents.migrate_ids(self.catalog)
 
-    def _send(self, book: Book, sender: Endpoint, to: Endpoint, draft: Draft) -> str:
+    def _send(self, book: Book, sender: Endpoint, to: Endpoint, draft: sending.Draft) -> str:
         if isinstance(sender, Subject) and isinstance(to, Subject):
             return sending.send(self.catalog, book, sender, to, draft)
         return eval_mailbox.send(self.catalog, sender, to, draft)
@@ -478,14 +475,14 @@ class Mail:
         try:
             return addresses.resolve(book, wanted, self.catalog.path)
         except NotFound:
-            if wanted == self._external and not isinstance(wanted, AgentId):
+            if wanted == self._external and not isinstance(wanted, addresses.AgentId):
                 return wanted
             raise
 
     def _author(self, book: Book, parsed: message_text.Parsed, filename: str) -> Endpoint:
         """Return the author of a received message."""
         if parsed.from_id is not None:
-            return addresses.resolve(book, AgentId(parsed.from_id), self.catalog.path)
+            return addresses.resolve(book, addresses.AgentId(parsed.from_id), self.catalog.path)
         if not parsed.from_:
             raise Unattributed(f"cannot reply: message {filename} has no `from` header")
         if legacy_identities.attribute(parsed.from_, None, 1, None, self.catalog.contested()).id is None:
@@ -494,14 +491,14 @@ class Mail:
             )
             raise Unattributed(detail)
         try:
-            return addresses.resolve(book, AgentId(parsed.from_), self.catalog.path)
+            return addresses.resolve(book, addresses.AgentId(parsed.from_), self.catalog.path)
         except NotFound:
             if parsed.from_ == self._external:
                 return parsed.from_
             raise
 
     @contextmanager
-    def _boxes(self, endpoint: Endpoint, *, make: bool = False) -> Iterator[Boxes]:
+    def _boxes(self, endpoint: Endpoint, *, make: bool = False) -> Iterator[mailboxes.Boxes]:
         try:
             if not isinstance(endpoint, Subject):
                 with eval_mailbox.open_boxes(self.catalog, endpoint) as boxes:
@@ -509,7 +506,7 @@ class Mail:
                 return
             with (
                 self.catalog.directory(endpoint) as home,
-                Boxes.make(home) if make else Boxes.open(home) as boxes,
+                mailboxes.Boxes.make(home) if make else mailboxes.Boxes.open(home) as boxes,
             ):
                 yield boxes
         except OSError as error:
@@ -526,7 +523,7 @@ def _require_filename(filename: str) -> None:
         raise NotFound(f"{filename!r} is not a valid message filename")
 
 
-def _content(boxes: Boxes, filename: str, *, archive: bool = False) -> bytes:
+def _content(boxes: mailboxes.Boxes, filename: str, *, archive: bool = False) -> bytes:
     _require_filename(filename)
     content = None if archive else boxes.message(filename)
     if content is None:

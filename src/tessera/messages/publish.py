@@ -32,7 +32,6 @@ from tessera.messages.ledger import (
     next_node,
     receipt_name,
 )
-from tessera.messages.ledger_documents import Document, Index, Record
 from tessera.messages.mailboxes import Boxes
 
 
@@ -45,12 +44,12 @@ class Publication:
     """
 
     ledger: Ledger
-    index: Index
-    record: Record
+    index: ledger_documents.Index
+    record: ledger_documents.Record
     recipient: Boxes | None
 
 
-def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
+def open_coverage(ledger: Ledger, runtime: Runtime) -> ledger_documents.Index:
     """Start recording an agent's sent messages, unless already started, and return the `Index`.
 
     The index (`index.json`) holds the time when recording began, the message count and the latest hash.
@@ -64,7 +63,7 @@ def open_coverage(ledger: Ledger, runtime: Runtime) -> Index:
         ledger.tip(index)
         return index
     ledger.require_empty()
-    index = Index(1, runtime.now_us() // 1_000, 0, None)
+    index = ledger_documents.Index(1, runtime.now_us() // 1_000, 0, None)
     ledger.sent.create(INDEX, ledger_documents.canonical_bytes(index))
     runtime.reach("message.coverage")
     return index
@@ -134,7 +133,7 @@ def commit_head(publication: Publication) -> None:
         raise LedgerDamaged(
             f"{publication.ledger.sent.where(INDEX)} is damaged: its message count would exceed 64 bits"
         )
-    publication.index = Index(1, publication.index.since, node.ordinal, ledger_documents.digest(node))
+    publication.index = ledger_documents.Index(1, publication.index.since, node.ordinal, ledger_documents.digest(node))
     publication.ledger.sent.replace(INDEX, ledger_documents.canonical_bytes(publication.index))
 
 
@@ -190,7 +189,7 @@ def run_steps(publication: Publication, runtime: Runtime, state: str | None = NE
         state = after
 
 
-def _ensure_file(directory: Directory, name: str, document: Document, collision: str) -> None:
+def _ensure_file(directory: Directory, name: str, document: ledger_documents.Document, collision: str) -> None:
     """Durably write a document to a new file. If the file exists, check that it is identical and sync it.
 
     Raises `LedgerDamaged`, with `collision` as the message, if the existing file differs.

@@ -26,7 +26,6 @@ from tessera.messages.ledger import (
     receipt_name,
     require_newest,
 )
-from tessera.messages.ledger_documents import Index, Record
 
 _TRIES: Final = 3  # Attempts at an unlocked read that races with ledger creation.
 
@@ -40,7 +39,7 @@ class History:
     """
 
     coverage: Coverage
-    rows: list[Record] = field(default_factory=list)
+    rows: list[ledger_documents.Record] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -52,11 +51,11 @@ class Chain:
         nodes: The hashes of the chain's entries.
     """
 
-    rows: dict[str, Record] = field(default_factory=dict)
+    rows: dict[str, ledger_documents.Record] = field(default_factory=dict)
     nodes: set[str] = field(default_factory=set)
 
     @property
-    def newest(self) -> Record | None:
+    def newest(self) -> ledger_documents.Record | None:
         """The last message that was recorded as sent, or None if there is none."""
         return next(iter(self.rows.values()), None)
 
@@ -115,7 +114,7 @@ def walk(ledger: Ledger) -> History:
     return History(Partial(index.since, 1) if partial else Since(index.since), rows)
 
 
-def _chain(ledger: Ledger, index: Index) -> Chain:
+def _chain(ledger: Ledger, index: ledger_documents.Index) -> Chain:
     """Follow the hash chain back from its newest node, checking that it has exactly `index.count` nodes."""
     chain = Chain()
     name = index.tip
@@ -189,7 +188,7 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
         )
 
 
-def _check_rows(ledger: Ledger, intent: Intent, index: Index, chain: Chain) -> None:
+def _check_rows(ledger: Ledger, intent: Intent, index: ledger_documents.Index, chain: Chain) -> None:
     """Check that the sender's `messages/` and `commits/` directories contain no stray files.
 
     Each file must belong to a sent message (`chain`) or to the message being sent (`intent`).

@@ -9,16 +9,14 @@ from tessera.core.runtime import Runtime
 from tessera.messages import ledger_documents, publish
 from tessera.messages.errors import LedgerDamaged
 from tessera.messages.ledger import COMMITS, INDEX, KEYS, MESSAGES, PENDING, Intent, Ledger, require_newest
-from tessera.messages.ledger_documents import Index, Record
 from tessera.messages.mailboxes import Boxes
-from tessera.messages.publish import Publication
 
-Recipients = Callable[[Record], AbstractContextManager[Boxes]]
+Recipients = Callable[[ledger_documents.Record], AbstractContextManager[Boxes]]
 
 
 def recover(
-    ledger: Ledger, index: Index, recipients: Recipients, owner: str, runtime: Runtime
-) -> tuple[Index, Record | None]:
+    ledger: Ledger, index: ledger_documents.Index, recipients: Recipients, owner: str, runtime: Runtime
+) -> tuple[ledger_documents.Index, ledger_documents.Record | None]:
     """Complete the sender's interrupted send, if there is one. Every new send calls this first.
 
     Args:
@@ -38,12 +36,12 @@ def recover(
     committed = _committed(ledger, index, intent)
     if committed is not None:
         ledger.sent.sync_file(INDEX)  # The writer may have crashed before syncing the head.
-        publish.run_steps(Publication(ledger, index, committed, None), runtime, "committed")
+        publish.run_steps(publish.Publication(ledger, index, committed, None), runtime, "committed")
         return index, intent.record
     if intent.record is None:
         return index, None
     intent.require_consistent()
-    publication = Publication(ledger, index, intent.record, None)
+    publication = publish.Publication(ledger, index, intent.record, None)
     row = ledger.row(intent.record.filename)
     if row is not None:
         if row != intent.record:
@@ -59,7 +57,7 @@ def recover(
     return publication.index, intent.record
 
 
-def _committed(ledger: Ledger, index: Index, intent: Intent) -> Record | None:
+def _committed(ledger: Ledger, index: ledger_documents.Index, intent: Intent) -> ledger_documents.Record | None:
     """If a send crashed after its message was recorded as sent, return that message.
 
     Only the send's final bookkeeping remains to be done. In all other cases, return None.

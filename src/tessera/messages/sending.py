@@ -22,7 +22,6 @@ from tessera.messages.errors import LedgerDamaged, PendingStuck, Unattributed
 from tessera.messages.ledger import Ledger, receipt_name
 from tessera.messages.ledger_documents import Index, Record
 from tessera.messages.mailboxes import Boxes
-from tessera.messages.publish import Publication
 from tessera.messages.recover import recover
 
 MESSAGE_TAGS_MAX: Final = 100
@@ -106,7 +105,7 @@ def _publish(locked: Sender, record: Record, boxes: Boxes) -> None:
     """
     ledger = locked.ledger
     try:
-        publish.run_steps(Publication(ledger, locked.index, record, boxes), locked.catalog.runtime)
+        publish.run_steps(publish.Publication(ledger, locked.index, record, boxes), locked.catalog.runtime)
     except OSError:
         if ledger.row(record.filename) is None or ledger.intent().record is not None:
             raise

@@ -11,7 +11,6 @@ from tessera.messages import mailboxes
 from tessera.messages.address_book import Catalog
 from tessera.messages.agents import Subject
 from tessera.messages.errors import LedgerDamaged
-from tessera.messages.mailboxes import Boxes
 from tessera.messages.message_text import Parsed
 
 
@@ -59,13 +58,13 @@ def every_message(catalog: Catalog, unreadable: list[str]) -> Iterator[tuple[str
     """Yield each delivered message's recipient, filename and content. Add read errors to `unreadable`."""
     for subject in catalog.book().subjects:
         try:
-            with catalog.directory(subject) as home, Boxes.open(home) as boxes:
+            with catalog.directory(subject) as home, mailboxes.Boxes.open(home) as boxes:
                 yield from _read_all(boxes, subject, unreadable)
         except (OSError, LedgerDamaged) as error:
             unreadable.append(f"{subject.place}: {error}")
 
 
-def _read_all(boxes: Boxes, subject: Subject, unreadable: list[str]) -> Iterator[tuple[str, str, Parsed]]:
+def _read_all(boxes: mailboxes.Boxes, subject: Subject, unreadable: list[str]) -> Iterator[tuple[str, str, Parsed]]:
     for archive in (False, True):
         for filename in boxes.listed(archive=archive):
             try:

@@ -19,7 +19,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
-from msgspec import Raw, Struct
 
 from tessera.client import AsyncTessera
 from tessera.client.error_responses import Intercepted
@@ -40,7 +39,7 @@ TRANSIENT_ERRORS: Final = (errors.Unavailable, errors.RateLimited)
 UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an older service
 
 
-class Entry(Struct, frozen=True, gc=False):
+class Entry(msgspec.Struct, frozen=True, gc=False):
     """One encoded request that is waiting to be batched, and the future that receives its response.
 
     Attributes:
@@ -48,7 +47,7 @@ class Entry(Struct, frozen=True, gc=False):
             when submitting a successful result.
     """
 
-    request: Raw
+    request: msgspec.Raw
     response: asyncio.Future[Any]
     slot: Slot | None
 
@@ -94,7 +93,7 @@ class Batcher(ABC):
             self._sender = asyncio.Task(sending, loop=loop, context=self._context.copy())
             self._requests.add(self._sender)
         response = loop.create_future()
-        self._waiting.append(Entry(Raw(request), response, slot))
+        self._waiting.append(Entry(msgspec.Raw(request), response, slot))
         self._waiting_bytes += len(request)
         return response
 
@@ -189,7 +188,7 @@ class HeartbeatBatcher(Batcher):
         self._deliver(entries, response.results)
 
 
-class Refill(Struct, frozen=True):
+class Refill(msgspec.Struct, frozen=True):
     """A request for the worker's next tasks, sent along with the results of its previous tasks."""
 
     fields: Mapping[str, Any]
@@ -215,7 +214,7 @@ class ResultBatcher(Batcher):
         else:
             await self._send_each(entries)
 
-    async def _submit_and_claim(self, entries: list[Entry], submits: list[Raw], refill: Refill) -> None:
+    async def _submit_and_claim(self, entries: list[Entry], submits: list[msgspec.Raw], refill: Refill) -> None:
         try:
             response = await self._request("submit_and_claim", submits=submits, **refill.fields)
             leases = with_values(response.leases)

@@ -16,7 +16,6 @@ from tessera.core.names import LAPSED
 from tessera.worker import lease_state
 from tessera.worker.free_slots import Slot
 from tessera.worker.held_lease import HEARTBEAT_TIMEOUT_SECONDS_MIN, QUERY_SECONDS, HeldLease, is_verdict
-from tessera.worker.lease_state import Phase
 from tessera.worker.outcomes import Release
 from tessera.worker.reports import log
 
@@ -35,7 +34,7 @@ class LeaseEnding:
         self._held = held
         self._slot = slot
         self._store = held.link.store
-        self._limits: dict[Phase, float] = {}  # in seconds, once the worker is shutting down
+        self._limits: dict[lease_state.Phase, float] = {}  # in seconds, once the worker is shutting down
         self._end_by = 0.0  # the earliest time to give up, on the event loop's clock
         self._checks = 0  # how often the request was found unanswered
         self._sender: asyncio.Task[Any] | None = None  # None once its time is up
@@ -191,9 +190,9 @@ class LeaseEnding:
         time is lost.
         """
         self._held.apply(lease_state.given_up)
-        self._limits[Phase.RELEASING] = seconds
+        self._limits[lease_state.Phase.RELEASING] = seconds
         if results:
-            self._limits[Phase.SUBMITTING] = seconds
+            self._limits[lease_state.Phase.SUBMITTING] = seconds
         if self._is_hurried:
             self._end_by = min(self._end_by, asyncio.get_running_loop().time() + seconds)
 
@@ -246,7 +245,7 @@ class LeaseEnding:
         loop = asyncio.get_running_loop()
         seconds = self._end_by - loop.time()
         self._checks += 1
-        if self._checks == CHECKS_BEFORE_WARNING and held.state.phase is Phase.SUBMITTING:
+        if self._checks == CHECKS_BEFORE_WARNING and held.state.phase is lease_state.Phase.SUBMITTING:
             loop.call_soon(held.link.on_submit_delayed, held.lease, max(0.0, seconds))
         # The loop's clock also runs while the process is stopped or starved, when no response can be read.
         is_early = self._checks * CHECK_SECONDS < END_SECONDS_MIN

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from opentelemetry import trace
-from opentelemetry.trace import Span, SpanKind, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from tessera.core.names import VERSION
@@ -15,12 +14,12 @@ from tessera.worker.reports import FAILED, LOST
 
 
 @contextmanager
-def attempt_span(lease: Lease) -> Iterator[Span]:
+def attempt_span(lease: Lease) -> Iterator[trace.Span]:
     """Open a span that covers one attempt at a task. The span joins the trace that enqueued the task."""
     carrier = {} if lease.traceparent is None else {"traceparent": lease.traceparent}
     context = TraceContextTextMapPropagator().extract(carrier)
     tracer = trace.get_tracer("tessera", VERSION)
-    with tracer.start_as_current_span("tessera.work", context=context, kind=SpanKind.CONSUMER) as span:
+    with tracer.start_as_current_span("tessera.work", context=context, kind=trace.SpanKind.CONSUMER) as span:
         for name in ("queue", "kind", "task_id"):
             span.set_attribute(f"tessera.{name}", getattr(lease, name))
         span.set_attribute("tessera.attempt", lease.attempts)
@@ -36,10 +35,10 @@ def attempt_span(lease: Lease) -> Iterator[Span]:
         yield span
 
 
-def set_outcome(span: Span, outcome: str) -> None:
+def set_outcome(span: trace.Span, outcome: str) -> None:
     """Record on an attempt's span how the attempt ended."""
     span.set_attribute("tessera.outcome", outcome)
-    span.set_status(StatusCode.ERROR if outcome in (FAILED, LOST) else StatusCode.UNSET)
+    span.set_status(trace.StatusCode.ERROR if outcome in (FAILED, LOST) else trace.StatusCode.UNSET)
 
 
 @contextmanager
@@ -54,5 +53,5 @@ def step_span(name: str) -> Iterator[None]:
         try:
             yield
         except Exception as error:
-            span.set_status(StatusCode.ERROR, type(error).__name__)
+            span.set_status(trace.StatusCode.ERROR, type(error).__name__)
             raise

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest
@@ -22,7 +21,7 @@ from tessera.swarm.supervisor.target_check import Target
 _RECORD: Final = "last_run.json"  # in the state directory
 
 
-class Record(Struct, frozen=True):
+class Record(msgspec.Struct, frozen=True):
     """A run and its target branch.
 
     `missing` identifies the landings that a report has listed as not in the target. Later runs omit them.

@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.atomic_write import atomic_write
@@ -26,7 +25,7 @@ from tessera.swarm.lifecycle.listing import read_title, tasks_in
 _RECORD: Final = "targets.json"  # in the state directory
 
 
-class _Run(Struct, frozen=True):
+class _Run(msgspec.Struct, frozen=True):
     """The last run of `tessera up` on a queue."""
 
     target: str

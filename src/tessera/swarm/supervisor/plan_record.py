@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from msgspec import Struct
 
 from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import atomic_write
@@ -21,7 +20,7 @@ _RECORD: Final = "plans.json"
 _LOCK: Final = "plans.lock"
 
 
-class StoredPlan(Struct, frozen=True):
+class StoredPlan(msgspec.Struct, frozen=True):
     """A plan whose tasks were stored, and how to read it again.
 
     Attributes:
@@ -47,7 +46,7 @@ class StoredPlan(Struct, frozen=True):
         ]
 
 
-class PlanEdit(Struct, frozen=True):
+class PlanEdit(msgspec.Struct, frozen=True):
     """An edit of the plan that has not reached its tasks, and the command that applies it."""
 
     path: str
@@ -55,7 +54,7 @@ class PlanEdit(Struct, frozen=True):
     command: str
 
 
-class Record(Struct):
+class Record(msgspec.Struct):
     """The plans and their edits, by path. `store` is the `store_id` of the latest `tessera up`."""
 
     store: str = ""

@@ -13,7 +13,6 @@ from tessera.swarm.plans.model import Item, Plan
 from tessera.swarm.plans.tasks import PlannedTask
 from tessera.swarm.supervisor import last_run, plan_check
 from tessera.swarm.supervisor.advice import Advice
-from tessera.swarm.supervisor.plan_check import Earlier
 from tessera.swarm.supervisor.report import RUN_AGAIN, Row, Run
 from tessera.swarm.supervisor.target_check import Target
 
@@ -54,7 +53,7 @@ class Reruns:
         self.history = comparison.History()
         if target:
             self.history.landing = plan_check.landing_ids(store, queue, target)
-        self._shown: dict[Item, Earlier] = {}
+        self._shown: dict[Item, plan_check.Earlier] = {}
         self._missing_count = 0
         self._superseded: set[str] = set()
         self._unused = set(requested)
@@ -107,7 +106,7 @@ class Reruns:
             self.history.ticked.add(item)
             item.skipped = None
 
-    def _report(self, plan: Plan, item: Item, earlier: Earlier) -> None:
+    def _report(self, plan: Plan, item: Item, earlier: plan_check.Earlier) -> None:
         self._shown[item] = earlier
         self.history.statuses[item] = _PLAN_STATUSES[earlier.status]
         if earlier.holds or (earlier.is_lost and item.is_open):
@@ -120,7 +119,7 @@ class Reruns:
             advice = "Reword it for a new task"
         plan.warn(item, f"{earlier.detail}. {advice}")
 
-    def _row(self, item: Item, earlier: Earlier) -> Row:
+    def _row(self, item: Item, earlier: plan_check.Earlier) -> Row:
         task_id = earlier.task_ids[0]
         return Row(
             task_id=task_id,

@@ -14,7 +14,6 @@ from tessera.core.credentials.redaction import redact
 from tessera.features.queue.models import Question
 from tessera.library import Tessera
 from tessera.swarm.dependencies import task_status
-from tessera.swarm.dependencies.task_status import Status, UserTask
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.permissions.rules import ALLOW
@@ -63,7 +62,7 @@ class RunReporter:
             if task.last.task_id not in self._reported and task.task_ids[0] not in run.listed
         ]
         verdicts = report.verdicts_of(earlier, self._target)
-        if missing := {task_id for task_id, verdict in verdicts.items() if verdict.status is Status.MISSING}:
+        if missing := {task_id for task_id, verdict in verdicts.items() if verdict.status is task_status.Status.MISSING}:
             status = self._advice.command("status")
             self._say(
                 f"warning: earlier tasks that are no longer in {branch}: {len(missing):,}. See: {status}"
@@ -80,15 +79,15 @@ class RunReporter:
             row.commands.pop(RESTART, None)
         self._say("\n".join(["", WAITING, *self._lines(found), STILL_RUNNING]))
 
-    def end(self, run: Run, tasks: Sequence[UserTask], questions: Iterable[Question] = ()) -> None:
+    def end(self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question] = ()) -> None:
         """Print the report of `run`, given all `tasks` of its queues."""
         found = self._read(run, tasks, questions)
         self._say("\n".join(self._lines(found)))
-        missing = {row.last_id for row in found.tasks if row.status is Status.MISSING}
+        missing = {row.last_id for row in found.tasks if row.status is task_status.Status.MISSING}
         record = last_run.Record(run, self._target.branch, has_ended=True, missing=self._reported | missing)
         last_run.write(self._state, record)
 
-    def _read(self, run: Run, tasks: Sequence[UserTask], questions: Iterable[Question]) -> Report:
+    def _read(self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question]) -> Report:
         advice = replace(self._advice, own_ids=reported.own_ids(tasks))
         found = report.read(self._store, run, self._target, advice, tasks)
         return structs.replace(found, tasks=[*found.tasks, *map(self._row_of, questions)])
@@ -100,7 +99,7 @@ class RunReporter:
         else:
             title = read_title(self._store, asked.task_id)
             commands = {"To answer": self._advice.command("answer", asked.question_id, "ANSWER")}
-        row = Row(asked.task_id, asked.task_id, asked.queue, title, Status.WAITING, needs_you=True)
+        row = Row(asked.task_id, asked.task_id, asked.queue, title, task_status.Status.WAITING, needs_you=True)
         return structs.replace(row, detail=redact(asked.question), commands=commands)
 
     def _lines(self, found: Report) -> Iterator[str]:

@@ -28,7 +28,6 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.listing import find_all
 from tessera.swarm.lifecycle.other_clones import worker_name
-from tessera.swarm.lifecycle.resolution import State
 from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
@@ -134,7 +133,7 @@ def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]
         was_postponed = task.queue == TEAM_QUEUE and task.attempts > 0
         earlier = store.task(task.task_id).depends_on if was_postponed else ()
         states = {each.state for task_id in earlier if (each := resolution.resolve(store, task_id))}
-        if task.task_id not in blocked and states.isdisjoint((State.LANDING, State.UNFINISHED)):
+        if task.task_id not in blocked and states.isdisjoint((resolution.State.LANDING, resolution.State.UNFINISHED)):
             yield task
 
 

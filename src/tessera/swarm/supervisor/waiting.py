@@ -19,7 +19,6 @@ from tessera.swarm.lifecycle import other_clones, resolution
 from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import tasks_in
-from tessera.swarm.lifecycle.resolution import State
 from tessera.swarm.runners.agent_limits import approvals
 
 POLL_SECONDS: Final = 3  # longer than an idle worker takes to claim a task
@@ -129,7 +128,7 @@ class PeopleWatch:
         @cache
         def is_pending(task_id: str) -> bool:
             dependency = resolution.resolve(store, task_id)
-            return dependency is not None and dependency.state in (State.LANDING, State.UNFINISHED)
+            return dependency is not None and dependency.state in (resolution.State.LANDING, resolution.State.UNFINISHED)
 
         for queue in (name for name in self._watched if name not in stopped):
             for task in tasks_in(store, queue, "ready"):
