@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
-from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -124,7 +123,7 @@ class SentWakes:
     def send(self, endpoint_id: str, reason: Reason) -> bool:
         """Send a wake. Return False if another bridge has sent one for this rule since the last `read`."""
         newest = max((wake.seq for wake in self.latest.values()), default=0)
-        with suppress(IdempotencyConflict):
+        try:
             response = self._client.call(
                 "send",
                 idempotency_key=f"{self._id}:after:{newest}",
@@ -136,4 +135,5 @@ class SentWakes:
                 **SENDER,
             )
             return not response["deduplicated"]
-        return False
+        except IdempotencyConflict:
+            return False

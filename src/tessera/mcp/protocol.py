@@ -9,7 +9,6 @@ Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Any, Final, Literal
 
 import msgspec
@@ -118,9 +117,10 @@ class Message(Struct, frozen=True):
         """The id of the request that this message cancels, or None."""
         if self.method != CANCELLED or self.is_request:
             return None
-        with suppress(Fault):  # errors in a notification get no response
+        try:
             return self.param("requestId", int | str)
-        return None
+        except Fault:  # errors in a notification get no response
+            return None
 
     @property
     def is_stateless(self) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 
 from tessera.core.errors import NotFound
 from tessera.features.triage.agent_list import GONE, NAMES_SHOWN_MAX, AgentList, normalized, only_name
@@ -74,7 +73,8 @@ def delay(address: str, local: AgentList) -> str | None:
 
 
 def _exists(mail: Mail, address: str) -> bool:
-    with suppress(NotFound):
+    try:
         mail.shown(address)
         return True
-    return False
+    except NotFound:
+        return False

@@ -6,7 +6,6 @@ The store keeps and lists it, and joined agents obey it.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 from tessera.core.errors import TesseraError
@@ -44,6 +43,7 @@ def of_program(store: Tessera, queue: str, program: str) -> Pause | None:
 
 
 def _used(store: Tessera, queue: str, *, after: str | None = None, limit: int) -> list[InUse]:
-    with suppress(TesseraError):  # the claim or release that follows reports it
+    try:
         return store.limits(queue, after=after, limit=limit).used
-    return []
+    except TesseraError:  # the claim or release that follows reports it
+        return []

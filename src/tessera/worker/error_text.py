@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -20,9 +19,10 @@ SENSITIVE_MESSAGE: Final = (
 def redactor_for(brief: object) -> redaction.Redactor:
     """Return a redactor that knows the credentials in the environment and in a task's input."""
     redactor = redaction.for_process()
-    with suppress(TypeError, ValueError, RuntimeError):  # the handler has put other objects into its input
+    try:
         return redactor.with_input(msgspec.json.encode(brief).decode())
-    return redactor
+    except (TypeError, ValueError, RuntimeError):  # the handler has put other objects into its input
+        return redactor
 
 
 def storable(error: str, brief: object, *, is_explicit: bool = False) -> str:

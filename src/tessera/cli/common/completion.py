@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -48,10 +47,11 @@ def suggestions(
 
     On an error, return no completions, because an error message would interrupt the user's typing.
     """
-    with suppress(TesseraError, OSError, click.ClickException):
+    try:
         with open_store() as store:
             found = names(store, prefix)
         return [
             CompletionItem(name, help=description) for name, description in found if name.startswith(prefix)
         ]
-    return []
+    except (TesseraError, OSError, click.ClickException):
+        return []

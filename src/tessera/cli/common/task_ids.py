@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -76,13 +75,14 @@ def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
     """Return the newest task of each plan item that has the setting `id=key`, or the number `key`."""
     from tessera.swarm.plans import lookup
 
-    with suppress(Forbidden, InvalidRequest, ScopeDenied):
+    try:
         return [
             task
             for each in lookup.task_ids(store, key)
             for task in store.find_tasks(limit=1, id_prefix=each).tasks
         ]
-    return []
+    except (Forbidden, InvalidRequest, ScopeDenied):
+        return []
 
 
 def is_unknown(store: Tessera, task_id: str) -> bool:

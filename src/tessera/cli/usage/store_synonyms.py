@@ -6,7 +6,6 @@ the store would send it the API key and the task, or create a second store.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 from itertools import pairwise
 from typing import Final
@@ -57,6 +56,7 @@ def _is_tessera(url: str, *, waits: bool) -> bool:
 
     runtime = real_runtime()
     ask = partial(is_tessera, url, runtime)
-    with suppress(InvalidRequest):  # no service has such a URL
+    try:
         return when_available(runtime, ask) if waits else ask()
-    return False
+    except InvalidRequest:  # no service has such a URL
+        return False

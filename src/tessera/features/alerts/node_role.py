@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import platform
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -40,9 +39,10 @@ def has_ended(name: str) -> bool:
 
 def _machine() -> str:
     """Return an identifier for this machine's current boot and PID namespace."""
-    with suppress(OSError):
+    try:
         return Path(_BOOT_ID).read_text(encoding="ascii").strip() + "/" + os.readlink("/proc/self/ns/pid")
-    return f"{platform.node() or '-'}/{psutil.boot_time():.0f}".replace(" ", "-")  # for example on macOS
+    except OSError:
+        return f"{platform.node() or '-'}/{psutil.boot_time():.0f}".replace(" ", "-")  # for example on macOS
 
 
 def _started(pid: int) -> str:

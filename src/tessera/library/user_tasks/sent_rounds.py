@@ -6,7 +6,6 @@ The work may still have to land, may go back to an agent, or may be continued wi
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import cache, partial
 from typing import Final
 
@@ -114,6 +113,7 @@ def reason_of(chain: Chain[TaskView]) -> str | None:
 
 def _swarm_queues(store: Tessera) -> list[str]:
     """Return the queues whose tasks can have further rounds."""
-    with suppress(Forbidden, ScopeDenied):
+    try:
         return with_landings({queue.name for queue in store.queues()})
-    return []
+    except (Forbidden, ScopeDenied):
+        return []

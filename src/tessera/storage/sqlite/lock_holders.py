@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -92,6 +91,7 @@ def describe_others(path: str) -> str:
 
 
 def _inode(name: str) -> int | None:
-    with suppress(OSError):
+    try:
         return os.stat(name).st_ino
-    return None
+    except OSError:
+        return None

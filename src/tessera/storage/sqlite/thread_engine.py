@@ -8,7 +8,6 @@ other callers.
 from __future__ import annotations
 
 import threading
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from tessera.core.errors import TesseraError, Unavailable
@@ -137,10 +136,11 @@ class DirectEngine:
 
     def version(self) -> object:
         """Return a value that changes with every commit by any process. This needs no system call."""
-        with suppress(ValueError):  # the store is closed
+        try:
             position = wal_position(self._writer.locks.header())
             return position.restarts, position.frames
-        return None
+        except ValueError:  # the store is closed
+            return None
 
     def close(self) -> None:
         """Close the store. A second call does nothing."""

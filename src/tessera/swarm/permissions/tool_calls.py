@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -164,9 +163,10 @@ def _command(raw: Any) -> str:
 
 
 def _words(command: str) -> list[str]:
-    with suppress(ValueError):
+    try:
         return shlex.split(command)
-    return []
+    except ValueError:
+        return []
 
 
 def _strings(raw: Mapping[str, Any], fields: tuple[str, ...]) -> list[str]:

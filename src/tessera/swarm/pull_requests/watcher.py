@@ -7,7 +7,6 @@ something changes. The pull requests of tasks that have stopped are left to `sto
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -140,14 +139,16 @@ class Watcher:
             return False
         watched.tip = tip
         clone = self._repository.clone
-        with suppress(GitError, GitKilled):
+        try:
             if not clone.import_commit(saved.record.head) and self._repository.remote is not None:
                 self._repository.remote.fetch(saved.record.branch)
             return clone.git.merges_cleanly(tip, saved.record.head) == saved.has_conflict
-        return True
+        except (GitError, GitKilled):
+            return True
 
     def _fetch_target(self) -> str | None:
         remote = self._repository.remote
-        with suppress(GitError, GitKilled):  # the landings report an unreachable remote
+        try:
             return remote.fetch(self._repository.target) if remote else None
-        return None
+        except (GitError, GitKilled):  # the landings report an unreachable remote
+            return None

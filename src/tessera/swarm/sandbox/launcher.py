@@ -6,7 +6,6 @@ import errno
 import os
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -159,8 +158,9 @@ def _is_backend(identity: str) -> bool:
 
     `identity` is `PID:START`: the process id and start time.
     """
-    with suppress(*PROCESS_ERRORS):
+    try:
         words = psutil.Process(int(identity.partition(":")[0])).cmdline()
         scripts = os.path.dirname(os.path.realpath(__file__))
         return not words or (PYTHON[0] in words and any(word.startswith(scripts) for word in words))
-    return True
+    except PROCESS_ERRORS:
+        return True

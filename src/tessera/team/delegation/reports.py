@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
 from tessera.core.canonical_json import json_text
@@ -90,9 +89,10 @@ class Reports:
         return "\n".join(lines)
 
     def _is_unfinished(self, task_id: str) -> bool:
-        with suppress(NotFound):
+        try:
             return state_of(chain_of(self._store, task_id)) not in ENDED_STATES
-        return False
+        except NotFound:
+            return False
 
     def _landing(self, task: SentTask) -> str:
         if is_started(task) and task.state == "leased":

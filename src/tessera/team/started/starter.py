@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -83,9 +82,10 @@ class Starter:
         """Return True if the lead's repository has a branch."""
         assert self._records is not None
         argv = ("git", "-C", self._records.repository.state, "show-ref", "--verify", f"refs/heads/{name}")
-        with suppress(OSError):
+        try:
             return subprocess.run(argv, capture_output=True, check=False).returncode == 0  # noqa: S603
-        return False
+        except OSError:
+            return False
 
     def prepare(self, worktree: Worktree) -> Call:
         """Start the supervisor, and return the options of a task on the lead's checkout as it is now."""

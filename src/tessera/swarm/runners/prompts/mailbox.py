@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
@@ -54,9 +53,10 @@ class Mailbox:
 
     def has_unsent(self) -> bool:
         """Return True if there is something to take. Return False while the store is unavailable."""
-        with suppress(Unavailable, RateLimited):
+        try:
             return bool(self._unsent())
-        return False
+        except (Unavailable, RateLimited):
+            return False
 
     def limit_dialogue(self, runs: int) -> None:
         """Raise `Failed` if the task's issue still has new comments after too many `runs` of the agent."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -286,13 +285,14 @@ def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> Task
     task inherited.
     """
     task = writer = context.store.task(context.lease.task_id)
-    with suppress(NotFound):  # deleted after its retention period
+    try:
         while previous is not None and f"/{name_of(writer.task_id)}/" not in previous.worktree.branch:
             if writer.requeued_from is None:
                 return task
             writer = context.store.task(writer.requeued_from)
         return writer
-    return task
+    except NotFound:  # deleted after its retention period
+        return task
 
 
 def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
