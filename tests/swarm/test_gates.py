@@ -145,7 +145,7 @@ def test_an_answer_about_an_earlier_release_s_findings_counts(
 ) -> None:
     swarm.task("a", script, "rm broken")
     asked = NeedsApproval("May it land?", "landing", {"target": "main", "findings": "0" * 16})
-    with mock.patch("tessera.swarm.landing.merge_queue.hold_at_gates", return_value=asked):
+    with mock.patch("tessera.swarm.landing.gating.hold_at_gates", return_value=asked):
         swarm.drain()
     answer(project, "land:a", verdict)
 

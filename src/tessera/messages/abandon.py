@@ -10,13 +10,12 @@ from contextlib import suppress
 from msgspec import Struct
 
 from tessera.core.errors import InvalidState, NotFound, Unavailable
-from tessera.messages import file_lock, ledger_documents
+from tessera.messages import file_lock, ledger_documents, sending
 from tessera.messages.address_book import RESOURCES, SENT, Catalog
 from tessera.messages.agents import Subject
 from tessera.messages.errors import Unattributed
 from tessera.messages.ledger import ABANDONED, ACTIVE, PENDING, SUFFIX, Ledger
 from tessera.messages.mailboxes import Boxes
-from tessera.messages.sending import recipient_of
 
 
 class AbandonedMessage(Struct, frozen=True):
@@ -75,7 +74,7 @@ def _in_flight(ledger: Ledger) -> ledger_documents.Record:
 
 def _delivered(catalog: Catalog, record: ledger_documents.Record) -> bool | None:
     with suppress(LookupError, InvalidState, Unattributed, OSError):
-        to = recipient_of(record, catalog.book(), catalog.contested(), catalog.path)
+        to = sending.recipient_of(record, catalog.book(), catalog.contested(), catalog.path)
         with catalog.directory(to) as home, Boxes.open(home) as boxes:
             return boxes.has(record.filename)
     return None

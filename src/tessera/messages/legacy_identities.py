@@ -27,7 +27,10 @@ Contested: TypeAlias = dict[str, frozenset[str]]  # Legacy identity -> the ids a
 
 
 class Collision(
-    msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"legacy_bus_identity": "legacyBusIdentity"}
+    msgspec.Struct,
+    frozen=True,
+    forbid_unknown_fields=True,
+    rename={"legacy_bus_identity": "legacyBusIdentity"},
 ):
     """An old `<host>.<identity>` name that several agents shared.
 
@@ -59,7 +62,9 @@ class Reassigned(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename
     reassigned_plane: str
 
 
-class Migration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}):
+class Migration(
+    msgspec.Struct, frozen=True, forbid_unknown_fields=True, rename={"migrated_at_ms": "migratedAtMs"}
+):
     """The contents of `agent-id-migration.json`, written when agents switched from names to ids.
 
     Most agents kept their name as their id. `reassigned` lists those that needed a new id, because their name

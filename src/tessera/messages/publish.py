@@ -133,7 +133,9 @@ def commit_head(publication: Publication) -> None:
         raise LedgerDamaged(
             f"{publication.ledger.sent.where(INDEX)} is damaged: its message count would exceed 64 bits"
         )
-    publication.index = ledger_documents.Index(1, publication.index.since, node.ordinal, ledger_documents.digest(node))
+    publication.index = ledger_documents.Index(
+        1, publication.index.since, node.ordinal, ledger_documents.digest(node)
+    )
     publication.ledger.sent.replace(INDEX, ledger_documents.canonical_bytes(publication.index))
 
 
@@ -189,7 +191,9 @@ def run_steps(publication: Publication, runtime: Runtime, state: str | None = NE
         state = after
 
 
-def _ensure_file(directory: Directory, name: str, document: ledger_documents.Document, collision: str) -> None:
+def _ensure_file(
+    directory: Directory, name: str, document: ledger_documents.Document, collision: str
+) -> None:
     """Durably write a document to a new file. If the file exists, check that it is identical and sync it.
 
     Raises `LedgerDamaged`, with `collision` as the message, if the existing file differs.

@@ -57,7 +57,9 @@ def recover(
     return publication.index, intent.record
 
 
-def _committed(ledger: Ledger, index: ledger_documents.Index, intent: Intent) -> ledger_documents.Record | None:
+def _committed(
+    ledger: Ledger, index: ledger_documents.Index, intent: Intent
+) -> ledger_documents.Record | None:
     """If a send crashed after its message was recorded as sent, return that message.
 
     Only the send's final bookkeeping remains to be done. In all other cases, return None.

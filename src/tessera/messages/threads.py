@@ -64,7 +64,9 @@ def every_message(catalog: Catalog, unreadable: list[str]) -> Iterator[tuple[str
             unreadable.append(f"{subject.place}: {error}")
 
 
-def _read_all(boxes: mailboxes.Boxes, subject: Subject, unreadable: list[str]) -> Iterator[tuple[str, str, Parsed]]:
+def _read_all(
+    boxes: mailboxes.Boxes, subject: Subject, unreadable: list[str]
+) -> Iterator[tuple[str, str, Parsed]]:
     for archive in (False, True):
         for filename in boxes.listed(archive=archive):
             try:

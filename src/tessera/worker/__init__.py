@@ -14,8 +14,6 @@ Example:
     worker.run()  # until SIGTERM
 """
 
-from __future__ import annotations
-
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Failed, Park, Release, Split, Stopped, Unfit
 from tessera.worker.reports import Listener, Report

@@ -9,15 +9,13 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from msgspec import Struct
 
 from tessera.core.errors import IdempotencyConflict
-
-if TYPE_CHECKING:
-    from tessera.features.queue.models import Lease
-    from tessera.library import Tessera
+from tessera.features.queue.models import Lease
+from tessera.library import Tessera
 
 # Fallback model names. Codex never names its model, and Claude Code names none if no model responded.
 CLAUDE: Final = "claude"

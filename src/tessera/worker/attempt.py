@@ -12,13 +12,12 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from tessera.core import errors, needs, text_tasks
+from tessera.core import errors, needs, states, text_tasks
 from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.names import ERROR_CAUSE
-from tessera.core.states import state_word
 from tessera.features.queue.models import Lease, Receipt
 from tessera.worker import activity, children, django_db, error_text, guarded_tasks, lease_state, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
@@ -414,7 +413,9 @@ class Attempt:
         retry_at = await self._ending.retry_at(receipt)
         when = f" and will be retried at {retry_at[11:19]} UTC" if retry_at else ""
         return self._report(
-            reports.FAILED, f"the task is now {state_word(receipt.state)}{when}; {redact(error)}", receipt
+            reports.FAILED,
+            f"the task is now {states.state_word(receipt.state)}{when}; {redact(error)}",
+            receipt,
         )
 
     @staticmethod

@@ -30,7 +30,6 @@ from tessera.features.queue.models import Lease
 from tessera.library.json_to_python import with_values
 from tessera.worker.free_slots import Slot
 
-ENTRIES_MAX: Final = SUBMITS_PER_BATCH_MAX
 BYTES_MAX: Final = 256 << 10  # too small to exceed the service's limit on arrays and objects in a body
 IN_FLIGHT: Final = 2  # one batch for the store to work on, while the worker handles the other's response
 SLOW_SECONDS: Final = 0.05  # after this long, a batch no longer holds back later entries
@@ -62,7 +61,7 @@ class Batcher(ABC):
     def __init__(self, store: AsyncTessera, operation: str) -> None:
         self._store = store
         self._operation = operation
-        self.entries_max = ENTRIES_MAX
+        self.entries_max = SUBMITS_PER_BATCH_MAX
         self.in_flight_max = IN_FLIGHT
         self._context = contextvars.copy_context()  # a batch belongs to no attempt's trace
         self._is_supported = True  # False if the service is too old for the subclass's batch operation
@@ -214,7 +213,9 @@ class ResultBatcher(Batcher):
         else:
             await self._send_each(entries)
 
-    async def _submit_and_claim(self, entries: list[Entry], submits: list[msgspec.Raw], refill: Refill) -> None:
+    async def _submit_and_claim(
+        self, entries: list[Entry], submits: list[msgspec.Raw], refill: Refill
+    ) -> None:
         try:
             response = await self._request("submit_and_claim", submits=submits, **refill.fields)
             leases = with_values(response.leases)

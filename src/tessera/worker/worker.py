@@ -20,12 +20,11 @@ from tessera.core.limits import WORKER_CHARS_MAX
 from tessera.core.locations.store_urls import Where
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
-from tessera.worker import monitoring, outages
+from tessera.worker import monitoring, outages, store_access
 from tessera.worker.attempt import Handler
 from tessera.worker.reports import Listener, Log, Report, log
 from tessera.worker.shutdown import SUBMIT_SECONDS, Shutdown
 from tessera.worker.slots import ANY, MayClaim, Settings, WorkerRun, active_runs
-from tessera.worker.store_access import async_view
 
 YOUNG_OBJECTS_PER_SLOT: Final = 80  # more than an attempt allocates
 YOUNG_OBJECTS_MAX: Final = 30_000
@@ -293,7 +292,7 @@ class Worker:
         )
         if store is None:
             return None
-        async_store, waits = async_view(store, (lambda: run.running) if owns_loop else None)
+        async_store, waits = store_access.async_view(store, (lambda: run.running) if owns_loop else None)
         self._loop = asyncio.get_running_loop()
         run: WorkerRun = WorkerRun(
             replace(self._settings, on_stuck=self._shutdown.on_stuck, **mode),

@@ -7,8 +7,7 @@ from typing import Any
 
 import click
 
-from tessera.cli.common import agent_names
-from tessera.cli.common.command_lines import command
+from tessera.cli.common import agent_names, command_lines
 from tessera.cli.common.options import hint
 from tessera.cli.message import options, views
 from tessera.core.errors import NotFound
@@ -36,7 +35,7 @@ def unread(mail: Mail, emit: Any) -> None:
     for row in rows:
         mail.archive(user_address.ID, row.filename)
     if rows:
-        hint(f"\nTo reply: {command('mail', 'reply', rows[-1].filename, 'Thank you')}")
+        hint(f"\nTo reply: {command_lines.command('mail', 'reply', rows[-1].filename, 'Thank you')}")
 
 
 @click.command()

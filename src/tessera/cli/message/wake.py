@@ -11,10 +11,9 @@ import click
 
 from tessera.core.text.safe_text import visible
 from tessera.messages import Mail
-from tessera.wake import addressing
+from tessera.wake import addressing, paths
 from tessera.wake.client import Client
 from tessera.wake.errors import Unavailable, WakeError
-from tessera.wake.paths import state_directory
 from tessera.wake.reporting.presence import Member, Presence
 
 CLIENT_ID: Final = "message"
@@ -24,7 +23,7 @@ def announce(mail: Mail, recipient: str, filename: str) -> None:
     """Wake the endpoint whose name or alias is the recipient's address. Print a warning if that fails."""
     address = mail.shown(recipient)
     message = mail.read(recipient, filename).row
-    if any(member.name == address for member in Presence(state_directory()).running(Member)):
+    if any(member.name == address for member in Presence(paths.state_directory()).running(Member)):
         return  # a joined agent's MCP server wakes it for all mail
     catalog = f"--catalog {shlex.quote(str(Path(mail.catalog.path).absolute()))}"
     about = f": {message.subject}" if message.subject else ""

@@ -29,11 +29,11 @@ from tessera.swarm.plans import (
     matching,
     preview,
     reading,
+    removed_items,
     storing,
     tasks,
 )
 from tessera.swarm.plans.model import Item, Plan
-from tessera.swarm.plans.removed_items import was_removed
 from tessera.swarm.supervisor import default_store, plan_record
 from tessera.swarm.supervisor.advice import LINES_MAX, Advice
 from tessera.swarm.supervisor.report import Run
@@ -186,7 +186,9 @@ class PlanFile:
         return plan, planned, storing.compare(store, plan, planned, self._queue, history)
 
     def _removed(self, unmatched: list[TaskView], target: Target) -> list[TaskView]:
-        return [task for task in unmatched if was_removed(task, self._path, target.checkout.root)]
+        return [
+            task for task in unmatched if removed_items.was_removed(task, self._path, target.checkout.root)
+        ]
 
     def _unapplied(
         self, planned: list[tasks.PlannedTask], counts: comparison.Counts, target: Target, advice: Advice

@@ -21,8 +21,7 @@ from tessera.swarm.config import Swarm
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle.listing import tasks_in
-from tessera.swarm.plans import reading
-from tessera.swarm.plans.removed_items import file_of
+from tessera.swarm.plans import reading, removed_items
 from tessera.swarm.supervisor import plan_record
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.report import Run
@@ -118,7 +117,7 @@ class WatchedPlans:
 
     def _unfinished_files(self) -> list[Path]:
         files = {
-            file_of(task, self._repository.root)
+            removed_items.file_of(task, self._repository.root)
             for state in ("ready", "waiting", "leased")
             for task in tasks_in(self._store, self._queue, state)
         }

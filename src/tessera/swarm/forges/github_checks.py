@@ -11,10 +11,9 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.swarm.forges import documents
+from tessera.swarm.forges import documents, rest
 from tessera.swarm.forges.client import Client, Missing, Query, Rejected
 from tessera.swarm.forges.model import Check, CheckState
-from tessera.swarm.forges.rest import latest_statuses
 
 _CONCLUSIONS: Final[dict[str | None, CheckState]] = {
     "success": "passed",
@@ -116,7 +115,7 @@ class Checks:
         checks = [check for run in _current(workflows) for check in self._of_workflow(run, check_runs)]
         checks += _outside_workflows(check_runs, workflows, checks)
         path = f"{self._path}/commits/{commit}/status"
-        return checks + latest_statuses(self._client.items(path, documents.Status, key="statuses"))
+        return checks + rest.latest_statuses(self._client.items(path, documents.Status, key="statuses"))
 
     def _workflow_runs(self, query: Query) -> list[_WorkflowRun]:
         """Return workflow runs, oldest first."""

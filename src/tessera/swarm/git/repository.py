@@ -16,12 +16,11 @@ from tessera.features.user_tasks.calls import Change
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import FILE, Forge, Landing, forge_of, uses_pull_requests
 from tessera.swarm.forges import tokens
-from tessera.swarm.git import legacy_worktrees
+from tessera.swarm.git import credentials, legacy_worktrees
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import DISK_FULL, GitError
-from tessera.swarm.git.credentials import require_command_outside
 from tessera.swarm.git.remote import Remote
 from tessera.swarm.git.worktrees import Worktrees
 
@@ -56,7 +55,7 @@ class Repository:
         self.root = checkout.root
         self._forge = forge or forge_of(self.root)
         if self._forge is not None:
-            require_command_outside(self._forge, self.root)
+            credentials.require_command_outside(self._forge, self.root)
         self.signs = checkout.signs(self.landing.sign)
         try:
             self.clone = clone = Clone(

@@ -17,8 +17,7 @@ from tessera.library import Tessera
 from tessera.swarm.forges.model import Comment, Forge, PullRequest
 from tessera.swarm.issues import relay
 from tessera.swarm.issues.tasks import IssueTasks
-from tessera.swarm.lifecycle import pull_request_state, tasks
-from tessera.swarm.lifecycle.origin import generation_of
+from tessera.swarm.lifecycle import origin, pull_request_state, tasks
 from tessera.swarm.pull_requests import texts
 
 _KEY: Final = "elsewhere"
@@ -78,7 +77,7 @@ class OtherSwarms:
         store = self.store
         branches = set()
         task_id = None
-        for _ in range((generation_of(ended or "") or ("", 0))[1]):
+        for _ in range((origin.generation_of(ended or "") or ("", 0))[1]):
             task_id = self.issue_tasks.next_id(number, task_id)
             chains = filter(
                 None, (tasks.chain_of(store, each.task_id) for each in relay.family(store, task_id))

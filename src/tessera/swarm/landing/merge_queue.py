@@ -23,11 +23,10 @@ from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import advances, blame, judging
+from tessera.swarm.landing import advances, blame, gating, judging
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
-from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.pipeline import Hold, Stage
 from tessera.swarm.landing.schedule import Action, Schedule
@@ -281,7 +280,7 @@ class MergeQueue:
             self._merged = {key: commit for key, commit in self._merged.items() if key[1] != work.commit}
             trial.will_land = self._ticks.add(tip, merged, candidate)
             return trial
-        held = hold_at_gates(self._repository, candidate, tip, merged)
+        held = gating.hold_at_gates(self._repository, candidate, tip, merged)
         return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
 
     def _try(self, chosen: Sequence[Candidate], base: Base) -> None:

@@ -23,8 +23,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.landing import failure_line, included, replies, worth_reading
 from tessera.swarm.landing.candidate import Candidate
-from tessera.swarm.lifecycle import checkpoint, delivery, resolution, tasks
-from tessera.swarm.lifecycle.listing import with_id
+from tessera.swarm.lifecycle import checkpoint, delivery, listing, resolution, tasks
 from tessera.swarm.lifecycle.outcomes import (
     Accepted,
     Landed,
@@ -280,5 +279,5 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
             costs += [job.cost_usd for job in candidate.context.store.jobs(task_id, limit=PAGE_MAX).jobs]
     amount = amount_text(sum(filter(None, costs)))
     cost = total_text(f", ${amount}", costs.count(None)) if any(costs) else ""
-    title = with_id(candidate.title, candidate.task)
+    title = listing.with_id(candidate.title, candidate.task)
     return f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"

@@ -10,8 +10,7 @@ from typing import Final
 import msgspec
 
 from tessera.features.user_tasks.stored import Excerpt, Landed
-from tessera.swarm.gates import excerpts
-from tessera.swarm.gates.check_settings import may_check
+from tessera.swarm.gates import check_settings, excerpts
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
@@ -28,7 +27,7 @@ def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> La
     redactor = recording.of(candidate.context).redactor
     try:
         before, after = _span(landed, repository, candidate)
-        if not any(map(may_check, git.changed_files(before, after))):
+        if not any(map(check_settings.may_check, git.changed_files(before, after))):
             return landed
         gates = Inspection(git, redactor, repository.landing.check)
         found = excerpts.between(gates, before, after, redactor, judging.last_verdict(repository, candidate))

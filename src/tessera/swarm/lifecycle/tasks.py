@@ -19,13 +19,13 @@ from tessera.core.names import LAPSED
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import chains, names
 from tessera.features.user_tasks.calls import call_in
-from tessera.features.user_tasks.names import derived_id
+from tessera.features.user_tasks.names import RETURNED, derived_id
 from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.library import Tessera
 from tessera.library.user_tasks.rounds import addressing, output_of
 from tessera.swarm.lifecycle import outcomes
-from tessera.swarm.lifecycle.work import RETURNED, Cause, Returned, split_brief, stored_output
+from tessera.swarm.lifecycle.work import Cause, Returned, split_brief, stored_output
 from tessera.worker import Context
 
 KIND: Final = names.LANDING_KIND

@@ -10,9 +10,8 @@ import msgspec
 
 from tessera.core.errors import Forbidden, ScopeDenied
 from tessera.features.queue.models import Outcome
-from tessera.features.user_tasks.names import RETURNED as RETURNED
+from tessera.features.user_tasks.names import RETURNED, short_title
 from tessera.features.user_tasks.names import Cause as Cause
-from tessera.features.user_tasks.names import short_title
 from tessera.features.user_tasks.stored import Record
 from tessera.library import Tessera
 from tessera.swarm.git.command import Git

@@ -13,12 +13,9 @@ from typing import Final
 import msgspec
 
 import tessera
-from tessera.core.credentials import key_files
-from tessera.core.credentials.redaction import redact
+from tessera.core.credentials import key_files, redaction
 from tessera.core.errors import InvalidRequest, TesseraError
-from tessera.core.locations import repository_store
-from tessera.core.locations.store_urls import is_service
-from tessera.core.locations.worktree_owner import is_agents_process
+from tessera.core.locations import repository_store, store_urls, worktree_owner
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
@@ -46,7 +43,7 @@ def main() -> None:
     request = msgspec.json.decode(sys.stdin.buffer.read(), type=Start)
     runtime = real_runtime()
     repository = repository_store.repository_of(Path.cwd())
-    if repository is None or is_agents_process():
+    if repository is None or worktree_owner.is_agents_process():
         sys.exit("only a lead in a git repository can start agents")
     records = Records(repository)
     try:
@@ -101,7 +98,7 @@ def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -
     """Run the agents until they are idle, or the settings change. Return True if another run is needed."""
 
     def say(text: str) -> None:
-        progress.say(f"{rfc3339(runtime.now_us())[:19]}Z {redact(text)}")
+        progress.say(f"{rfc3339(runtime.now_us())[:19]}Z {redaction.redact(text)}")
 
     with ExitStack() as stack:
         try:
@@ -127,7 +124,7 @@ def _run(
     root = Path(consent.root)
     _require_permission(records, root)
     url = repository_store.default_location(records.repository)
-    key = key_files.read(consent.key_file) if consent.key_file and is_service(url) else None
+    key = key_files.read(consent.key_file) if consent.key_file and store_urls.is_service(url) else None
     env = {**os.environ, **store_environment(url, consent.key_file)}
     with tessera.open(url, key=key, runtime=runtime) as store:
         run = OnDemand(records, store, env, say, runtime)
@@ -149,7 +146,7 @@ def _run(
 
 
 def _described(error: Exception) -> str:
-    return redact(error.detail if isinstance(error, TesseraError) else str(error) or repr(error))
+    return redaction.redact(error.detail if isinstance(error, TesseraError) else str(error) or repr(error))
 
 
 if __name__ == "__main__":

@@ -10,8 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from tessera.swarm.permissions import shell
-from tessera.swarm.permissions.file_commands import files_of
+from tessera.swarm.permissions import file_commands, shell
 from tessera.swarm.permissions.paths import is_protected, resolve
 
 DIRECTORIES_MAX: Final = 16
@@ -74,7 +73,7 @@ class CommandLine:
             return False
         for directory in self._directories:
             values = _expand(words, directory)
-            files = None if values is None else files_of(values)
+            files = None if values is None else file_commands.files_of(values)
             if files is None or not self._allows_files(files.paths, files.writes):
                 return False
         return True

@@ -12,14 +12,11 @@ import shlex
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.core.locations.store_paths import DEFAULT_STORE
 from tessera.swarm.git.checkout import Checkout
-
-NAME: Final = DEFAULT_STORE
 
 
 def find(checkout: Checkout, location: str) -> str:
@@ -49,7 +46,7 @@ def link_if_default(checkout: Checkout, location: str, say: Callable[[str], obje
     if not os.path.lexists(link):
         if file.exists() and shared != str(file):
             say(
-                f"restored the link {NAME}: the store with your earlier tasks is in {file.parent}."
+                f"restored the link {DEFAULT_STORE}: the store with your earlier tasks is in {file.parent}."
                 f" To start afresh, stop the agents and run: rm {shlex.quote(str(file))}*"
             )
         with suppress(OSError):  # the file system has no symbolic links, so the store becomes a plain file
@@ -69,7 +66,7 @@ def link_if_default(checkout: Checkout, location: str, say: Callable[[str], obje
 
 def _paths(checkout: Checkout) -> tuple[Path, Path]:
     """Return the paths of the link and of the real file."""
-    return checkout.root / NAME, checkout.git_dir / repository_store.STATE / NAME
+    return checkout.root / DEFAULT_STORE, checkout.git_dir / repository_store.STATE / DEFAULT_STORE
 
 
 def _recorded(checkout: Checkout) -> str | None:

@@ -62,7 +62,9 @@ class RunReporter:
             if task.last.task_id not in self._reported and task.task_ids[0] not in run.listed
         ]
         verdicts = report.verdicts_of(earlier, self._target)
-        if missing := {task_id for task_id, verdict in verdicts.items() if verdict.status is task_status.Status.MISSING}:
+        if missing := {
+            task_id for task_id, verdict in verdicts.items() if verdict.status is task_status.Status.MISSING
+        }:
             status = self._advice.command("status")
             self._say(
                 f"warning: earlier tasks that are no longer in {branch}: {len(missing):,}. See: {status}"
@@ -79,7 +81,9 @@ class RunReporter:
             row.commands.pop(RESTART, None)
         self._say("\n".join(["", WAITING, *self._lines(found), STILL_RUNNING]))
 
-    def end(self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question] = ()) -> None:
+    def end(
+        self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question] = ()
+    ) -> None:
         """Print the report of `run`, given all `tasks` of its queues."""
         found = self._read(run, tasks, questions)
         self._say("\n".join(self._lines(found)))
@@ -99,7 +103,9 @@ class RunReporter:
         else:
             title = read_title(self._store, asked.task_id)
             commands = {"To answer": self._advice.command("answer", asked.question_id, "ANSWER")}
-        row = Row(asked.task_id, asked.task_id, asked.queue, title, task_status.Status.WAITING, needs_you=True)
+        row = Row(
+            asked.task_id, asked.task_id, asked.queue, title, task_status.Status.WAITING, needs_you=True
+        )
         return structs.replace(row, detail=redact(asked.question), commands=commands)
 
     def _lines(self, found: Report) -> Iterator[str]:

@@ -25,9 +25,7 @@ from tessera.swarm import blockers
 from tessera.swarm.config import Agents, Provenance, Swarm
 from tessera.swarm.git.clone import SNAPSHOT_REFS
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.lifecycle import resolution
-from tessera.swarm.lifecycle.listing import find_all
-from tessera.swarm.lifecycle.other_clones import worker_name
+from tessera.swarm.lifecycle import listing, other_clones, resolution
 from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
@@ -57,7 +55,7 @@ class TeamService:
         # This withdraws the question about a budget that has been raised, for which no worker would start.
         Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_spend(TEAM_QUEUE, budgets[TEAM_QUEUE])
         root = Path(self._consent.root)
-        block_names = {worker_name(name, root): name for name in swarm.named_blocks}
+        block_names = {other_clones.worker_name(name, root): name for name in swarm.named_blocks}
         joined = []
         for spec in specs:
             assert spec.agents is not None
@@ -83,7 +81,7 @@ class TeamService:
                 reviewers.setdefault(consent.lander(each), replace(block, fallback=()))
         spec = replace(
             parts.lander_spec(team, root),
-            name=worker_name("team-landing", root),
+            name=other_clones.worker_name("team-landing", root),
             forge=swarm.forge and replace(swarm.forge, pull_requests=None, issues=None),
             provenance=Provenance(publish=False),
             addresses=(consent.lander(), *reviewers),
@@ -122,7 +120,12 @@ class TeamService:
 
     def tasks(self, store: Tessera, *states: str, queues: Sequence[str] = TEAM_QUEUES) -> Iterator[FoundTask]:
         """Return this repository's tasks and landings in these states. Others may share the queues."""
-        tasks = (task for queue in queues for state in states for task in find_all(store, queue, state=state))
+        tasks = (
+            task
+            for queue in queues
+            for state in states
+            for task in listing.find_all(store, queue, state=state)
+        )
         return (task for task in tasks if team_of(recipient_of(task.labels) or "") == self._consent.team)
 
 
@@ -133,7 +136,9 @@ def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]
         was_postponed = task.queue == TEAM_QUEUE and task.attempts > 0
         earlier = store.task(task.task_id).depends_on if was_postponed else ()
         states = {each.state for task_id in earlier if (each := resolution.resolve(store, task_id))}
-        if task.task_id not in blocked and states.isdisjoint((resolution.State.LANDING, resolution.State.UNFINISHED)):
+        if task.task_id not in blocked and states.isdisjoint(
+            (resolution.State.LANDING, resolution.State.UNFINISHED)
+        ):
             yield task
 
 

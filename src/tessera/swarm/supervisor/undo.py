@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from tessera.core.locations.store_paths import DEFAULT_STORE
 from tessera.core.runtime import Runtime
 from tessera.swarm.attestation import archive
 from tessera.swarm.config import FILE, Workspace
@@ -14,7 +15,7 @@ from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.swarm.git.remote import FETCHED_REFS, WORK_REFS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
-from tessera.swarm.supervisor import console, default_store, leftovers
+from tessera.swarm.supervisor import console, leftovers
 from tessera.swarm.workspace.workspaces import Workspaces
 
 
@@ -57,7 +58,7 @@ def clear(
         say(f"kept: the signed statements about landings, in {ref}. To remove them: git update-ref -d {ref}")
     if Path(location).is_relative_to(checkout.root) and Path(location).exists():
         say(f"kept: the store {location}, with your tasks. Git no longer ignores it")
-    for path in (location, str(checkout.root / default_store.NAME)) if location else ():
+    for path in (location, str(checkout.root / DEFAULT_STORE)) if location else ():
         checkout.unignore_store(path)
     settings = checkout.root / FILE
     if checkout.git.succeeds("ls-files", "--error-unmatch", FILE):

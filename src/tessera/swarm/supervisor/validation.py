@@ -18,8 +18,7 @@ from tessera.swarm.git import remote
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.credentials import NO_LOGIN, require_command_outside
-from tessera.swarm.runners.launching import missing_access
-from tessera.swarm.runners.launching.programs import program
+from tessera.swarm.runners.launching import missing_access, programs
 
 if TYPE_CHECKING:
     from tessera.swarm.plans.tasks import PlannedTask
@@ -56,7 +55,7 @@ def require_program(block: Agents, swarm: Swarm, say: Callable[[str], object]) -
         session.check(block.runs, Sandbox.open(swarm.sandbox, say))
     elif block.program is not None:
         for name in (block.program, *(one.program for one in block.fallback if one.program)):
-            program(name, say)
+            programs.program(name, say)
     elif _PLAIN_NAME.fullmatch(name := block.runs.split()[0]) and not _is_shell_command(name):
         raise InvalidRequest(f"{FILE}: command: {name} is not installed, or not in the PATH")
 

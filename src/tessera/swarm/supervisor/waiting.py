@@ -15,10 +15,9 @@ from tessera.features.queue.models import Question, TaskView
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.library import Tessera
 from tessera.swarm import blockers
-from tessera.swarm.lifecycle import other_clones, resolution
+from tessera.swarm.lifecycle import listing, other_clones, resolution
 from tessera.swarm.lifecycle import pull_request_state as pull_requests
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.listing import tasks_in
 from tessera.swarm.runners.agent_limits import approvals
 
 POLL_SECONDS: Final = 3  # longer than an idle worker takes to claim a task
@@ -101,7 +100,7 @@ class PeopleWatch:
             return None
         requests = []  # of running agents
         for queue in (name for name, each in counts.items() if each.leased):
-            for task in tasks_in(store, queue, "leased"):
+            for task in listing.tasks_in(store, queue, "leased"):
                 asked = store.questions(task.task_id, open=True).questions
                 requests.append([each.question_id for each in asked if each.purpose in _STOPS_AGENT])
                 if not requests[-1]:
@@ -128,10 +127,13 @@ class PeopleWatch:
         @cache
         def is_pending(task_id: str) -> bool:
             dependency = resolution.resolve(store, task_id)
-            return dependency is not None and dependency.state in (resolution.State.LANDING, resolution.State.UNFINISHED)
+            return dependency is not None and dependency.state in (
+                resolution.State.LANDING,
+                resolution.State.UNFINISHED,
+            )
 
         for queue in (name for name in self._watched if name not in stopped):
-            for task in tasks_in(store, queue, "ready"):
+            for task in listing.tasks_in(store, queue, "ready"):
                 if task.task_id in held or self._awaits_person_on_forge(task):
                     waits.add(task.task_id)
                 elif task.kind == landing_tasks.KIND or not any(map(is_pending, _needs(task))):

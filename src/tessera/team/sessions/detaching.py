@@ -7,10 +7,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from tessera.team.sessions import identities
-from tessera.wake import addressing, states
+from tessera.wake import addressing, paths, states
 from tessera.wake.client import Client
 from tessera.wake.errors import NotFound
-from tessera.wake.paths import state_directory
 from tessera.wake.protocol import PROTOCOL
 from tessera.wake.reporting.presence import Member, Presence
 
@@ -37,7 +36,7 @@ def switch_tasks(client: Client, name: str, *, is_on: bool) -> dict[str, Any]:
 
 def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: bool) -> bool:
     """Change the setting of the joined session with this name or endpoint. Return False if there is none."""
-    presence = Presence(state_directory())
+    presence = Presence(paths.state_directory())
     if _member(presence, name, endpoint) is None:  # locking would create the directory
         return False
     with presence.lock():

@@ -14,8 +14,7 @@ from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.system.user_name import user_name
 from tessera.core.text.safe_text import shortened
-from tessera.features.user_tasks.reviews import questions
-from tessera.features.user_tasks.reviews.verdicts import review_in
+from tessera.features.user_tasks.reviews import questions, verdicts
 from tessera.library import Tessera
 from tessera.mcp.answer_authors import described
 from tessera.mcp.protocol import Caller, FormReply, Result
@@ -79,7 +78,7 @@ def _for_prompt(command: str, program: str) -> str:
 def _with_review(store: Tessera, asked: Question) -> QuestionForm:
     if asked.purpose != "review":
         return QuestionForm(asked, None)
-    review = review_in(store.handover(asked.task_id).checkpoint)
+    review = verdicts.review_in(store.handover(asked.task_id).checkpoint)
     if review is None or questions.subject_for(review) != asked.subject:
         raise InvalidState("this review is out of date, so nothing was answered", next="Call status.")
     return QuestionForm(asked, review)

@@ -16,10 +16,10 @@ from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
 from tessera.features.user_tasks.calls import CALL, call_in
+from tessera.features.user_tasks.names import RETURNED
 from tessera.mcp import held_tools
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.tasks import is_held
-from tessera.swarm.lifecycle.work import RETURNED
 from tessera.swarm.plans.identity import SOURCE
 from tessera.swarm.transcript import recording
 from tessera.worker import Context

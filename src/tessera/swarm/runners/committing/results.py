@@ -32,9 +32,8 @@ from tessera.swarm.lifecycle.work import (
 )
 from tessera.swarm.plans.identity import source_in
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
-from tessera.swarm.runners.committing import authorship, commit_check, ignored_files
+from tessera.swarm.runners.committing import authorship, commit_check, finishing, ignored_files
 from tessera.swarm.runners.committing.commit_hooks import Rejected, RunCommand
-from tessera.swarm.runners.committing.finishing import commit_work
 from tessera.swarm.transcript import recording
 from tessera.worker import Context
 
@@ -74,7 +73,7 @@ def finish(
             worktree.git.run("reset", "--quiet", "--hard", place.base)
             worktree.git.run("clean", "--quiet", "-ffd")
         else:
-            message = commit_work(repository, worktree, saved, context, message, run, say)
+            message = finishing.commit_work(repository, worktree, saved, context, message, run, say)
         commit = worktree.head()
         is_settled = saved.includes or commit == place.base
         if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.target):
