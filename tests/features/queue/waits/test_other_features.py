@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 import tessera
 from tessera.testing import World, temporary_store
 from tests.features.alerts.rules import poll_once
