@@ -13,7 +13,7 @@ from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.runners.committing import results
+from tessera.swarm.runners.committing import finishing
 from tessera.swarm.supervisor import report
 from tessera.swarm.supervisor.target_check import Target
 from tests.support.long_runs import cases, costly_after
@@ -73,7 +73,7 @@ def user(project, seed, monkeypatch):
     def interrupted(function):
         return lambda *args, **kwargs: user.act() or function(*args, **kwargs)
 
-    for owner, name in (results, "commit_work"), (Checker, "run"), (Destination, "advance"):
+    for owner, name in (finishing, "commit_work"), (Checker, "run"), (Destination, "advance"):
         monkeypatch.setattr(owner, name, interrupted(getattr(owner, name)))
     return user
 

@@ -129,7 +129,7 @@ def test_slots_freed_during_a_long_poll_claim_together(store, monkeypatch) -> No
     transport = EndlessPolls(store)
     started = []
     monkeypatch.setattr(
-        "tessera.worker.worker.async_view", lambda store, _running: (AsyncTessera(transport), True)
+        "tessera.worker.store_access.async_view", lambda store, _running: (AsyncTessera(transport), True)
     )
     worker = Worker("q", store, parallel=4, listener=RecordingListener())
 
