@@ -165,7 +165,6 @@ def test_a_repeated_import_adds_only_new_rows_and_duplicates_keep_their_own_answ
     assert answers(cli) == ["third", "first", "second"]
 
 
-@pytest.mark.costly
 def test_a_repeated_import_counts_the_new_rows_and_says_how_to_run_the_others_again(cli, store):
     store.define_queue("q", max_attempts=1)
     ids = add(cli).stdout.split()
@@ -188,7 +187,6 @@ def test_a_repeated_import_counts_the_new_rows_and_says_how_to_run_the_others_ag
     assert "not added again: 1 done, 1 failed, 1 cancelled." in add(cli).stderr
 
 
-@pytest.mark.costly
 def test_the_import_of_a_corrected_row_says_how_to_dismiss_its_failure(cli, store):
     store.define_queue("q", max_attempts=1)
     add(cli)
@@ -197,6 +195,16 @@ def test_the_import_of_a_corrected_row_says_how_to_dismiss_its_failure(cli, stor
     assert "tessera tasks dismiss" in corrected
     assert "retry" not in corrected
     assert "dismiss" not in add(cli, SHEET.replace("one", "uno")).stderr
+
+
+def test_the_import_of_a_corrected_row_says_how_to_cancel_the_queued_one(cli, store):
+    typo, *_ = add(cli).stdout.split()
+    corrected = add(cli, SHEET.replace("one", "uno")).stderr
+
+    assert "will still run: 1." in corrected
+    cli(*suggested(corrected)[0])
+    assert [task.task_id for task in store.tasks("q", "cancelled")] == [typo]
+    assert "will still run" not in add(cli, SHEET.replace("one", "uno")).stderr
 
 
 def test_a_sorted_or_edited_sheet_never_gets_another_rows_answer(cli):
@@ -280,7 +288,6 @@ def test_an_answer_that_is_too_long_for_a_cell_is_shortened_visibly(cli, store):
     assert answers(cli, "--raw") == [whole]
 
 
-@pytest.mark.costly
 def test_a_sheet_of_several_batches_and_pages(cli, store):
     add(cli, "prompt,priority\n" + "".join(f"row {n},{n // 2099}\n" for n in range(2_100)))
     finish(store, "the last")

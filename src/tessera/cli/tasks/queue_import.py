@@ -20,6 +20,7 @@ from tessera.core.states import state_word
 from tessera.library import Tessera
 from tessera.swarm.plans.model import Plan
 
+IDS_SHOWN_MAX: Final = 10
 _PLAN_FIELDS: Final = frozenset({"queue", "kind", "effect_class", "recipient"})
 
 
@@ -121,6 +122,7 @@ class QueueImport(FileImport):
         new = self._count - self._repeated.total()
         options.hint(f"Stored {new:,} task{'s' * (new != 1)} in the queue {self._queue}.")
         self._hint_at_earlier_rows()
+        self._hint_at_missing_rows()
         if self._is_sheet:
             self._hint_at_answers()
 
@@ -137,6 +139,17 @@ class QueueImport(FileImport):
             options.hint(
                 "If you have corrected a failed row, its old task stays failed. "
                 "Dismiss it with `tessera tasks dismiss TASK`."
+            )
+
+    def _hint_at_missing_rows(self) -> None:
+        """Name the queued rows that an edited sheet no longer has. They may belong to another sheet."""
+        queued = [task_id for task_id, state in self._earlier.items() if state == "ready"]
+        if queued and self._repeated:
+            ids = queued if len(queued) <= IDS_SHOWN_MAX else ["TASK"]
+            shown = command_lines.command("tasks", "cancel", *ids)
+            options.hint(
+                f"Earlier rows that are not in this file, and will still run: {len(queued):,}.\n"
+                f"If you have corrected or deleted them, cancel them: {shown}"
             )
 
     def _hint_at_answers(self) -> None:
