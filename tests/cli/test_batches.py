@@ -6,6 +6,8 @@ import json
 
 import pytest
 
+pytestmark = pytest.mark.costly
+
 
 def lines(*documents: object) -> str:
     """Format documents as JSON Lines."""

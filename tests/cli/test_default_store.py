@@ -19,6 +19,8 @@ from tessera.cli.main import main
 from tessera.core.locations.repository_store import default_location, record, repository_of
 from tests.support.git_repositories import git, new_repository, new_submodule, new_worktree
 
+pytestmark = pytest.mark.costly
+
 SHARED = ".git/tessera/tessera.db"
 
 
@@ -144,14 +146,12 @@ def test_completion_finds_the_store(root: Path) -> None:
         assert "shared-jobs" in CliRunner().invoke(main, env=words, prog_name="tessera").stdout
 
 
-@pytest.mark.costly
 def test_the_service_and_sign_in_find_the_store(root: Path) -> None:
     with serving(root / "src") as (url, _):
         assert run(root, "sign-in").stdout.startswith(url)
         assert "--store" not in httpx.get(f"{url}/admin", trust_env=False).text
 
 
-@pytest.mark.costly
 def test_a_swarm_uses_the_same_store(root: Path) -> None:
     add_swarm(root)
     worktree = new_worktree(root, root.with_name("feature"))
@@ -164,7 +164,6 @@ def test_a_swarm_uses_the_same_store(root: Path) -> None:
     assert list(root.parent.rglob("tessera.db")) == [root / SHARED]
 
 
-@pytest.mark.costly
 def test_a_swarm_keeps_its_earlier_store_until_the_link_is_deleted(tmp_path: Path) -> None:
     root = new_repository(tmp_path / "api")
     add_swarm(root)
@@ -210,7 +209,6 @@ def test_a_second_store_in_a_subdirectory_names_the_repositorys_own(tmp_path: Pa
     assert (root / "sub/tessera.db").exists()
 
 
-@pytest.mark.costly
 def test_restore_and_migration_announce_a_new_store(tmp_path: Path) -> None:
     new_store(tmp_path / "tessera.db", "jobs")
     assert run(tmp_path, "backup", "backup.db").stderr == ""

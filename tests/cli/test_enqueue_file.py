@@ -11,6 +11,8 @@ from tessera.core.documents import json_documents
 from tests.cli.hints import suggested
 from tests.support.terminal import run_on_terminal
 
+pytestmark = pytest.mark.costly
+
 URLS = "https://example.com/1\nhttps://example.com/2\n"
 
 
@@ -97,7 +99,6 @@ def test_a_dry_run_creates_no_queue(cli, store):
     assert [queue.name for queue in store.queues()] == ["q"]
 
 
-@pytest.mark.costly
 def test_a_long_list_shows_progress_and_resumes_without_duplicates(cli, store):
     Path("t.txt").write_text("".join(f"Summarise report {number}\n" for number in range(2_500)))
     arguments = ["enqueue", "jobs", "--file", "t.txt"]

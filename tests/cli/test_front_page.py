@@ -13,6 +13,8 @@ from tessera.library import Tessera
 from tessera.testing import World
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.costly
+
 
 def fail(store: Tessera, task_id: str, error: str, queue: str = "code") -> None:
     """Enqueue a task and fail its only attempt."""

@@ -23,6 +23,8 @@ from tests.cli import hints
 from tests.cli.command_tree import commands
 from tests.cli.conftest import Cli
 
+pytestmark = pytest.mark.costly
+
 ROOT = click.Context(main, **main.context_settings)
 
 
@@ -211,7 +213,6 @@ def test_reading_an_agent_leads_to_its_inbox(cli):
     assert "hello" in cli(*read).stdout
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize(("name", "printed"), [("connect", "Sales rose.\n"), ("pipeline", "HELLO\n")])
 def test_the_program_in_a_hint_runs(cli, name, printed):
     with pytest.raises(AttributeError) as raised:

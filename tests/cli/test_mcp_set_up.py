@@ -18,6 +18,8 @@ from tessera.wake.reporting.presence import Member, Presence, Problem, Process, 
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
 from tests.system.agents.waiting import until
 
+pytestmark = pytest.mark.costly
+
 # ruff: noqa: F811
 
 STORE = ".git/tessera/tessera.db"
@@ -109,7 +111,6 @@ def test_the_tool_list_has_under_3500_tokens():
     assert {"put_record", "peers", "send_mail", "read_mail"} < {tool["name"] for tool in json.loads(listed)}
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("ended", ["process", "terminal"])
 def test_a_missing_agent_is_explained_everywhere(run, ended):
     install(run)
@@ -125,7 +126,6 @@ def test_a_missing_agent_is_explained_everywhere(run, ended):
         assert start in process.stderr.readline()
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize(
     ("state", "problem"), [("idle", None), ("busy", None), ("blocked", Problem("is waiting for your answer"))]
 )
@@ -142,7 +142,6 @@ def test_status_lists_the_joined_agents(run, state, problem):
     run("doctor", code=int(bool(problem)))
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize(
     ("obstacle", "reason"), [("delay", "delayed until"), ("pause", "queues resume jobs")]
 )
@@ -167,7 +166,6 @@ def test_a_cleaned_checkout_keeps_its_store_and_is_repaired_by_the_suggested_com
     assert [each["command"] for each in run.json("status")["attention"]] == ["codex"]
 
 
-@pytest.mark.costly
 def test_an_agent_that_has_rejoined_is_not_listed_as_unresponsive(run):
     install(run)
     run("queues", "define", "jobs", "--lease-seconds", "1")

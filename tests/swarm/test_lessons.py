@@ -25,6 +25,8 @@ from tests.swarm.cli_runner import InProcess
 from tests.swarm.mcp_client import McpClient, start
 from tests.swarm.project import Project
 
+pytestmark = pytest.mark.costly
+
 TASK = "Rotate the signing keys"
 RELATED = "Document the format of signing keys for partners"
 
@@ -80,7 +82,6 @@ def test_an_agent_of_a_default_swarm_gets_lessons_and_searches(project: Project,
         assert text in found
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("scopes", [["store"], []])
 def test_tools_only_read_and_only_with_the_store_scope(
     store: Tessera, tmp_path: Path, scopes: list[str]

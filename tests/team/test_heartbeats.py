@@ -7,6 +7,8 @@ import pytest
 from tests.mcp.agent import ENDINGS, FORMS, LEASE, Agent
 from tests.support.foreign_responses import FOREIGN
 
+pytestmark = pytest.mark.costly
+
 
 @pytest.fixture
 def store(cluster):
@@ -45,7 +47,6 @@ def state(store):
     return task.state, task.failures
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("agent", FORMS, indirect=True)
 @pytest.mark.parametrize("miss_limit", [1, 3])
 def test_a_long_command_costs_nothing(store, agent, run, miss_limit):
@@ -107,7 +108,6 @@ def test_heartbeats_end_with_the_lease(store, node, agent, run, ending):
     assert requests == []
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("is_silent", [False, True])
 @pytest.mark.parametrize(("seconds", "failures"), [(160, 0), (1_000, 1)])
 def test_heartbeats_survive_an_outage(store, node, agent, run, seconds, failures, is_silent):

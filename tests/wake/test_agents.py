@@ -21,6 +21,8 @@ from tessera.wake.reporting import ack_files, install_hooks
 from tests.wake.conftest import Daemon, Tmux, WakeHarness, until
 from tests.wake.tmux_panes import attach, body_of
 
+pytestmark = pytest.mark.costly
+
 FAKE_CODEX = """#!{python}
 import json, sys
 with open({log!r}, "a") as log:
@@ -198,7 +200,6 @@ esac
 """
 
 
-@pytest.mark.costly
 def test_codex_is_called_with_the_session_environment(daemon: Daemon) -> None:
     """Wakes use the session's PATH and CODEX_HOME. A `codex exec` run does not become an endpoint."""
     daemon.start(PATH="/usr/bin:/bin")
@@ -250,7 +251,6 @@ def test_a_hook_never_fails(daemon: Daemon, given: str) -> None:
     assert (ran.stdout, ran.stderr) == ("", "")
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("harness", ["claude", "codex"])
 def test_hooks_are_installed_and_removed(daemon: Daemon, harness: str) -> None:
     """Installation shows a preview, keeps other hooks, is idempotent and can be undone exactly."""
@@ -283,7 +283,6 @@ def test_malformed_settings_are_not_overwritten(directory: Path, content: str) -
     assert path.read_text() == content
 
 
-@pytest.mark.costly
 def test_mcp_tool_acknowledges(daemon: Daemon) -> None:
     """The official MCP client can acknowledge a wake, and gets a readable error for an unknown one."""
     from mcp import Client, StdioServerParameters

@@ -10,6 +10,8 @@ import pytest
 
 from tests.wake.conftest import Daemon, WakeHarness
 
+pytestmark = pytest.mark.costly
+
 
 def ids(capture: Path) -> list[str]:
     return [json.loads(line)["message_id"] for line in capture.read_text().splitlines()]

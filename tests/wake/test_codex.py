@@ -21,6 +21,8 @@ from tessera.wake.terminals.run_terminal import ENDPOINT_VARIABLE
 from tests.wake.codex_stand_in import Codex
 from tests.wake.conftest import Daemon
 
+pytestmark = pytest.mark.costly
+
 ONE = "m_0000000000000001"
 TWO = "m_0000000000000002"
 
@@ -195,7 +197,6 @@ def test_codex_home_overrides_home() -> None:
     assert codex.home_of({"HOME": "/u/ana", "CODEX_HOME": "/x"}) == Path("/x")
 
 
-@pytest.mark.costly
 def test_hooks_run_by_the_server_ignore_inherited_endpoint(program: Codex, daemon: Daemon) -> None:
     """A hook for an unknown session does not affect the endpoint in the server's environment.
 
@@ -215,7 +216,6 @@ def test_hooks_run_by_the_server_ignore_inherited_endpoint(program: Codex, daemo
     assert activity(hook[2:]) == "blocked"
 
 
-@pytest.mark.costly
 def test_older_codex_is_registered_by_its_hook(program: Codex, daemon: Daemon) -> None:
     """A Codex whose server does not list sessions is registered by its SessionStart hook.
 

@@ -17,6 +17,8 @@ from tests.support.git_repositories import git, new_repository, new_submodule, n
 from tests.wake.conftest import WakeHarness, repositories
 from tests.wake.gita_repositories import git_repository
 
+pytestmark = pytest.mark.costly
+
 
 def gita(home: Path, *words: str) -> None:
     """Run the real gita with a private registry."""
@@ -44,7 +46,6 @@ def test_registry_written_by_gita_is_read(directory: Path, name: str) -> None:
             registry.require(other)
 
 
-@pytest.mark.costly
 def test_renames_and_removals_are_seen(directory: Path) -> None:
     """Changes take effect on the next lookup. Bare repositories count, and groups do not."""
     for name in ("one", "two"):
@@ -68,7 +69,6 @@ def registry_of(directory: Path, *paths: Path) -> Registry:
     return Registry(directory / "gita/repos.csv", real_runtime())
 
 
-@pytest.mark.costly
 @pytest.mark.parametrize("place", ["api-feature", "api/.claude/worktrees/x", "web/borrowed"])
 def test_a_linked_worktree_belongs_to_its_repository(directory: Path, place: str) -> None:
     api = new_repository(directory / "api")
@@ -87,7 +87,6 @@ def test_a_registered_worktree_keeps_its_own_name(directory: Path) -> None:
     assert registry.name_of(other) == "api"
 
 
-@pytest.mark.costly
 def test_worktrees_of_other_layouts_belong_to_their_repositories(directory: Path) -> None:
     api = new_repository(directory / "api")
     git(directory, "clone", "--bare", api, "bare.git")
@@ -98,7 +97,6 @@ def test_worktrees_of_other_layouts_belong_to_their_repositories(directory: Path
         assert registry.name_of(new_worktree(origin, directory / f"of-{origin.name}")) == origin.name
 
 
-@pytest.mark.costly
 def test_a_submodule_in_a_worktree_belongs_to_the_outer_repository(directory: Path) -> None:
     api = new_repository(directory / "api")
     submodule = new_submodule(new_worktree(api, directory / "feature"), "lib")
