@@ -50,5 +50,7 @@ def test_a_sheet_of_prompts_survives_a_night(cli, store, rows) -> None:
     with open("answers.csv", encoding="utf-8-sig", newline="") as file:
         _, *answers = csv.reader(file, delimiter=";")
     assert [row[:6] for row in answers] == [[*row, f"'={row[1]}\nRespuesta", "", "done"] for row in sheet[1:]]
-    assert Counter(Path("paid").read_text().splitlines()) == Counter(row[1] for row in sheet[1:])
+    paid = Counter(Path("paid").read_text().splitlines())
+    repeated = [cli("logs", row[6]).stdout for row in answers if paid[row[1]] > 1]
+    assert paid == Counter(row[1] for row in sheet[1:]), "\n".join([stderr, *repeated])
     assert sum(task.failures for task in store.tasks("q", limit=100).tasks) == 1
