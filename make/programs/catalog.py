@@ -12,7 +12,7 @@ VENV = Path(__file__).parents[2] / ".venv"
 class Program:
     """A program, which installed copies of it are suitable, and where to get it otherwise."""
 
-    commands: str  # separated by spaces; the first one reports the version
+    commands: str  # to put on PATH, separated by spaces; the first one reports the version
     oldest: str | None = ""  # the oldest suitable version: "" accepts any, and None only the locked one
     version_option: str = "--version"
     alternatives: str = ""  # other names or absolute glob patterns under which the tests find it
@@ -41,6 +41,7 @@ PROGRAMS = {
     "nano": Program("nano", conda="nano"),
     "newest-python": Program("python3.15", None, conda="python 3.15.*"),
     "node": Program("node npm npx", "22.19", conda="nodejs 24.*"),
+    "oldest-git": Program("", None, conda="git ==2.31.0"),
     "openssh": Program("ssh ssh-keygen", "8.8", "-V", conda="openssh"),
     "pgbouncer": Program("pgbouncer", "1.18", debian="pgbouncer"),
     "postgres": Program(

@@ -27,6 +27,7 @@ from tessera.cli.review import lookup
 from tessera.features.user_tasks.reviews.verdicts import REQUEST_CHANGES, Verdict
 from tessera.swarm.demo import scratch
 from tessera.swarm.demo.story import Story
+from tessera.swarm.git.checkout import GIT_VERSION_MIN
 from tests.support.platforms import simulating
 from tests.support.waiting import until
 from tests.system.pages.comparison import matches
@@ -34,6 +35,7 @@ from tests.system.pages.examples import transcripts_in
 from tests.system.pages.terminal import ROOT
 
 DEMO = (sys.executable, "-m", "tessera", "demo", "--fast")
+OLDEST_GIT = ROOT / ".venv/oldest-git/bin"
 TIMEOUT_SECONDS = 300  # generous, for busy machines
 LINES_MAX = 55  # with the diff
 COLUMNS_MAX = 100
@@ -132,10 +134,21 @@ def test_an_interrupted_story_leaves_nothing_outside_its_directory(tmp_path: Pat
     assert [path.name for path in tmp_path.iterdir()] == [".hidden"]
 
 
-# One run takes half a minute, and the other swarm tests cover the Linux code paths.
+@pytest.mark.external
+def test_the_oldest_git_is_the_one_that_the_manual_promises() -> None:
+    version = ".".join(map(str, GIT_VERSION_MIN))
+    assert output_of(ROOT, str(OLDEST_GIT / "git"), "version") == f"git version {version}.0\n"
+    assert f"git {version} or newer" in (ROOT / "docs/tutorials/team.md").read_text(encoding="utf-8")
+
+
 @pytest.mark.costly
 @pytest.mark.parametrize(
-    "platform", [pytest.param({}, marks=pytest.mark.slow), simulating("darwin")], ids=["linux", "macos"]
+    "platform",
+    [
+        pytest.param({"PATH": f"{OLDEST_GIT}:{os.environ['PATH']}"}, marks=pytest.mark.external),
+        simulating("darwin"),
+    ],
+    ids=["oldest-git", "macos"],
 )
 def test_the_demo_lands_everything_in_hostile_surroundings(
     tmp_path: Path, home: Path, platform: dict[str, str]

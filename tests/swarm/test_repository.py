@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
+from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import real_runtime
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
@@ -146,3 +150,17 @@ def test_agents_see_the_users_current_branches_and_tags(project: Project) -> Non
         ["git", "rev-parse", "main", "feature", "v1"], cwd=worktree.path, text=True
     )
     assert seen.split() == [project.git("rev-parse", "main")] * 3
+
+
+@pytest.mark.parametrize("error", ["No space left on device", "unknown option"])
+def test_only_a_full_disk_gets_advice_to_free_space(
+    project: Project, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: str
+) -> None:
+    failing = f'case "$*" in *" clone "*) echo fatal: {error} >&2; exit 128;; esac'
+    (tmp_path / "git").write_text(f'#!/bin/sh\n{failing}\nexec {shutil.which("git")} "$@"\n')
+    (tmp_path / "git").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+
+    with pytest.raises(InvalidRequest, match=error) as raised:
+        Repository(project.path, real_runtime())
+    assert ("disk space" in str(raised.value)) == ("space" in error)

@@ -67,9 +67,8 @@ class Scratch:
             command, cwd=self.repository, capture_output=True, text=True, check=False, start_new_session=True
         )
         if check and result.returncode:
-            raise InvalidRequest(
-                f"`{shlex.join(command)}` failed in {self.repository}: {result.stderr.strip()}"
-            )
+            error = (result.stderr or result.stdout).strip()
+            raise InvalidRequest(f"`{shlex.join(command)}` failed in {self.repository}: {error}")
         return result
 
 
@@ -130,7 +129,6 @@ def _isolate_environment(scratch: Scratch) -> None:
         PATH=os.pathsep.join([str(scratch.programs), *os.get_exec_path()]),
         TESSERA_WAKE_HOME=str(scratch.state / "run"),
         TESSERA_WAKE_FIND="own",  # only the agents in these directories, so none of the user's
-        GIT_CONFIG_GLOBAL=os.devnull,
         GIT_CONFIG_NOSYSTEM="1",
     )
 
@@ -138,7 +136,10 @@ def _isolate_environment(scratch: Scratch) -> None:
 def _create_repository(scratch: Scratch) -> None:
     python = os.path.realpath(sys.executable)
     program = shlex.join([python, "-I", "-S", os.path.realpath(agent.__file__), str(scratch.cues)])
+    # Git 2.31 has no GIT_CONFIG_GLOBAL, and other programs may need the user's home directory.
+    git = shlex.join(["env", f"HOME={scratch.state}", shutil.which("git") or "git"])
     scripts = {
+        scratch.programs / "git": f'{git} "$@"',
         scratch.repository / agent.CHECK: f"{shlex.quote(python)} -E -S -m unittest",
         scratch.programs / "scripted-coder": program,
         scratch.programs / "scripted-reviewer": program,

@@ -188,8 +188,8 @@ class Clone:
         state_directory.remove_tree(partial)
         env = {**self.git.env, "GIT_DEFAULT_REF_FORMAT": "files"}
         Git(None, self.state, env).run(
-            *("-c", "protocol.file.allow=always", "clone", "--quiet", "--bare", "--no-hardlinks"),
-            *("--template=", "--origin=origin", "--", str(self.checkout.git_dir), str(partial)),
+            *("-c", "protocol.file.allow=always", "-c", "clone.defaultRemoteName=origin", "clone", "--quiet"),
+            *("--bare", "--no-hardlinks", "--template=", "--", str(self.checkout.git_dir), str(partial)),
             pass_fds=[lock],
         )
         if prunes:

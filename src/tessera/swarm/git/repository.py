@@ -65,10 +65,12 @@ class Repository:
             self.worktrees = Worktrees(clone, self.branches, say, self.signs)
             legacy_worktrees.adopt(checkout, clone, self.worktrees)
         except (GitError, OSError) as error:
-            raise InvalidRequest(
-                f"cannot create the private clone in which agents work: {error}."
-                " Free some disk space, or set XDG_STATE_HOME to another directory"
-            ) from error
+            problem = f"cannot create the private clone in which agents work: {error}"
+            if self.is_disk_full(error):
+                problem += ". Free some disk space, or set XDG_STATE_HOME to a directory on another disk"
+            elif isinstance(error, OSError):
+                problem += ". Make that directory writable, or set XDG_STATE_HOME to another one"
+            raise InvalidRequest(problem) from error
         self.remote = Remote(checkout, clone, self.landing.push, self._forge) if self.landing.push else None
         self.lands_elsewhere = False  # True if this machine may have no merge queue for its finished work
         self._target = self.landing.into
