@@ -1,0 +1,71 @@
+"""The journal of a landing that is replacing files in the user's checkout, which every interface reads.
+
+Why: docs/decisions/swarm.md#git-may-be-killed-too
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core.documents import lenient
+from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.disk_sync import sync_directory
+from tessera.core.system.file_lock import try_lock
+
+# Both are in the directory `Repository.state`.
+JOURNAL: Final = "checkout-update.json"
+LOCK: Final = "checkout-update.lock"  # held while an update runs or is undone
+_UNATTENDED: Final = (
+    "Tessera undoes it when its agents next run. If they are not running, start them with `tessera team`"
+    " or `tessera up`"
+)
+
+
+class Update(msgspec.Struct, frozen=True):
+    """A fast-forward of `branch` that has begun, and is neither finished nor undone."""
+
+    branch: str
+    before: str
+    after: str
+    git_dir: str | None = "."  # of the worktree that has the branch checked out, relative to the common one
+    untouched: tuple[bytes, ...] = ()  # the changed paths whose files the update leaves alone
+    problem: str = ""  # why it could not be undone, and what the user can do
+
+    def describe(self) -> str:
+        """Tell the user that the update is incomplete, and what to do."""
+        return (
+            f"the update of your checkout to commit {self.after[:7]} was interrupted, and is incomplete:"
+            f" some files may hold a part of it. {self.problem or _UNATTENDED}"
+        )
+
+
+def read(state: Path) -> Update | None:
+    """Return the update that has begun in the repository with the directory `state`, or None."""
+    return lenient.read(state / JOURNAL, Update)
+
+
+def save(state: Path, update: Update) -> None:
+    """Write the journal, so that it survives a power cut."""
+    write_atomically(state / JOURNAL, msgspec.json.encode(update))
+    sync_directory(state)
+
+
+def forget(state: Path) -> None:
+    """Delete the journal of an update that is finished or undone."""
+    (state / JOURNAL).unlink(missing_ok=True)
+    sync_directory(state)
+
+
+def incomplete(state: Path) -> str:
+    """Describe an interrupted update of the checkout. Return "" if there is none, or it is still running."""
+    update = read(state)
+    if update is None or update.git_dir is None:
+        return ""
+    with suppress(FileNotFoundError), (state / LOCK).open() as lock:
+        if not (update.problem or (try_lock(lock.fileno(), shared=True) and read(state) == update)):
+            return ""
+    return update.describe()
