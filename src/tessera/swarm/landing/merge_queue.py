@@ -235,7 +235,7 @@ class MergeQueue:
                 added = tip if candidate in self._unticked else self._add(batch, tip, candidate)
                 if isinstance(added, str):
                     added = self._ticks.add(tip, added, candidate)
-                    self._destination.require_clear(tip, added)
+                    self._destination.require_clear(base.commit, added)
                     batch.tips[candidate] = tip = added
                 elif isinstance(added, judging.Trial):
                     batch.on_trial.append(candidate)
