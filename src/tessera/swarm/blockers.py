@@ -7,6 +7,7 @@ subject identifies the kind of problem.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final
@@ -29,6 +30,7 @@ BACKOFF_SHARE: Final = 0.1
 BACKOFF_SECONDS_MAX: Final = 60.0
 QUESTION_CHARS_MAX: Final = 2_000
 NEEDS_ANSWER: Final = "needs an answer (`tessera answer`)"  # introduces any other question
+_VARIABLE: Final = re.compile(r"\S*\d\S*")
 
 
 class Blocked(Exception):
@@ -43,27 +45,38 @@ class Blocked(Exception):
 def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str], object]) -> Release:
     """Tell the user why the current task is blocked, and return a `Release` to retry it later.
 
-    The message is posted as a question on the task, where the user will see it. It is not repeated while a
-    question about the same kind of problem is open. `summary` becomes the first line, such as "cannot land
-    yet: TASK TITLE".
+    The message is posted as a question on the task, where the user will see it. It replaces a question about
+    another problem, and is not repeated. `summary` becomes the first line, such as "cannot land yet: TITLE".
     """
-    asked = next(
-        (q for q in context.handover.questions if kind_of(q) is blocked.kind and q.answered_at is None), None
-    )
-    if asked is not None:
-        blocked_us = instant_us(context.lease.claimed_at) - instant_us(asked.asked_at)
-        backoff = 0 if blocked.kind is Kind.CHECKOUT else BACKOFF_SHARE * blocked_us / SECOND_US
-        return Release(max(blocked.retry_seconds, min(backoff, BACKOFF_SECONDS_MAX)))
     message = recording.current().redact(str(blocked))
     message = message.encode(errors="replace").decode()  # file names need not be UTF-8
     if len(message) > QUESTION_CHARS_MAX:
         message = f"{message[: QUESTION_CHARS_MAX // 2]}\n…\n{message[-QUESTION_CHARS_MAX // 2 :]}"
+    for asked in context.handover.questions:
+        if kind_of(asked) is blocked.kind and _reports(context.store, asked, message):
+            blocked_us = instant_us(context.lease.claimed_at) - instant_us(asked.asked_at)
+            backoff = 0 if blocked.kind is Kind.CHECKOUT else BACKOFF_SHARE * blocked_us / SECOND_US
+            return Release(max(blocked.retry_seconds, min(backoff, BACKOFF_SECONDS_MAX)))
     text = f"{summary}\n{message}{ENDING}"
     resolve(context)
     with suppress(TesseraError):  # the next retry asks again
         context.ask(text, purpose="problem", subject={"kind": blocked.kind.value})
     say(text)
     return Release(blocked.retry_seconds)
+
+
+def _reports(store: Tessera, asked: Question, message: str) -> bool:
+    """Return True if a question is still open, and about the problem that `message` describes."""
+    if asked.answered_at is not None or _gist(description(asked)[1]) != _gist(message):
+        return False
+    with suppress(TesseraError):  # this attempt may have withdrawn it
+        return store.question(asked.question_id).answered_at is None
+    return True
+
+
+def _gist(message: str) -> str:
+    """Leave out what differs between two tries: a command's output, and words with digits, such as ids."""
+    return _VARIABLE.sub("", message.partition("\n")[0])
 
 
 def resolve(context: Context, *, keep: Kind | None = None) -> None:

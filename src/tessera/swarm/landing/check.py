@@ -96,12 +96,18 @@ class Checker:
             yield worktree
 
     def run(
-        self, commit: str, should_stop: Callable[[], bool] = lambda: False, *, label: str = "checking"
+        self,
+        commit: str,
+        should_stop: Callable[[], bool] = lambda: False,
+        *,
+        label: str = "checking",
+        on_start: Callable[[], object] = lambda: None,
     ) -> CheckFailure | None:
         """Run the user's setup, check and teardown commands on `commit`. Return None if it passes.
 
         Each progress line starts with `label`. One lock covers all three commands, because checks may share
-        an installation, a port or a database, and would then test each other's code.
+        an installation, a port or a database, and would then test each other's code. `on_start` is called
+        before the first command.
 
         Raises:
             Stopped: `should_stop` returned True.
@@ -113,6 +119,7 @@ class Checker:
         except SandboxUnavailable as error:
             raise Blocked(Kind.SETUP, str(error)) from error
         with self.worktree(commit) as worktree:
+            on_start()
             failure = self._run_in(worktree, commit, should_stop, label)
             if self._repository.landing.check:
                 passed_trees.record(self._workspaces, commit, has_passed=failure is None)

@@ -18,6 +18,7 @@ from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.features.user_tasks.calls import call_in
+from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
@@ -410,7 +411,10 @@ class MergeQueue:
             started = self._now()
             try:
                 return self._checker.run(
-                    commit, lambda: is_outdated() or any(map(_is_withdrawn, group)), label=label
+                    commit,
+                    lambda: is_outdated() or any(map(_is_withdrawn, group)),
+                    label=label,
+                    on_start=lambda: _unblock(group),
                 )
             except Stopped:
                 if is_outdated():
@@ -451,6 +455,12 @@ class MergeQueue:
             self._ticks.update_file(commit, candidate)
             self._decide([candidate], Landed(commit, target, work.branch, pushed_to, file_count))
             before = before and commit
+
+
+def _unblock(group: Sequence[Candidate]) -> None:
+    """Withdraw what blocked these branches before their check. Only its result can clear the target."""
+    for candidate in group:
+        blockers.resolve(candidate.context, keep=Kind.TARGET_FAILS)
 
 
 def _ids(group: Sequence[Candidate]) -> list[str]:

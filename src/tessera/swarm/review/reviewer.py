@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import cache
 from typing import Final
 
 from tessera.core.failures.usage_limits import is_limit, paused_until
@@ -14,7 +15,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.reviews.verdicts import Verdict
 from tessera.library import Tessera
-from tessera.swarm import untrusted_files
+from tessera.swarm import blockers, untrusted_files
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
 from tessera.swarm.landing.candidate import Candidate
@@ -40,6 +41,7 @@ from tessera.worker import Context
 
 ANSWERS_MAX: Final = 3  # including the first
 POLL_SECONDS: Final = 0.2
+STARTED_POLLS: Final = 50  # after which a silent program counts as started
 USAGE_POLLS: Final = 10  # between two records of the usage
 BUDGET_WAIT_SECONDS: Final = 5.0
 _OVER_BUDGET: Final = "The reviewer has spent its budget for one review."
@@ -168,7 +170,11 @@ class Reviewer:
     ) -> None:
         redact = recording.current().redact
 
+        has_started = cache(lambda: blockers.resolve(context))
+        await asyncio.to_thread(blockers.resolve, context, keep=Kind.PROGRAM)
+
         def report(line: str) -> None:
+            has_started()
             context.progress(redact(f"{self.name} is reviewing: {line.strip()}")[:PROGRESS_CHARS_MAX])
 
         with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
@@ -197,6 +203,8 @@ class Reviewer:
             if self._runtime.elapsed_us() >= deadline_us:
                 raise GaveUp(f"The reviewer did not finish within {self._timeout_seconds:g} seconds.")
             polls = polls + 1
+            if polls == STARTED_POLLS:
+                await asyncio.to_thread(blockers.resolve, context)
             if polls % USAGE_POLLS == 0:
                 await asyncio.to_thread(jobs.note, "in_progress")
 

@@ -10,6 +10,7 @@ from msgspec import Struct
 from tessera.features.queue.models import Question
 from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.names import TEAM_QUEUES
 from tessera.features.user_tasks.reviews import questions as review_questions
 from tessera.features.user_tasks.stored import Awaited
 from tessera.library import Tessera
@@ -47,7 +48,8 @@ class NextSteps:
             step = self._blockage(task.blockage)
         elif task.status is Status.BLOCKED:
             first_line, _, details = task.reason.partition("\n")  # the first line names the task
-            commands = {RESTART: self._command("up", "--drain")}
+            is_retried = task.last.queue in TEAM_QUEUES  # by the supervisor, which stays
+            commands = {} if is_retried else {RESTART: self._command("up", "--drain")}
             step = NextStep(details.rpartition("\n")[0] or first_line, commands, needs_you=True)
         elif task.status in UNFINISHED and (asked := self._questions.get(task.last.task_id)):
             step = self._question(asked)
