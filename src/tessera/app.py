@@ -126,6 +126,7 @@ def serve(
     show_link: Callable[[str], None] | None = None,
     port_fallback: bool = False,
     user_mail: Callable[[], Sequence[Any]] | None = None,
+    team_stalls: Callable[[], Sequence[Any]] | None = None,
     **given: Any,
 ) -> None:
     """Serve a store over HTTP until SIGTERM.
@@ -144,6 +145,7 @@ def serve(
         port_fallback: Pick a free port if the configured one is in use.
         user_mail: Returns the unread messages of the user who runs the service, as `Mail.ls` does with
             `include_body`. The web UI shows them only to that user.
+        team_stalls: Returns why a repository's started agents make no progress, for the web UI.
         **given: Settings that override the environment. None values are ignored.
 
     Raises:
@@ -158,7 +160,8 @@ def serve(
         given["store"] = resolve_store_url(None)
     settings = from_environ(os.environ, **given)
     parts = _service_parts(settings, runtime or real_runtime(), owns_loop=True, gauge_sources=beside)
-    lifecycle.serve(replace(parts, user_mail=user_mail), started, tls, insecure, show_link, port_fallback)
+    parts = replace(parts, user_mail=user_mail, team_stalls=team_stalls)
+    lifecycle.serve(parts, started, tls, insecure, show_link, port_fallback)
 
 
 def asgi_app(

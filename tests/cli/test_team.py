@@ -102,7 +102,7 @@ def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
 
     run("team", "--remove", "--yes")
     assert outside_git(home) == before
-    with pytest.raises(InvalidRequest, match="has not allowed"):
+    with pytest.raises(InvalidRequest, match="No consent"):
         approved()
     assert "not set up" in run("team", "--remove").stdout
 
@@ -210,13 +210,40 @@ def test_an_agent_cannot_consent(run, home, monkeypatch, variable):
 def test_only_tighter_limits_need_no_new_consent(run, old, new, changed):
     Path("swarm.toml").write_text(SETTINGS)
     run("team", "--yes")
+    before = approved().swarm
     Path("swarm.toml").write_text(SETTINGS.replace(old, new))
 
     if changed:
-        with pytest.raises(InvalidRequest, match=rf"\({changed}\)"):
-            approved()
+        assert f"({changed})" in approved().notice
+        assert approved().swarm == before
         assert f"changed:  {changed} in swarm.toml" in run("team", "--yes").stdout
-    assert approved()[1].agents == config.read(Path("swarm.toml")).agents
+    assert approved()[1:] == (consent.read(Path.cwd()), "")
+
+
+def test_a_lower_limit_applies_beside_an_edit_that_does_not(run):
+    Path("swarm.toml").write_text(SETTINGS)
+    run("team", "--yes")
+    edited = SETTINGS.replace("day_usd = 8.0", "day_usd = 1.0").replace("make test", "make other")
+    Path("swarm.toml").write_text(edited)
+
+    swarm = approved().swarm
+
+    assert (swarm.budgets["team-agents"].day_usd, swarm.landing.check) == (1.0, "make test")
+
+
+def test_the_agreed_settings_outlast_their_file(run):
+    Path("swarm.toml").write_text(SETTINGS)
+    run("team", "--yes")
+    before = approved()
+
+    Path("swarm.toml").write_text("<<<<<<< ours")
+    assert approved().swarm == before.swarm
+    assert "cannot be read" in approved().notice
+
+    Path("swarm.toml").unlink()
+    run("down")
+    assert "as you last agreed" in run("team", "--yes").stdout
+    assert (approved(), Path("swarm.toml").exists()) == (before, False)
 
 
 @pytest.mark.parametrize("carry", [shutil.copytree, os.rename])

@@ -3,21 +3,33 @@
 import json
 import re
 import subprocess
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 
 import psutil
 
+import tessera
 from tessera.agent_programs import PROGRAMS
-from tessera.core.locations.repository_store import repository_of
+from tessera.core.locations.repository_store import recorded, repository_of
 from tessera.swarm.git.clone import SNAPSHOT_REFS
 from tessera.swarm.git.command import Git
 from tessera.swarm.runners.launching.programs import TESSERA
+from tessera.swarm.supervisor.processes import is_held
 from tessera.team.started.records import Records
+from tests.service.pages.ui_client import UiClient
+from tests.service.running import RunningService
 from tests.support.waiting import until
 from tests.swarm.mcp_client import McpClient
 from tests.swarm.project import AGENT
 
 SCRIPTED = {"program": AGENT, "name": "scripted", "count": 2}
+_SHORT_WAITS = """
+import sys
+if "tessera.swarm.on_demand.main" in sys.orig_argv:
+    from tessera.swarm.on_demand import demand, supervisor
+    supervisor.IDLE_SECONDS = supervisor.REST_SECONDS = 1
+    demand.RETRY_SECONDS_MIN = demand.RETRY_SECONDS_MAX = {retry_seconds}
+"""
 
 
 def users_files(root):
@@ -111,6 +123,42 @@ class Team(ExitStack):
         self.project.write_config(*(agents or [SCRIPTED]), **settings)
         return self.project.run("team", "claude", "--yes")
 
+    def shorten_waits(self, retry_seconds=3_600):
+        """Have idle workers and supervisors exit after a second, and set when blocked tasks are retried."""
+        (self.home / "sitecustomize.py").write_text(_SHORT_WAITS.format(retry_seconds=retry_seconds))
+        self.project.env["PYTHONPATH"] = str(self.home)
+
+    def serve(self, directory=None):
+        """Run `tessera serve`, and return it with an admin's key."""
+        store = self.project.env.get("TESSERA_STORE") or recorded(self.records.repository)
+        with tessera.open(store) as opened:
+            key = opened.issue_key(scopes=["admin"], effect_classes=["read", "write-repo"]).key
+        log = self.home / "serve.log"
+        process = subprocess.Popen(
+            [*TESSERA, "serve"],
+            cwd=directory or self.project.path,
+            env=self.project.env,
+            stdout=subprocess.PIPE,
+            stderr=self.enter_context(log.open("a")),
+            text=True,
+        )
+        self.enter_context(process)
+        self.callback(process.kill)
+        port = int(process.stdout.readline().rpartition(":")[2])
+        return RunningService(port, Path(store), log, process, key)
+
+    def web_ui(self):
+        """Run `tessera serve`, and return a client that has signed in."""
+        service = self.serve()
+        client = self.enter_context(closing(UiClient(service)))
+        client.sign_in(service.admin, "/admin")
+        return client
+
+    def end_supervisor(self):
+        """Stop the supervisor, as a reboot does."""
+        self.supervisor().terminate()
+        until(lambda: not (self.supervisor() or is_held(self.records.lock)))
+
     def lead(self, directory=None, *options, program=TESSERA):
         process = subprocess.Popen(
             [*program, "mcp", "stdio", "--queue", "jobs", *options],
@@ -130,9 +178,13 @@ class Team(ExitStack):
         with suppress(psutil.NoSuchProcess):
             return running and psutil.Process(running.process.pid)
 
-    def workers(self):
-        """Return the supervisor's worker processes."""
-        return [each for each in self.supervisor().children() if each.cmdline()[-1:] == ["work"]]
+    def workers(self, role="work"):
+        """Return the supervisor's worker processes. The role of the merge worker is `land`."""
+        found = []
+        for child in self.supervisor().children():
+            with suppress(psutil.Error):
+                found += [child] if child.cmdline()[-1:] == [role] else []
+        return found
 
     def processes(self):
         """Return all processes that have this team's home directory."""

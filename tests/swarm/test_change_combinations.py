@@ -248,7 +248,7 @@ def test_a_chain_keeps_its_branch_if_a_command_interrupts_its_landing(team, proj
 
     if command == "down":
         project.run("down")
-        lead.until(task_id, "has stopped the agents")
+        lead.until(task_id, "stopped with `tessera down`")
         (team.sessions / "go").touch()
         project.run("team", "claude", "--yes")
     else:

@@ -135,7 +135,7 @@ def test_work_survives_the_lead_and_an_answer_restarts_it(team, project):
     lead.kill()
     (team.sessions / "go").touch()
     until(lambda: project.store.task(task_id).state == "waiting")
-    until(lambda: not team.processes())  # it is idle
+    team.end_supervisor()
 
     project.run("answer", task_id, "2026")
     until(lambda: project.store.task(task_id).state == "done")
@@ -150,7 +150,7 @@ def test_the_lead_does_not_undo_down(team, project):
     lead.until(task_id, "is working")
 
     assert "have stopped" in project.run("down")
-    assert "`tessera team`" in lead.until(task_id, "stopped the agents with `tessera down`")
+    assert "`tessera team`" in lead.until(task_id, "stopped with `tessera down`")
     assert "tessera down" in lead.error("delegate", text="More", worktree="read")
     assert team.supervisor() is None
 
@@ -184,23 +184,26 @@ def test_a_swarm_from_before_the_set_up_is_reported(team, project):
     with project.start("up"):
         until(lambda: "fixes.landing" in project.store.counts().queues)
         assert "restart it" in project.run("team", "claude", "--yes")
-        assert "must restart it" in team.lead().error("delegate", text="Look", worktree="read")
+        assert "Restart it" in team.lead().error("delegate", text="Look", worktree="read")
 
 
-def test_a_changed_command_stops_the_agents_until_the_user_agrees(team, project):
+def test_a_changed_command_takes_effect_only_once_the_user_agrees(team, project):
     team.set_up()
     ran = team.sessions / "ran"
     lead = team.lead()
     task_id = lead.start("await go")
     lead.until(task_id, "is working")
 
-    project.write_config({"command": f"touch {ran}; echo Other.", "name": "scripted"})
-    assert "agents.command" in lead.until(task_id, "has changed since the user agreed")
-    assert "has changed" in lead.error("delegate", text="More", worktree="read")
+    project.write_config({"command": f"touch {ran}; echo Other.", "name": "scripted", "count": 2})
+    assert "agents.command" in lead.until(task_id, "Agents keep the settings that were agreed to")
+    assert "swarm.toml has changed" in project.run("status")
+    assert "swarm.toml has changed" in lead.call("delegate", text="More", worktree="read")
+    assert lead.ask("say As agreed.") == "As agreed."
     assert not ran.exists()
 
     assert "changed:" in project.run("team", "--yes")
     assert "> Other." in lead.result(task_id)
+    assert "has changed" not in lead.call("status") + project.run("status")
 
 
 def test_a_spent_budget_is_reported_with_its_question(team, project):
@@ -255,7 +258,7 @@ def test_a_task_whose_agents_were_removed_is_reported(team, project):
 
     team.set_up({**SCRIPTED, "name": "new"})
 
-    lead.until(task_id, "do not include its recipient")
+    lead.until(task_id, "do not include a task's recipient")
     assert "Cancelled" in lead.call("cancel", task_id=task_id)
 
 

@@ -158,7 +158,7 @@ def test_the_user_sees_the_diff_and_only_they_can_approve_it(team, project):
     assert "forbidden" in lead.call("answer", question_id=question_in(text), answer={"decision": "approve"})
     assert project.files() == ["README"]
     lead.kill()
-    until(lambda: not team.processes(), 90)
+    team.end_supervisor()
 
     project.run("answer", task_id, "approve")
     until(lambda: project.files() == ["README", "a"], 60)

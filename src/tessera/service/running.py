@@ -22,6 +22,7 @@ from tessera.features.access.grants import OWNER
 from tessera.features.lite.ordered_log import OrderedLog
 from tessera.service.endpoints.prometheus import GaugeSource
 from tessera.service.pages.access.user_mail import MailReader
+from tessera.service.pages.monitoring.attention import StallReader
 from tessera.service.rollup_timer import run_rollup_timer
 from tessera.service.service import Service
 from tessera.service.slot_timer import REST_SECONDS, REST_SECONDS_D1, run_slot_timer
@@ -52,6 +53,7 @@ class ServiceParts(Struct, frozen=True):
     gauge_sources: Iterable[GaugeSource] = ()  # for `/metrics`
     public_status: bool = True  # whether `/board` and `/v1/health` are served without an API key
     user_mail: MailReader | None = None
+    team_stalls: StallReader | None = None
 
 
 async def open_store(parts: ServiceParts, stop: asyncio.Event) -> AsyncEngine | None:
@@ -96,6 +98,7 @@ async def running_service(parts: ServiceParts, engine: AsyncEngine, spans: Any) 
             parts.alerts,
             public_status=parts.public_status,
             user_mail=parts.user_mail,
+            team_stalls=parts.team_stalls,
         )
         async with in_background(*_timers(parts, engine, service)):
             yield service

@@ -53,6 +53,7 @@ from tessera.service.http.routes import BATCHES, RoutedOperation, Routes
 from tessera.service.mcp_endpoint.mcp import ALLOW, PATHS, Mcp
 from tessera.service.mcp_endpoint.mcp_calls import Calls
 from tessera.service.pages.access.user_mail import MailReader
+from tessera.service.pages.monitoring.attention import StallReader
 from tessera.service.pages.routes import Pages
 from tessera.service.telemetry import tracing
 from tessera.service.telemetry.metrics import GONE, OK, Metrics
@@ -84,6 +85,7 @@ class Service(Application):
         *,
         public_status: bool = True,
         user_mail: MailReader | None = None,
+        team_stalls: StallReader | None = None,
     ) -> None:
         self._public_status = public_status
         self._spans = spans
@@ -107,6 +109,7 @@ class Service(Application):
             alerts,
             public_status=public_status,
             user_mail=user_mail,
+            team_stalls=team_stalls,
         )
         self._notifier = Notifier()
         self._followers = EventStreams(engine, self._notifier)

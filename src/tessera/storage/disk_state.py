@@ -19,6 +19,7 @@ from tessera.core.runtime import Runtime
 DISK_CHECK_SECONDS: Final = 0.001  # minimum interval between checks that the disk accepts writes
 READ_ONLY: Final = "the store's disk has become read-only: check the system log; reads still work"
 NO_PERMISSION: Final = "the store's files are not writable: check their permissions and attributes (lsattr)"
+MOVED: Final = "the store's file has been moved or deleted: restart this program where the store is now"
 FAILING: Final = "the store's disk reports I/O errors: check the system log"
 SANDBOXED: Final = (
     "this command runs in an agent's sandbox, which cannot write to the store: "
@@ -73,7 +74,7 @@ def trouble(path: str, index: int) -> str | None:
     except OSError as error:
         if error.errno in (errno.EROFS, errno.EIO):
             return _REASONS[error.errno]
-    return unwritable_reason(path) or NO_PERMISSION
+    return (unwritable_reason(path) or NO_PERMISSION) if os.path.exists(path) else MOVED
 
 
 def unwritable_reason(path: str) -> str | None:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import InvalidState, NotFound, TesseraError
+from tessera.core.errors import InvalidState, NotFound, TesseraError, Unavailable
 from tessera.core.loggers import get_logger
 from tessera.core.models import decode
 from tessera.core.runtime import Runtime
@@ -120,6 +120,9 @@ class Teammate:
             if isinstance(request, delegation_tools.Request):
                 return Result(await self._send(tool, request))
             return await asyncio.to_thread(tool.function, session, request)
+        except Unavailable as error:
+            situation = session.starter.situation()
+            return error_result(situation.explain(error) if situation else error)
         except TesseraError as error:
             return error_result(error)
 

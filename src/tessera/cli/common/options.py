@@ -98,11 +98,13 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
         **options: Any,
     ) -> None:
         from tessera.cli.common.queue_names import suggesting_queues
+        from tessera.cli.common.started_agents import Watch
         from tessera.core.locations.store_urls import is_file
 
         creates = makes or (creates_file and is_file(url))
         key = key_file and read_key(key_file)
         connect = functools.partial(opened, url, key, makes=creates, retries=retries, of_agents=of_agents)
+        click.get_current_context().with_resource(Watch(url))
         # A worker waits for its store, and so also for an upgrade that is blocked.
         store = retrying(lambda: connect(upgrades=True)) if retrying else connect()
         with store, suggesting_queues(store):

@@ -1,35 +1,141 @@
-"""Restart the agents that a lead has started, after a command has given them work again."""
+"""Look after a repository's started agents while a command offers decisions about their tasks.
+
+Every command imports this module, so it imports the rest only in a repository with a team.
+"""
 
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+import threading
+from contextlib import ExitStack, suppress
+from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from tessera.core.errors import TesseraError
-from tessera.core.locations import repository_store
+from tessera.core.credentials import key_files
+from tessera.core.errors import TesseraError, Unavailable
+from tessera.core.locations import checkout_update, repository_store, store_paths
+from tessera.core.locations.repository_store import Repository
+from tessera.core.runtime import real_runtime
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
+    from tessera.library.attention import Finding
+    from tessera.team.started.restarts import Restarts
+    from tessera.team.started.stalls import Situation
+
+POLL_SECONDS: Final = 1
+REMOTE_POLL_SECONDS: Final = 5  # each request may be billed
 
 
-def resume(store: Tessera) -> None:
-    """Start the repository's supervisor if it has tasks, because their lead may have exited."""
-    from tessera.agent_programs import marker_in
-    from tessera.features.user_tasks.names import TEAM_QUEUES
-    from tessera.team.started.launching import launch
-    from tessera.team.started.records import Records, Start
+def stalls(url: str, store: Tessera) -> list[Finding]:
+    """Return why the started agents that use a store make no progress."""
+    repository = _repository_of(url)
+    return _situation(repository).findings(store) if repository else []
 
-    with suppress(TesseraError, OSError):  # the command itself has succeeded
-        repository = repository_store.repository_of(Path.cwd())
-        records = Records(repository) if repository else None
-        if not (records and records.consent()) or records.running():
-            return
-        has_work = any(counts.ready or counts.leased for counts in map(store.backlog, TEAM_QUEUES))
-        # An agent's command may run in its sandbox, so its MCP server starts the supervisor instead.
-        may_start = has_work and not marker_in(os.environ)
-        if may_start and (problem := launch(Start(), Path.cwd(), os.environ).problem):
-            click.echo(f"warning: no agent continues the work: {problem}", err=True)
+
+def _repository_of(url: str) -> Repository | None:
+    """Return the repository that uses a store, and that contains it or this process."""
+    with suppress(TesseraError, OSError):
+        location = _normalized(url)
+        for directory in [Path.cwd(), *([Path(location).parent] if store_paths.is_file(url) else [])]:
+            repository = repository_store.repository_of(directory)
+            if repository and (own := repository_store.recorded(repository)) and _normalized(own) == location:
+                return repository
+    return None
+
+
+def _normalized(url: str) -> str:
+    return store_paths.path_of(url) if store_paths.is_file(url) else url.rstrip("/")
+
+
+def _situation(repository: Repository) -> Situation:
+    from tessera.team.started.records import Records
+    from tessera.team.started.stalls import Situation
+
+    return Situation(Records(repository))
+
+
+class Watch(ExitStack):
+    """A context manager that restarts the supervisor for the decisions that are made during its block."""
+
+    def __init__(self, url: str, *, serves_agent: bool = False) -> None:
+        """Watch the store at `url`.
+
+        An agent's own commands start nothing, because they may run in its sandbox. Its MCP server runs
+        outside, and sets `serves_agent`.
+        """
+        super().__init__()
+        self._url = url
+        self._serves_agent = serves_agent
+        self._repository = _repository_of(url)
+        self._runtime = real_runtime()
+        self._since_us = self._runtime.elapsed_us()
+        self._lock = threading.RLock()
+        self._opened: Tessera | None = None
+
+    def __enter__(self) -> Watch:
+        if self._repository:
+            stop = threading.Event()
+            thread = threading.Thread(target=self._follow, args=[stop], name="tessera-team", daemon=True)
+            thread.start()
+            self.callback(lambda: self._opened.close() if self._opened else None)
+            self.push(self._conclude)
+            self.callback(thread.join)
+            self.callback(stop.set)
+        return self
+
+    def stalls(self) -> list[Finding]:
+        """Return why the started agents make no progress. A store that is unavailable gives no reasons."""
+        self._poll()  # the page that follows a decision must not report the supervisor as missing
+        with suppress(TesseraError, OSError):
+            return _situation(self._repository).findings(self._store()) if self._repository else []
+        return []
+
+    @cached_property
+    def _restarts(self) -> Restarts | None:
+        from tessera.agent_programs import marker_in
+        from tessera.core.locations.worktree_owner import is_agents_process
+        from tessera.team.started.records import Records
+        from tessera.team.started.restarts import Restarts
+
+        is_barred = is_agents_process() or (marker_in(os.environ) and not self._serves_agent)
+        if is_barred or self._repository is None:
+            return None
+        return Restarts(Records(self._repository), lambda: os.environ, self._runtime, self._since_us)
+
+    def _store(self) -> Tessera:
+        """Open the store as the supervisor does, because the command's own key may not see the team."""
+        from tessera.app import existing, open_for_command
+        from tessera.core.locations.store_urls import is_service
+        from tessera.team.started.records import Records
+
+        with self._lock:
+            if self._opened is None and is_service(self._url):
+                consent = self._repository and Records(self._repository).consent()
+                key = key_files.read(consent.key_file) if consent and consent.key_file else None
+                self._opened = open_for_command(self._url, key=key)
+            elif self._opened is None:
+                existing(self._url)
+                self._opened = open_for_command(self._url)
+            return self._opened
+
+    def _follow(self, stop: threading.Event) -> None:
+        while not stop.wait(POLL_SECONDS if store_paths.is_file(self._url) else REMOTE_POLL_SECONDS):
+            self._poll()
+            if self._repository and checkout_update.read(self._repository.state):
+                self.stalls()  # withdraws outdated advice before a page shows it
+
+    def _conclude(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        if isinstance(error, Unavailable) and self._repository:
+            raise _situation(self._repository).explain(error) from None
+        if problem := self._poll():
+            click.echo(f"warning: no agent continues the work. {problem}", err=True)
+
+    def _poll(self) -> str:
+        has_team = self._repository and (self._repository.state / repository_store.TEAM_CONSENT).exists()
+        with self._lock, suppress(TesseraError, OSError):  # the command itself is not affected
+            return self._restarts.poll(self._store) if has_team and self._restarts else ""
+        return ""

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from tessera import models
-from tessera.cli.common import answers, options, started_agents
+from tessera.cli.common import answers, options
 from tessera.core.errors import InvalidState
 from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
@@ -146,7 +146,6 @@ def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str
 
     answer = answers.resolve(answer, lambda: [store.question(question_id)])
     emit(store.answer(question_id, answer, worker=worker or calling_agent()))
-    started_agents.resume(store)
 
 
 @questions.command()

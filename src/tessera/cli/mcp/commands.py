@@ -202,9 +202,12 @@ def stdio(
 
         serve_delegation(delegate, url, key)
         return
+    from tessera.cli.common.started_agents import Watch
     from tessera.cli.mcp.stdio import serve
     from tessera.mcp.tool_server import form
     from tessera.team.launch import Launch
 
     chosen = form(wide=tools == "all", short=flags["short"], joined=bool(queues))
+    if not queues:  # a joined agent's `Starter` watches instead, with the environment of its terminal
+        click.get_current_context().with_resource(Watch(url, serves_agent=True))
     serve(Launch(url, key, chosen, list(queues), name), held=flags["held"])

@@ -14,7 +14,7 @@ from typing import Final
 from msgspec import Struct, structs
 
 from tessera import models
-from tessera.cli.common import text_layout
+from tessera.cli.common import started_agents, text_layout
 from tessera.cli.common.table_fitting import wrapped
 from tessera.cli.common.text_layout import (
     NATURAL_WIDTH,
@@ -132,6 +132,7 @@ def read_dashboard(
     `with_report` adds the report of the latest `tessera up` in `root`, which runs git. With `for_people`,
     its commands name the user's own tasks.
     """
+    stalls = started_agents.stalls(url, store) if url else []  # first, as this may withdraw questions
     counts = store.counts()
     queues = store.queues()
     now_us = instant_us(counts.as_of)
@@ -186,6 +187,7 @@ def read_dashboard(
         *(team_rows.unread_mail() if url else ()),
     ]
     findings.sort(key=lambda each: _ORDER.index("question" if each.type == "review" else each.type))
+    findings = [*stalls, *findings]
     problems = [_problem_row(each, now_us) for each in findings]
     polling = {name + POLLING_QUEUE_SUFFIX for name in swarms}
     at_work = (names.row(row) for row in _running(store, workers.workers, now_us, polling))

@@ -14,7 +14,7 @@ import click
 from rich.console import Console, ConsoleDimensions
 from rich.text import Text
 
-from tessera.cli.common import render, started_agents, text_layout
+from tessera.cli.common import render, text_layout
 from tessera.cli.common.text_layout import Group, Renderable
 from tessera.cli.monitoring.dashboard import Dashboard, read_dashboard
 from tessera.cli.monitoring.rows import Row
@@ -209,7 +209,6 @@ class LiveView:
             page = full_page(self._store.find_tasks, PAGE_MAX, state="dead", cause=row.cause, unresolved=True)
             task_ids = [task.task_id for task in reversed(page.tasks)]
         done = self._store.requeue_tasks(task_ids)
-        started_agents.resume(self._store)
         reasons = "" if done.requeued else next(iter(done.passed_over.values()), "Nothing to retry.")
         subject = task_ids[0] if len(task_ids) == 1 else f"{len(done.requeued)} tasks"
         warning = next(iter((done.warnings or {}).values()), "")
@@ -263,7 +262,6 @@ class LiveView:
         except (ValueError, RecursionError):
             answer = _YES_NO.get(typed.lower(), typed) if is_boolean else typed
         self._store.answer(question_id, answer)
-        started_agents.resume(self._store)
         self._user_selected = False
         self._message = f"Answered: {shortened(typed, _ANSWER_SHOWN)}"
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from tessera.cli.common import new_stores
+from tessera.cli.common import new_stores, started_agents
 from tessera.core.errors import InvalidRequest
 
 
@@ -49,7 +49,8 @@ def serve(
     Prints the URL once it is ready, logs to stderr, and runs until SIGTERM or Ctrl-C. In a terminal, it
     also prints a single-use link that signs you in to the web UI; `tessera sign-in` prints another.
 
-    In a repository that was set up with `tessera team`, it serves the team's store.
+    In a repository that was set up with `tessera team`, it serves the team's store. A decision in the web
+    UI restarts the team's agents, unless you have stopped them with `tessera down`.
 
     \b
     Example:
@@ -73,6 +74,7 @@ def serve(
     """
     from tessera import app
     from tessera.cli.service.wake_metrics import wake_gauges
+    from tessera.core.locations.store_urls import resolve_store_url
     from tessera.team import user_address
 
     if (tls_cert is None) != (tls_key is None):
@@ -80,6 +82,8 @@ def serve(
     files = None if tls_cert is None or tls_key is None else (tls_cert, tls_key)
     is_terminal = sys.stdout.isatty()  # anything else may be a log, which must not get a sign-in link
     click.get_current_context().with_resource(new_stores.reported(in_log=True))
+    watch = started_agents.Watch(resolve_store_url(settings["store"]))
+    click.get_current_context().with_resource(watch)
     app.serve(
         started=(lambda _: None) if link_only and is_terminal else click.echo,
         tls=files,
@@ -88,6 +92,7 @@ def serve(
         beside=[wake_gauges],
         show_link=_show_link if is_terminal else None,
         user_mail=user_address.unread_or_nothing,
+        team_stalls=watch.stalls,
         **settings,
     )
 

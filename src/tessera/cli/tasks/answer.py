@@ -7,7 +7,7 @@ from typing import Any, get_args
 
 import click
 
-from tessera.cli.common import answers, options, started_agents, text_layout
+from tessera.cli.common import answers, options, text_layout
 from tessera.cli.review import commands as reviews
 from tessera.cli.review import lookup, views
 from tessera.cli.tasks.swarm_queues import swarm_queues
@@ -65,7 +65,6 @@ def answer(
         if given:
             decision = click.Choice(get_args(Decision)).convert(answers.text_or_json(given[0]), None, None)
             emit(reviews.decide(store, pending, decision, worker=worker, **verdict))
-            started_agents.resume(store)
         else:
             emit(pending, wire=views.document(pending))
     elif given:
@@ -73,7 +72,6 @@ def answer(
 
         value = answers.resolve(given[0], lambda: [asked])
         emit(store.answer(asked.question_id, value, worker=worker or calling_agent()))
-        started_agents.resume(store)
     else:
         emit(asked)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from tessera.cli.common import options, started_agents
+from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
@@ -157,17 +157,16 @@ def requeue_many(
         return result
 
     _change(store, emit, "retry", requeue, ("dead",), preview=preview, **selection)
-    started_agents.resume(store)
 
 
 def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
-    from tessera.cli.workers.steering import person
+    from tessera.cli.workers.steering import person, start_advice
     from tessera.features.queue.models import Enqueued
     from tessera.library.user_tasks.steering import redo
 
-    emit(Enqueued(redo(store, task_id, message, person())))
-    options.hint("Queued again. If no agents are running: tessera up")
-    started_agents.resume(store)
+    new_id = redo(store, task_id, message, person())
+    emit(Enqueued(new_id))
+    options.hint(f"Queued again.{start_advice(store, new_id)}")
 
 
 @click.command("cancel")
@@ -198,7 +197,6 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
     canceller = Canceller(store, DEFAULT_REASON if reason is None else reason)
     continued = {} if selection["task_ids"] or selection["state"] else canceller.continued_tasks()
     _change(store, emit, "cancel", canceller.cancel_many, UNFINISHED, continued=continued, **selection)
-    started_agents.resume(store)
     if canceller.may_land:  # for a task that has ended, scripts rely on exit code 0
         raise click.exceptions.Exit(1)
 

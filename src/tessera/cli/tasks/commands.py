@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from tessera import models
-from tessera.cli.common import answers, options, started_agents
+from tessera.cli.common import answers, options
 from tessera.cli.common.command_lines import command
 from tessera.cli.tasks import (
     bulk,
@@ -330,7 +330,6 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
         emit(cancelled)
     else:
         click.echo(f"{task_id}: cancelled")
-    started_agents.resume(store)
     if reason and re.fullmatch("t_[0-9a-f]+", reason):
         options.hint(f"The second id was taken as the reason. Cancel it too: {command('cancel', reason)}")
 

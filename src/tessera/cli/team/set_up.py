@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -15,10 +15,10 @@ import click
 from msgspec.structs import replace
 
 from tessera.agent_programs import TESTED, marker_in
-from tessera.cli.common import options, started_agents
+from tessera.cli.common import options
 from tessera.cli.common.agent_files import confirm
 from tessera.cli.mcp import config_files
-from tessera.cli.team import leads, summary
+from tessera.cli.team import leads, relocation, summary
 from tessera.cli.workers.init import installed_programs
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import repository_store
@@ -32,9 +32,11 @@ from tessera.swarm.init import detection, sandbox, template
 from tessera.swarm.runners.launching import missing_access
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import processes, team_service, undo, validation
+from tessera.team.started import restarts, stalls
 from tessera.team.started.records import Consent, Records
 
 AGENTS_PER_PROGRAM: Final = 3
+_KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"
 
 
 def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> None:
@@ -45,18 +47,21 @@ def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> No
     checkout = Checkout(_root(records, earlier), runtime)
     path = checkout.root / config.FILE
     clients = leads.choose(records.repository, programs, is_set_up=earlier is not None)
-    draft, warnings = ("", []) if path.exists() else _draft(checkout, programs or installed_programs())
-    swarm = consents.with_budget(config.parse(draft.encode(), path) if draft else config.read(path))
+    kept = None if path.exists() else _agreed(earlier)  # a new file would be in the way of `git stash pop`
+    is_new = not (kept or path.exists())
+    draft, warnings = _draft(checkout, programs or installed_programs()) if is_new else ("", [])
+    swarm = kept or consents.with_budget(config.parse(draft.encode(), path) if draft else config.read(path))
     _require_agents(swarm, programs)
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
     pending = leads.pending(records.repository, clients, url, key_file)
     is_here = earlier is not None and earlier.root == str(checkout.root)
     changed = consents.changes(earlier, swarm) if earlier else []
     rows = summary.settings(swarm, checkout, is_own=bool(draft))
+    rows["settings"] = _KEPT if kept else ""
     if is_here and not (draft or changed or pending.files or records.stopped.exists()):
         with _opened(records, key_file) as store:
+            _resume(records, store)
             summary.show(f"A lead may start agents in {checkout.root}:", rows | summary.state(records, store))
-            started_agents.resume(store)
         return
     if marker := marker_in(os.environ):
         raise Forbidden(
@@ -69,6 +74,8 @@ def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> No
         click.echo(f"warning: {warning}", err=True)
     if not yes:
         confirm("Allow this?")
+    if earlier and not is_here:
+        relocation.end_supervisor(records)
     if draft:
         path.write_text(draft, encoding="utf-8")
     leads.install(records.repository, clients, url, key_file)
@@ -77,9 +84,10 @@ def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> No
     added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
     with _opened(records, key_file) as store:
         team_service.define_queue(store)
+        warnings += relocation.cancel_copies(records, checkout.root, store)
         records.save(replace(consent, key_file=key_file, created=draft or consent.created, added_leads=added))
         records.stopped.unlink(missing_ok=True)
-        started_agents.resume(store)
+        _resume(records, store)
     _conclude(checkout, clients, consent, [*warnings, *pending.warnings])
 
 
@@ -99,7 +107,7 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
     is_in_use = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
     location = repository_store.default_location(records.repository)
     records.remove()
-    if is_own and consents.belongs(root, records) and not is_in_use:
+    if is_own and records.belongs(root) and not is_in_use:
         runtime = real_runtime()
         checkout = Checkout(root, runtime)
         if not checkout.git.succeeds("ls-files", "--error-unmatch", config.FILE):
@@ -123,9 +131,22 @@ def _repository() -> repository_store.Repository:
 def _root(records: Records, earlier: Consent | None) -> Path:
     """Return the checkout whose `swarm.toml` applies. A linked worktree is the last choice, as it may go."""
     repository = records.repository
-    known = [Path(earlier.root)] if earlier and consents.belongs(Path(earlier.root), records) else []
+    known = [Path(earlier.root)] if earlier and records.belongs(Path(earlier.root)) else []
     checkouts = [each for each in (*known, repository.main, repository.root) if (each / ".git").exists()]
     return next((each for each in checkouts if (each / config.FILE).exists()), checkouts[0])
+
+
+def _agreed(earlier: Consent | None) -> config.Swarm | None:
+    with suppress(InvalidRequest):  # of another version
+        return consents.agreed(earlier) if earlier else None
+    return None
+
+
+def _resume(records: Records, store: Tessera) -> None:
+    """Start the supervisor if a task is unfinished. An agent does not, as it may be in a sandbox."""
+    has_tasks = any(stalls.unfinished(records, store))
+    if has_tasks and not marker_in(os.environ) and (problem := restarts.start(records, os.environ)):
+        click.echo(f"warning: no agent continues the work. {problem}", err=True)
 
 
 def _draft(checkout: Checkout, programs: list[str]) -> tuple[str, list[str]]:

@@ -7,12 +7,19 @@ from pathlib import Path
 
 import click
 
-from tessera.cli.common import options, started_agents
+from tessera.cli.common import options
 from tessera.core.errors import Forbidden
 from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import Round
+
+
+def start_advice(store: Tessera, task_id: str) -> str:
+    """Return a sentence on starting a task's agents, or "" for a lead's task, whose agents start unasked."""
+    from tessera.features.user_tasks.names import TEAM_QUEUES
+
+    return "" if store.task(task_id).queue in TEAM_QUEUES else " If no agents are running: tessera up"
 
 
 def person() -> str:
@@ -41,8 +48,7 @@ def redo(store: Tessera, task_id: str, comment: str) -> None:
       tessera redo do-3f9c2a61b07e "I reverted this: it must not change the public API."
     """
     new_id = steering.redo(store, task_id, comment, person())
-    click.echo(f"Queued again as {new_id}. If no agents are running: tessera up")
-    started_agents.resume(store)
+    click.echo(f"Queued again as {new_id}.{start_advice(store, new_id)}")
 
 
 @click.command("take-over")

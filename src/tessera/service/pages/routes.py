@@ -43,7 +43,7 @@ from tessera.service.pages.managing.retention import RetentionPage
 from tessera.service.pages.managing.schedules import SchedulePages
 from tessera.service.pages.managing.store import StorePages
 from tessera.service.pages.monitoring.alerts import AlertPages
-from tessera.service.pages.monitoring.attention import AttentionCache
+from tessera.service.pages.monitoring.attention import AttentionCache, StallReader
 from tessera.service.pages.monitoring.board import Board
 from tessera.service.pages.monitoring.chart_page import ChartsPage
 from tessera.service.pages.monitoring.costs import CostsPage
@@ -119,12 +119,13 @@ class Pages:
         *,
         public_status: bool = True,
         user_mail: MailReader | None = None,
+        team_stalls: StallReader | None = None,
     ) -> None:
         actions = self._actions = PageActions(engine, keys, bodies, runtime)
         self._has_edge = bool(settings.edge_secret)
         self._sign_in = SignIn(actions, settings.store)
         # Behind a proxy, the connection does not reveal who is asking.
-        self._attention = AttentionCache(actions, None if self._has_edge else user_mail)
+        self._attention = AttentionCache(actions, None if self._has_edge else user_mail, team_stalls)
         self.live = LiveUpdates(actions)
         board = Board(actions)
         docs = Docs(actions)

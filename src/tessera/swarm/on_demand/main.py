@@ -6,7 +6,7 @@ import os
 import sys
 import traceback
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +15,7 @@ import msgspec
 import tessera
 from tessera.core.credentials import key_files, redaction
 from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store, store_urls, worktree_owner
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
@@ -29,12 +30,11 @@ from tessera.team.started.records import Records, Start, Started, Supervisor
 from tessera.wake.reporting.presence import this_process
 
 LOG_BYTES_MAX: Final = 2_000_000  # a longer log is emptied at the next start
-_STOPPED: Final = (
-    "the user has stopped the agents with `tessera down`. They can allow them with `tessera team`"
-)
+LOCK_SECONDS_MAX: Final = 90  # for an exiting supervisor, which first stops its workers
+LOCK_POLL_SECONDS: Final = 0.05
 _OTHER_SWARM: Final = (
-    "`tessera up` is running, and was started before `tessera team` or with another store. The user must"
-    " restart it or stop it"
+    "`tessera up` was started before `tessera team`, or with another store. Restart it, or stop it and run"
+    " `tessera team`."
 )
 
 
@@ -46,81 +46,105 @@ def main() -> None:
     if repository is None or worktree_owner.is_agents_process():
         sys.exit("only a lead in a git repository can start agents")
     records = Records(repository)
-    try:
-        response = _prepare(request, records, runtime)
-    except (TesseraError, GitError, OSError) as error:
-        response = Started(_described(error))
-    sys.stdout.buffer.write(msgspec.json.encode(response))
-    sys.stdout.flush()
-    if response.problem or records.running():
-        return
-    records.forget_supervisor()
-    _leave_lead(records.log)
-    with processes.Signals() as signals:
-        while _supervise(records, signals, runtime):
-            pass
+    with ExitStack() as stack:
+        signals = None
+        try:
+            response = _prepare(request, records, runtime)
+            if not records.running():
+                _leave_lead(records)
+                signals = _take_over(records, stack, runtime)
+        except (TesseraError, GitError, OSError) as error:
+            response = Started(_described(error))
+        sys.stdout.buffer.write(msgspec.json.encode(response))
+        sys.stdout.flush()
+        if signals:
+            _log_to(records.log)  # the caller waits for the end of stdout, and so finds the report
+            _supervise(records, signals, runtime)
 
 
 def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
-    consent, swarm = consents.approved(records)
+    consent, swarm, notice = consents.approved(records)
     root = Path(consent.root)
     if not records.running():
         _require_permission(records, root)
     if request.worktree is None:
         return Started()
     if request.worktree == "change":
-        return Started(call=changes.describe(Path.cwd(), swarm.landing, consent.created))
+        return Started(call=changes.describe(Path.cwd(), swarm.landing, consent.created), notice=notice)
     repository = Repository(root, runtime, swarm.landing, forge=swarm.forge, prunes=True)
     secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
-    return Started(call=snapshots.take(repository, Path.cwd(), secrets, consent.created))
+    return Started(call=snapshots.take(repository, Path.cwd(), secrets, consent.created), notice=notice)
 
 
 def _require_permission(records: Records, root: Path) -> None:
-    if records.stopped.exists():
-        raise InvalidRequest(_STOPPED)
+    if refusal := records.refusal():
+        raise InvalidRequest(refusal)
     if processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK):
         raise InvalidRequest(_OTHER_SWARM)
 
 
-def _leave_lead(log: Path) -> None:
+def _leave_lead(records: Records) -> None:
     """Continue in a process that does not descend from the lead, which trusts its descendants' messages."""
-    is_long = log.exists() and log.stat().st_size > LOG_BYTES_MAX
-    descriptor = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | (os.O_TRUNC * is_long), 0o600)
     if os.fork():
         os._exit(0)
+    os.chdir(records.repository.state)  # the lead's directory may be deleted
+
+
+def _take_over(records: Records, stack: ExitStack, runtime: Runtime) -> processes.Signals | None:
+    """Become the supervisor for as long as `stack` is open. Return None if another process has."""
+    signals = stack.enter_context(processes.Signals())
+    until_us = runtime.elapsed_us() + LOCK_SECONDS_MAX * SECOND_US
+    while not records.running():
+        try:
+            stack.enter_context(processes.only_one(records.lock))
+        except InvalidRequest:  # its holder is starting, or exiting
+            if runtime.elapsed_us() >= until_us:
+                raise
+            runtime.sleep(LOCK_POLL_SECONDS)
+        else:
+            records.save(Supervisor(this_process(), is_on_demand=True))
+            return signals
+    return None
+
+
+def _log_to(log: Path) -> None:
+    try:
+        is_long = log.exists() and log.stat().st_size > LOG_BYTES_MAX
+        descriptor = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | (os.O_TRUNC * is_long), 0o600)
+    except OSError:
+        descriptor = os.open(os.devnull, os.O_WRONLY)
     os.dup2(descriptor, sys.stdout.fileno())
     os.dup2(descriptor, sys.stderr.fileno())
     os.close(descriptor)
-    os.chdir(log.parent)  # the lead's directory may be deleted
 
 
-def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -> bool:
-    """Run the agents until they are idle, or the settings change. Return True if another run is needed."""
+def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -> None:
+    """Run the agents until all tasks are finished. A failure stays in the report."""
 
     def say(text: str) -> None:
         progress.say(f"{rfc3339(runtime.now_us())[:19]}Z {redaction.redact(text)}")
 
-    with ExitStack() as stack:
-        try:
-            stack.enter_context(processes.only_one(records.lock))
-        except InvalidRequest:  # another supervisor was faster
-            return False
-        records.save(Supervisor(this_process(), is_on_demand=True))
-        try:
-            return _run(records, signals, say, runtime)
-        except Exception as error:
-            records.save(Supervisor(this_process(), is_on_demand=True, problem=_described(error)))
-            say(_described(error) if isinstance(error, TesseraError) else traceback.format_exc())
-            return False
+    try:
+        while _run(records, signals, say, runtime):
+            records.save(Supervisor(this_process(), is_on_demand=True))
+    except Exception as error:
+        if refusal := records.refusal():  # a reason that ends with its cause needs no report
+            say(refusal)
+            return
+        say(_described(error) if isinstance(error, TesseraError) else traceback.format_exc())
+        problem = f"The supervisor has stopped: {_described(error).rstrip('.')}. Its log is {records.log}"
+        with suppress(OSError):
+            records.save(Supervisor(this_process(), is_on_demand=True, problem=problem))
 
 
 def _run(
     records: Records, signals: processes.Signals, say: Callable[[str], object], runtime: Runtime
 ) -> bool:
+    """Run the agents until they are idle, or the settings change. Return True if another run is needed."""
     from tessera.swarm.on_demand.supervisor import POLL_SECONDS, OnDemand
     from tessera.worker.command_handler import store_environment
 
-    consent, _ = consents.approved(records)
+    consent = consents.approved(records).consent
     root = Path(consent.root)
     _require_permission(records, root)
     url = repository_store.default_location(records.repository)
@@ -133,16 +157,15 @@ def _run(
                 is_replaced = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
                 if is_replaced or (signals.finish and run.has_finished):
                     return False
-                if consents.approved(records)[1] != run.settings:
-                    return not signals.finish
                 if signals.finish:
                     run.finish()
-                run.step()
+                if not run.step():
+                    return not signals.finish
                 signals.stop.wait(POLL_SECONDS)
         finally:
             run.close()
-        run.look()  # a lead that has just added a task saw this process running, and may not look again
-        return not (signals.any_arrived() or run.is_idle)
+        records.forget_supervisor()  # first, so that whoever adds a task after the last look starts another
+        return not signals.any_arrived() and run.has_tasks()
 
 
 def _described(error: Exception) -> str:

@@ -1,4 +1,4 @@
-"""Supervise the workers of the agents that leads start, for as long as they have work.
+"""Supervise the workers of the agents that leads start, for as long as a task is unfinished.
 
 Unlike `tessera up`, this takes no other tasks, runs no preflight and serves no web UI.
 """
@@ -12,32 +12,37 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.errors import InvalidRequest, RateLimited, Unavailable
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
-from tessera.core.task_addresses import recipient_of
-from tessera.features.user_tasks.names import TEAM_LANDINGS
+from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.library import Tessera
+from tessera.library.user_tasks.rounds import UNFINISHED
 from tessera.swarm.config import Agents
+from tessera.swarm.dependencies.blocked import Monitor
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import other_clones
+from tessera.swarm.on_demand import demand
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import leftovers, parts, validation
 from tessera.swarm.supervisor.processes import stop_all, supervised_worker
-from tessera.swarm.supervisor.team_service import TeamService, only_for_team, unblocked
+from tessera.swarm.supervisor.team_service import TeamService, only_for_team
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.team.started.records import Records
 
 POLL_SECONDS: Final = 0.5  # of this process, and of an idle agent
 IDLE_SECONDS: Final = 30  # in which a follow-up finds its worker still running
+REST_SECONDS: Final = 5  # between two looks at the tasks, while no worker runs and no count changes
+REAP_SECONDS: Final = 30  # without a worker, no claim applies the tasks' timeouts
 BROKEN_SECONDS: Final = 60  # until a worker that could not run is tried again
 
 
 class OnDemand:
-    """One run under unchanged settings. A worker starts only once a task is addressed to it."""
+    """One run under unchanged settings. A worker runs only while it has tasks, and for a while afterwards."""
 
     def __init__(
         self,
@@ -47,8 +52,8 @@ class OnDemand:
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
-        """Prepare the run. Raise `InvalidRequest` unless the user's consent covers the settings."""
-        consent, swarm = consents.approved(records)
+        """Prepare the run. Raise `InvalidRequest` without the user's consent."""
+        consent, swarm, _ = consents.approved(records)
         root = Path(consent.root)
         self.settings = swarm
         self._records = records
@@ -56,24 +61,31 @@ class OnDemand:
         self._env = env
         self._say = say
         self._runtime = runtime
-        self._repository = Repository(root, runtime, swarm.landing, say, swarm.forge)
+        own = only_for_team(swarm)
+        self._repository = Repository(root, runtime, own.landing, say, swarm.forge)
         self._workspaces = Workspaces.open(self._repository, swarm.workspace, swarm.sandbox, say)
         self._service = TeamService(records, consent, runtime, is_on_demand=True)
-        specs = self._service.join(store, swarm, parts.agent_specs(only_for_team(swarm), root))
+        specs = self._service.join(store, swarm, parts.agent_specs(own, root))
         self._specs = [replace(spec, poll_seconds=POLL_SECONDS) for spec in specs if spec.addresses]
         self._lander = self._service.lander(swarm)
         self._processes: dict[str, SupervisedProcess] = {}  # by the worker's name
         self._broken: dict[str, tuple[str, int]] = {}  # the reason, and when to try again
-        self._busy_at_us = runtime.elapsed_us()
-        self._is_working = False  # perhaps on a blocked task, which does not count as busy
+        self._monitor = Monitor(store, [TEAM_QUEUE])
+        self._busy_at_us: dict[str, int] = {}  # by worker
+        self._unfinished_at_us = runtime.elapsed_us()
+        self._look_at_us = self._reap_at_us = 0
+        self._counts: object = None  # at the last look
+        self._trouble = ""
         self._is_finishing = False
-        self._clean_up(self._is_own)  # an earlier supervisor may have been killed
+        self._service.needs_space_for(self._repository)
+        # An earlier supervisor may have been killed, or the repository may have moved from under its workers.
+        holders = {task.worker for task in self._service.tasks(store, "leased")}
+        self._clean_up(lambda worker: worker in holders or self._is_own(worker))
 
     @property
     def is_idle(self) -> bool:
-        """True if there has been nothing to do for a while."""
-        idle_us = self._runtime.elapsed_us() - self._busy_at_us
-        return not self._is_working and idle_us >= IDLE_SECONDS * SECOND_US
+        """True if every task has been finished for a while."""
+        return self._runtime.elapsed_us() - self._unfinished_at_us >= IDLE_SECONDS * SECOND_US
 
     @property
     def has_finished(self) -> bool:
@@ -87,45 +99,79 @@ class OnDemand:
             process.finish()
         self._is_finishing = True
 
-    def step(self) -> None:
-        """Clean up after the workers that have exited, and start those that have work."""
+    def step(self) -> bool:
+        """Start the workers that have work, and stop the others. Return False if the settings differ."""
         try:
             self._reap()
-            wanted = self.look()
-        except (Unavailable, RateLimited, GitError) as error:
-            self._say(f"retrying: {error}")
-            return
-        for spec in (self._lander,) if self._is_finishing else (self._lander, *self._specs):
-            if spec.name not in self._broken and wanted & {*spec.addresses}:
-                self._start(spec)
+            now_us = self._runtime.elapsed_us()
+            if self._processes or now_us >= self._look_at_us or self._store.counts().queues != self._counts:
+                _, swarm, notice = consents.approved(self._records)
+                if swarm != self.settings:
+                    return False
+                self._service.publish(notice=notice)
+                self._counts = self._store.counts().queues
+                self._look_at_us = now_us + REST_SECONDS * SECOND_US
+                self._look(now_us)
+            self._trouble = ""
+        except (Unavailable, RateLimited, GitError, OSError) as error:
+            self._note_trouble(f"The supervisor cannot work, and keeps trying: {redact(str(error))}")
+        return True
 
-    def look(self) -> set[str | None]:
-        """Read the queue, and return the recipients of the tasks that a worker should try."""
-        now_us = self._runtime.elapsed_us()
-        broken = {name: reason for name, (reason, _) in self._broken.items()}
-        self._broken = {name: each for name, each in self._broken.items() if each[1] > now_us}
-        available = self._service.report(self._store, broken)
-        ready = self._service.tasks(self._store, "ready")
-        tasks = [task for task in ready if recipient_of(task.labels) in available]
-        running = self._service.tasks(self._store, "leased")
-        tasks += (task for task in running if self._is_own(task.worker or ""))
-        self._is_working = any(task.state == "leased" for task in tasks)
-        if any(unblocked(self._store, tasks)):
-            self._busy_at_us = now_us
-        return {recipient_of(task.labels) for task in tasks}
+    def has_tasks(self) -> bool:
+        """Return True if a task of this repository is unfinished."""
+        return any(self._service.tasks(self._store, *UNFINISHED))
 
     def close(self) -> None:
         """Stop the workers, which return their tasks to the queue, and clean up."""
         stop_all(list(self._processes.values()))
-        with suppress(Unavailable, RateLimited, GitError):
+        with suppress(Unavailable, RateLimited, GitError, OSError):
             self._clean_up(self._is_own)
             self._service.release_snapshots(self._store, self._repository)
             self._repository.branches.collect_garbage()
+
+    def _look(self, now_us: int) -> None:
+        store = self._store
+        if now_us >= self._reap_at_us:
+            self._reap_at_us = now_us + REAP_SECONDS * SECOND_US
+            with suppress(Forbidden, ScopeDenied):  # a service does it by itself
+                store.reap()
+        self._monitor.resume_if_due(self._runtime)
+        broken = {name: reason for name, (reason, _) in self._broken.items()}
+        self._broken = {name: each for name, each in self._broken.items() if each[1] > now_us}
+        available = self._service.report(store, broken)
+        tasks = list(self._service.tasks(store, "ready", "leased"))
+        if tasks or self.has_tasks():
+            self._unfinished_at_us = now_us
+        needed = demand.read(store, tasks, available, self._repository.checkout, self._runtime.now_us())
+        for spec in (self._lander,) if self._is_finishing else (self._lander, *self._specs):
+            if needed.busy.intersection(spec.addresses):
+                self._busy_at_us[spec.name] = now_us
+            if (needed.busy | needed.brief).intersection(spec.addresses):
+                self._start(spec)
+            elif not self._was_busy(spec.name, now_us) and (process := self._processes.get(spec.name)):
+                self._retire(process)
+
+    def _was_busy(self, name: str, now_us: int) -> bool:
+        return name in self._busy_at_us and now_us - self._busy_at_us[name] < IDLE_SECONDS * SECOND_US
+
+    def _retire(self, process: SupervisedProcess) -> None:
+        stop_all([process])
+        del self._processes[process.name]
+        self._clean_up(process.name.__eq__)
+
+    def _note_trouble(self, trouble: str) -> None:
+        if trouble != self._trouble:
+            self._say(trouble)
+        self._trouble = trouble
+        self._look_at_us = 0
+        self._service.publish(trouble=trouble)
 
     def _agent_workers(self) -> list[SupervisedProcess]:
         return [process for name, process in self._processes.items() if name != self._lander.name]
 
     def _start(self, spec: WorkerSpec) -> None:
+        if spec.name in self._broken:
+            return
         if spec.name not in self._processes:
             if problem := spec.agents and self._problem_of(spec.agents):
                 self._set_aside(spec.name, problem)
@@ -147,12 +193,13 @@ class OnDemand:
         exited = {name: each for name, each in self._processes.items() if each.has_exited(self._say)}
         for name, process in exited.items():
             if process.code == 1:
-                self._set_aside(name, f"its worker exited with an error, which is in {self._records.log}")
+                self._set_aside(name, f"A worker has exited with an error, which is in {self._records.log}")
         if exited:
             self._clean_up(exited.__contains__)
 
     def _set_aside(self, name: str, reason: str) -> None:
         self._say(reason)
+        self._look_at_us = 0
         self._broken[name] = reason, self._runtime.elapsed_us() + BROKEN_SECONDS * SECOND_US
 
     def _is_own(self, worker: str) -> bool:

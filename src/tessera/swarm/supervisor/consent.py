@@ -1,33 +1,37 @@
-"""Bind the user's consent to the settings that they were shown.
+"""Keep the settings that the user has agreed to. Started agents run with these, whatever `swarm.toml` says.
 
 `swarm.toml` names commands. Without this, a `git pull`, or an agent that may only edit files, could run any.
 """
 
 from __future__ import annotations
 
-import hashlib
-import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import repository_of
-from tessera.core.system.host_name import host_name
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm import config
 from tessera.swarm.config import FILE, Budget, Swarm
-from tessera.team.started.records import Consent, Records, Startable
+from tessera.team.started.records import Consent, Records, Startable, team_id
 
 DEFAULT_BUDGET: Final = Budget(day_usd=20.0, day_tokens=50_000_000)  # most tokens are cached input
 NAMES_SHOWN_MAX: Final = 5
-_TEAM_ID_CHARS: Final = 6
 # Lowering one of these needs no new consent. None means that there is no limit.
 _LIMITS: Final = ("count", "task_usd", "task_tokens", "timeout_seconds", *Budget.__struct_fields__)
-_AGAIN: Final = "The user must run `tessera team` in a terminal of their own"
+_OTHER_VERSION: Final = "The consent was stored by another version. To renew it, run `tessera team`."
+
+
+class Approved(NamedTuple):
+    """What started agents run with. `notice` names the edits of `swarm.toml` that are not in effect."""
+
+    consent: Consent
+    swarm: Swarm
+    notice: str
 
 
 def read(root: Path) -> Swarm:
@@ -57,10 +61,8 @@ def startable(swarm: Swarm) -> list[Startable]:
 
 def renewed(earlier: Consent | None, root: Path, swarm: Swarm) -> Consent:
     """Return a consent to `swarm`, the settings of the checkout `root`."""
-    place = hashlib.sha256(os.fsencode(f"{host_name()}:{root}")).hexdigest()[:_TEAM_ID_CHARS]
-    known = earlier or Consent(str(root), place, {}, [])
-    is_copy = known.root != str(root) and Path(known.root).exists()  # a moved repository keeps its tasks
-    team = place if is_copy else known.team
+    known = earlier or Consent(str(root), team_id(root), {}, [])
+    team = team_id(root) if original_of(known, root) else known.team  # a moved repository keeps its tasks
     return replace(
         known,
         root=str(root),
@@ -71,46 +73,75 @@ def renewed(earlier: Consent | None, root: Path, swarm: Swarm) -> Consent:
     )
 
 
+def original_of(consent: Consent, root: Path) -> Records | None:
+    """Return the records of the repository from which `root` and its consent were copied, if it was."""
+    here = repository_of(root)
+    there = repository_of(Path(consent.root)) if Path(consent.root).exists() else None
+    if there is None or (here and here.state == there.state):
+        return None
+    records = Records(there)
+    return records if (other := records.consent()) and other.team == consent.team else None
+
+
+def agreed(consent: Consent) -> Swarm:
+    """Return the settings of a consent, with the defaults of any that a later version has added."""
+    try:
+        return msgspec.convert(consent.settings, Swarm)
+    except msgspec.ValidationError:
+        raise InvalidRequest(_OTHER_VERSION) from None
+
+
 def changes(consent: Consent, swarm: Swarm) -> list[str]:
     """Return the names of the settings in `swarm` that the consent does not cover."""
     try:
-        agreed = msgspec.convert(consent.settings, Swarm)  # adds the defaults of a later version's settings
-    except msgspec.ValidationError:
+        return list(_differences(msgspec.to_builtins(_tightened(consent, swarm)), msgspec.to_builtins(swarm)))
+    except InvalidRequest:
         return ["settings of another version"]
-    return list(_differences(msgspec.to_builtins(agreed), msgspec.to_builtins(swarm), ()))
 
 
-def approved(records: Records) -> tuple[Consent, Swarm]:
-    """Return the consent and the current settings. Raise `InvalidRequest` unless it covers them."""
+def approved(records: Records) -> Approved:
+    """Return the agreed settings, with any lower limits of `swarm.toml`. Raise `InvalidRequest` if none."""
     consent = records.consent()
-    if consent is None:
-        raise InvalidRequest(f"the user has not allowed agents to be started here. {_AGAIN}")
+    if (problem := records.missing_consent()) or consent is None:
+        raise InvalidRequest(problem)
     root = Path(consent.root)
-    if not (root / FILE).exists() or not belongs(root, records):
-        raise InvalidRequest(f"the repository has moved, or {root / FILE} is gone. {_AGAIN}")
-    swarm = read(root)
-    if changed := changes(consent, swarm):
-        names = ", ".join(changed[:NAMES_SHOWN_MAX])
-        raise InvalidRequest(f"{FILE} has changed since the user agreed to it ({names}). {_AGAIN}")
-    return consent, swarm
+    swarm = agreed(consent)
+    try:
+        current = read(root) if (root / FILE).exists() else swarm
+    except (InvalidRequest, OSError):
+        return Approved(consent, swarm, _notice("cannot be read", "see why"))
+    names = ", ".join(changes(consent, current)[:NAMES_SHOWN_MAX])
+    notice = names and _notice(f"has changed ({names})", "apply the change")
+    return Approved(consent, _tightened(consent, current), notice)
 
 
-def belongs(root: Path, records: Records) -> bool:
-    """Return True if `root` is a checkout of the repository, and not of the one from which it was copied."""
-    repository = repository_of(root)
-    return repository is not None and repository.state == records.repository.state
+def _notice(what: str, purpose: str) -> str:
+    return f"{FILE} {what}. Agents keep the settings that were agreed to. To {purpose}, run `tessera team`."
 
 
-def _differences(agreed: Any, current: Any, path: tuple[str, ...]) -> Iterator[str]:
+def _tightened(consent: Consent, current: Swarm) -> Swarm:
+    limited = _with_lower_limits(msgspec.to_builtins(agreed(consent)), msgspec.to_builtins(current))
+    try:
+        return msgspec.convert(limited, Swarm)
+    except msgspec.ValidationError:  # a limit does not suit the agreed program
+        return agreed(consent)
+
+
+def _with_lower_limits(agreed: Any, current: Any, name: str = "") -> Any:
+    if isinstance(agreed, dict) and isinstance(current, dict):
+        return {key: _with_lower_limits(value, current.get(key), key) for key, value in agreed.items()}
+    if name == "agents" and isinstance(agreed, list | tuple) and len(agreed) == len(current):
+        return [_with_lower_limits(*pair) for pair in zip(agreed, current, strict=True)]
+    is_lower = name in _LIMITS and isinstance(current, int | float) and (agreed is None or current <= agreed)
+    return current if is_lower else agreed
+
+
+def _differences(agreed: Any, current: Any, path: tuple[str, ...] = ()) -> Iterator[str]:
     if isinstance(agreed, dict) and isinstance(current, dict):
         for name in agreed | current:
             yield from _differences(agreed.get(name), current.get(name), (*path, name))
     elif path == ("agents",) and len(agreed) == len(current):
         for before, after in zip(agreed, current, strict=True):
             yield from _differences(before, after, path)
-    elif agreed != current and not _is_tighter(path[-1], agreed, current):
+    elif agreed != current:
         yield ".".join(path)
-
-
-def _is_tighter(name: str, agreed: Any, current: Any) -> bool:
-    return name in _LIMITS and isinstance(current, int | float) and (agreed is None or current <= agreed)

@@ -15,7 +15,6 @@ from tessera.swarm import blockers
 from tessera.swarm.config import Agents
 from tessera.swarm.runners.agent_limits import account_pauses
 from tessera.swarm.runners.launching.choices import choices_of
-from tessera.team.started.records import relay
 
 
 class Route(NamedTuple):
@@ -39,17 +38,20 @@ class Obstacles:
             self._questions = list(blockers.all_open_questions(store, LIMITS_QUEUE))
             self._pauses = account_pauses(store)
 
-    def for_person(self, route: Route) -> str:
-        """Describe a broken worker, a spent budget or repeated failures. Return "" if there are none."""
-        if route.worker in self._broken:
-            return self._broken[route.worker]
-        for asked in self._questions if route.block else ():
+    def of(self, route: Route) -> str:
+        """Describe a broken worker, a spent budget, repeated failures or a pause. Return "" without one."""
+        asked = self.question(route)
+        return self._broken.get(route.worker) or (asked.question if asked else self._pause(route))
+
+    def question(self, route: Route) -> Question | None:
+        """Return the question whose answer a working route waits for, if any."""
+        for asked in self._questions if route.block and route.worker not in self._broken else ():
             is_own = (asked.purpose, asked.asked_by) == ("failures", route.worker)
             if is_own or asked.subject.get("queue") == TEAM_QUEUE:
-                return f"{asked.question} {relay(asked.question_id)}"
-        return ""
+                return asked
+        return None
 
-    def pause(self, route: Route) -> str:
+    def _pause(self, route: Route) -> str:
         """Describe a usage limit or an outage, unless the agents have another account."""
         if route.block is None:
             return ""

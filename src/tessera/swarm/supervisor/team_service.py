@@ -6,13 +6,15 @@ One process at a time does so: the supervisor that was started on demand, or the
 from __future__ import annotations
 
 import signal
+import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
+from tessera.core.grouping import group_by
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
@@ -91,20 +93,30 @@ class TeamService:
         return spec
 
     def report(self, store: Tessera, broken: Mapping[str, str]) -> set[str]:
-        """Tell the leads why agents do not start. Return the addresses whose tasks need no person to start.
+        """Report why agents do not start. Return the addresses whose tasks can start.
 
         `broken` has the reason for each worker that cannot run.
         """
         found = Obstacles(store, broken, self._runtime.now_us())
-        reasons: dict[str, list[str]] = {}
-        for route in self._routes:
-            reasons.setdefault(route.address, []).append(found.for_person(route) or found.pause(route))
-        obstacles = {address: each[0] if all(each) else "" for address, each in reasons.items()}
-        self._report = replace(self._report, obstacles=obstacles)
+        routes = group_by(self._routes, lambda route: route.address)
+        held = {to: own[0] for to, own in routes.items() if all(map(found.of, own))}
+        self.publish(
+            obstacles={to: found.of(held[to]) if to in held else "" for to in routes},
+            questions={to: asked.question_id for to in held if (asked := found.question(held[to]))},
+            trouble="",
+        )
+        return routes.keys() - held.keys()
+
+    def needs_space_for(self, repository: Repository) -> None:
+        """Report the directories in which a full disk would stall the agents."""
+        self.publish(directories=[*map(str, repository.clone.areas), tempfile.gettempdir()])
+
+    def publish(self, **fields: Any) -> None:
+        """Change fields of the supervisor's report, and save it."""
+        self._report = replace(self._report, **fields)
         if self._records.supervisor() != self._report:
             with suppress(OSError):  # a full disk must not stop the agents
                 self._records.save(self._report)
-        return {route.address for route in self._routes if not found.for_person(route)}
 
     def has_work(self, store: Tessera, queues: Sequence[str] = TEAM_QUEUES) -> bool:
         """Return True if a task of this repository is running, or can start without a person or a pause."""
@@ -143,7 +155,10 @@ def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]
 
 
 def only_for_team(swarm: Swarm) -> Swarm:
-    """Return settings whose agents take no other tasks. No single task may exceed a day's budget."""
+    """Return settings whose agents take no other tasks, and use no remote.
+
+    No single task may exceed a day's budget.
+    """
     budget = swarm.budgets[TEAM_QUEUE]
     blocks = (
         replace(
@@ -155,7 +170,7 @@ def only_for_team(swarm: Swarm) -> Swarm:
         )
         for block in swarm.agents
     )
-    return replace(swarm, agents=tuple(blocks))
+    return replace(swarm, agents=tuple(blocks), landing=replace(swarm.landing, push=None))
 
 
 def define_queue(store: Tessera) -> None:
@@ -199,6 +214,6 @@ def stop(directory: Path, number: signal.Signals) -> bool:
 
 
 def _end_on_demand(records: Records, number: signal.Signals) -> bool:
-    running = records.running()  # two leads that start a supervisor together may have deleted its report
+    running = records.running()  # one that is about to exit has deleted its report
     is_on_demand = running.is_on_demand if running else processes.is_held(records.lock)
     return is_on_demand and processes.end(records.lock, number)

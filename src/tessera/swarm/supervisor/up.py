@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 import msgspec
@@ -20,6 +20,7 @@ from tessera.swarm import gates
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.dependencies.task_status import is_success
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import destinations
@@ -40,7 +41,7 @@ from tessera.swarm.supervisor import (
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
 from tessera.swarm.supervisor.preflight import Preflight
-from tessera.swarm.supervisor.processes import Signals, stop_all, supervised_worker
+from tessera.swarm.supervisor.processes import LOCK, Signals, only_one, stop_all, supervised_worker
 from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.supervisor.queues import define_queues
 from tessera.swarm.supervisor.report import Run
@@ -124,6 +125,8 @@ class RunningSwarm:
         specs = parts.agent_specs(swarm, root)
         specs = team.join(store, swarm, specs) if team else specs
         self._team = team
+        if team:
+            team.needs_space_for(repository)
         self._drain = Drain(store, swarm.queues, runtime, app_queues)
         self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
@@ -141,6 +144,7 @@ class RunningSwarm:
         self._other_clones: set[str] = set()
         self._maintain_at_us = self._news_at_us = 0
         self._is_finishing = False
+        self._locks = ExitStack()
 
     def run(self, signals: Signals, run: Run, plans: Plans) -> bool:
         """Run the preflight checks, and then keep all processes running until a signal arrives.
@@ -149,7 +153,7 @@ class RunningSwarm:
         failed during this run, or if an item of the plan has failed or was lost at any time. Raise
         `InvalidRequest` if the preflight checks fail.
         """
-        with job_control.pausing(self._processes, self._store_url, self._runtime):
+        with job_control.pausing(self._processes, self._store_url, self._runtime), self._locks:
             return self._run(signals, run, plans)
 
     def _run(self, signals: Signals, run: Run, plans: Plans) -> bool:
@@ -228,6 +232,7 @@ class RunningSwarm:
 
         A pass cleans up after crashed or finished child processes, and starts or restarts children as needed.
         """
+        self._restore_lock()
         if finish and not self._is_finishing:
             self._is_finishing = True
             for process in self._agents:
@@ -258,6 +263,12 @@ class RunningSwarm:
         for process in self._processes:
             process.start_if_due()
         return False
+
+    def _restore_lock(self) -> None:
+        """Create the lock file again after `git clean` has deleted it, so that `tessera down` finds it."""
+        if not (self._repository.root / CONTROL_DIRECTORY / LOCK).exists():
+            with suppress(InvalidRequest, OSError):
+                self._locks.enter_context(only_one(self._repository.checkout.control_path(LOCK)))
 
     def _has_drained(self) -> bool:
         if self._team and self._team.has_work(self._store):

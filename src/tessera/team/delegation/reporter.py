@@ -61,6 +61,8 @@ class Reporter:
         """Read the agent's list from the store, and drop what a wake has brought to the agent."""
         self._has_result_wakes = self._session.starter.is_set_up
         self._list.refresh()
+        if any(task.question_id for task in self._list.tasks.values()) and self._stalls.withdraw_advice():
+            self._list.refresh()
         for shown in self._wakes.confirmed(self._list.tasks):
             self._mark_shown(shown)
             self._woken |= {task.task_id: task for task in shown.tasks if task.state in ENDED_STATES}
@@ -80,7 +82,12 @@ class Reporter:
         self._seen.add(attention.stall_of(task_id))
 
     def status(self, request: Status, held: Held) -> str:
-        """Describe the requested task, or else the most urgent ones."""
+        """Describe the requested task, or else the most urgent ones, and any trouble with the repository."""
+        text = self._status(request, held)
+        remarks = (f"Tell the user: {each}" for each in self._stalls.remarks() if each not in text)
+        return "\n\n".join([*remarks, text])
+
+    def _status(self, request: Status, held: Held) -> str:
         if request.task_id:
             return self._status_of(request.task_id, request.first, held)
         has_unread = any(task.state in ENDED_STATES for task in self._list.tasks.values())

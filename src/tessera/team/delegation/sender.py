@@ -110,7 +110,7 @@ class Sender:
         if call:
             fields |= started_tasks.fields(fields["brief"], call)
             identity.append(started_tasks.identity(call))
-            remarks = started_tasks.remarks(call)
+            remarks = [*started_tasks.remarks(call), *filter(None, [session.starter.notice])]
         elif request.needs:
             fields["labels"] |= new_tasks.needs_mark(session.store(), after)
             identity.append("needs")

@@ -9,7 +9,6 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from tessera.core.credentials.redaction import redact
 from tessera.core.limits import SECOND_US
 from tessera.core.purposes import INTERRUPTED_AT
 from tessera.core.states import ENDED_STATES
@@ -23,6 +22,7 @@ from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.set_up_record import missing_tools
+from tessera.team.started.records import relay
 
 VIEW_SECONDS: Final = 3  # for which the agents and pauses are not read again
 EXITED_SECONDS: Final = 8  # in which a conversation may move to another process
@@ -64,6 +64,7 @@ class Stalls:
         """Read the agents and the pauses again when they are next needed."""
         self._agents = cache(self._session.roster.agents)
         self._pause = cache(self._read_pause)
+        self._situation = cache(self._session.starter.situation)
 
     def refresh(self, tasks: Collection[SentTask], seen: set[str], now_us: int) -> None:
         """Keep the supervisor running, and find the stalls. Remove those with a new cause from `seen`."""
@@ -72,8 +73,9 @@ class Stalls:
         if view_key != self._view_key:
             self.forget()
         self._view_key = view_key
-        started = [task for task in tasks if is_started(task) and task.state in ("ready", "leased")]
-        self._session.starter.keep_running({recipient_of(task.labels) or "" for task in started})
+        has_work = any(is_started(task) and task.state in ("ready", "leased") for task in tasks)
+        self._session.starter.keep_running(self._session.store, has_work=has_work)
+        self._situation.cache_clear()
         for task in tasks:
             self._follow(task, seen)
         # A stall that holds back no other result counts even once it is reported.
@@ -89,7 +91,8 @@ class Stalls:
         if is_started(task):
             obstacle = self._obstacle(task)
             what = "Its review or merge cannot" if _is_landing(task) else "No agent can"
-            return obstacle and f"{what} start, so tell the user: {redact(obstacle)}"
+            verb = "start" if task.state == "ready" else "continue"
+            return obstacle and f"{what} {verb}. Tell the user, and run no command for them: {obstacle}"
         if _is_landing(task):
             if not self._is_stalled(task):
                 return ""
@@ -100,6 +103,21 @@ class Stalls:
             set_up = missing_tools(Path(self._session.member.directory), recipient_of(task.labels))
             return f"The task waits, because {trouble}{set_up}"
         return f"{_PASSED_OVER} {_REASSIGN}" if task.state == "ready" and self._is_stalled(task) else ""
+
+    def withdraw_advice(self) -> bool:
+        """Withdraw the advice that an incomplete update of the checkout replaces. Return True if any was."""
+        situation = self._session.starter.situation()
+        return situation is not None and situation.withdraw_advice(self._session.store())
+
+    def remarks(self) -> list[str]:
+        """Return what the user must know about the repository, whichever tasks there are."""
+        situation = self._situation()
+        if situation is None:
+            return []
+        return [
+            *([situation.checkout.reason] if situation.checkout else []),
+            *filter(None, [situation.notice]),
+        ]
 
     def _follow(self, task: SentTask, seen: set[str]) -> None:
         """Note a task's cause. A count that rises in its text does not make it a new one."""
@@ -120,10 +138,11 @@ class Stalls:
             self._causes[task.task_id] = cause
 
     def _obstacle(self, task: SentTask) -> str:
-        starter = self._session.starter
-        if task.state == "ready":
-            return starter.obstacle(recipient_of(task.labels) or "")
-        return starter.problem() if task.state == "leased" else ""
+        situation = None if task.state in ENDED_STATES else self._situation()
+        if stall := situation and situation.of(task):
+            return f"{stall.reason} {relay(stall.question_id)}" if stall.question_id else stall.reason
+        pause = self._pause(task.queue) if task.state == "ready" else None
+        return f"{pause.summary}. To end that, run `{pause.command}`." if pause else ""
 
     def _trouble(self, task: SentTask) -> str:
         """Return what the user's `status` says about the agents of a task that is not for a started one."""
@@ -151,7 +170,7 @@ class Stalls:
 
     def _is_stalled(self, task: SentTask) -> bool:
         if is_started(task):
-            return bool(self._obstacle(task))
+            return task.state != "waiting" and bool(self._obstacle(task))
         if task.question_id and self._is_interruption(task.question_id):
             return not any(
                 each.name == task.worker and each.state == "busy" for each in self._agents().running

@@ -5,19 +5,33 @@ Why: docs/decisions/team.md#a-lead-starts-the-swarms-agents
 
 from __future__ import annotations
 
+import hashlib
+import os
+from pathlib import Path
 from typing import Any, Final, Literal
 
 import msgspec
 
 from tessera.core.documents import lenient
-from tessera.core.locations.repository_store import TEAM_CONSENT, Repository
+from tessera.core.locations.repository_store import TEAM_CONSENT, Repository, repository_of
 from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.host_name import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.features.user_tasks.calls import Call
 from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
 Worktree = Literal["read", "change"]
+TEAM_COMMAND: Final = "tessera team"
+_TEAM_ID_CHARS: Final = 6
+_NOT_ALLOWED: Final = (
+    "No consent is stored for starting agents in this repository. To give it, run `tessera team`."
+)
+_MOVED: Final = (
+    "This repository has moved, or is a copy. To start agents in it, run `tessera team` in its new location,"
+    " and restart the lead there."
+)
+_STOPPED: Final = "The agents were stopped with `tessera down`. To let them continue, run `tessera team`."
 
 
 class Startable(msgspec.Struct, frozen=True):
@@ -50,12 +64,16 @@ class Consent(msgspec.Struct, frozen=True):
 
 
 class Supervisor(msgspec.Struct, frozen=True):
-    """The last report of the process that runs the team's agents. It stays after that process has exited."""
+    """The last report of the process that runs the team's agents. It may outlast that process."""
 
     process: Process
     is_on_demand: bool  # otherwise it is the user's `tessera up`
     obstacles: dict[str, str] | None = None  # for each of its addresses, why no agent starts, or ""
     problem: str = ""  # why it could not run
+    trouble: str = ""  # why it cannot work now, although it runs
+    questions: dict[str, str] = {}  # by address, the id of the question that is its obstacle
+    directories: list[str] = []  # in which the agents need disk space
+    notice: str = ""  # which edits of `swarm.toml` are not in effect
 
 
 class Start(msgspec.Struct, frozen=True):
@@ -69,6 +87,7 @@ class Started(msgspec.Struct, frozen=True):
 
     problem: str = ""  # why no agent can start, and what the user can do
     call: Call | None = None  # the options of the task
+    notice: str = ""  # which edits of `swarm.toml` are not in effect
 
 
 class Records:
@@ -85,6 +104,22 @@ class Records:
     def consent(self) -> Consent | None:
         """Return the user's consent, which may be outdated, or None."""
         return lenient.read(self._consent, Consent)
+
+    def belongs(self, root: Path) -> bool:
+        """Return True if `root` is a checkout of the repository, and not of one from which it was copied."""
+        repository = repository_of(root)
+        return repository is not None and repository.state == self.repository.state
+
+    def missing_consent(self) -> str:
+        """Return why no consent applies here, with the remedy, or "" if one does."""
+        consent = self.consent()
+        if consent is None:
+            return _NOT_ALLOWED if self.repository.state.parent.exists() else _MOVED
+        return "" if self.belongs(Path(consent.root)) else _MOVED
+
+    def refusal(self) -> str:
+        """Return why no agent may start, with the remedy, or "" if the user allows it."""
+        return self.missing_consent() or (_STOPPED if self.stopped.exists() else "")
 
     def supervisor(self) -> Supervisor | None:
         """Return the supervisor's last report, or None."""
@@ -103,13 +138,18 @@ class Records:
         )
 
     def forget_supervisor(self) -> None:
-        """Delete the report of a supervisor that has exited."""
+        """Delete the report of a supervisor that exits."""
         self._supervisor.unlink(missing_ok=True)
 
     def remove(self) -> None:
         """Withdraw the consent, and delete the other files."""
         for path in (self._consent, self._supervisor, self.stopped, self.log, self.lock):
             path.unlink(missing_ok=True)
+
+
+def team_id(root: Path) -> str:
+    """Return the id of a team that is first set up in the checkout `root`."""
+    return hashlib.sha256(os.fsencode(f"{host_name()}:{root}")).hexdigest()[:_TEAM_ID_CHARS]
 
 
 def relay(question_id: str) -> str:

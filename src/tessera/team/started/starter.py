@@ -1,9 +1,9 @@
-"""Start agents for one lead, keep their supervisor running, and explain why none starts."""
+"""Start agents for one lead, and keep their supervisor running."""
 
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -13,19 +13,18 @@ from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
 from tessera.features.triage.agent_list import normalized
 from tessera.features.user_tasks.calls import Call
+from tessera.library import Tessera
+from tessera.team.started import restarts
 from tessera.team.started.launching import launch
 from tessera.team.started.records import ANY, Consent, Records, Start, Startable, Worktree
+from tessera.team.started.stalls import Situation
 from tessera.wake.reporting.presence import store_id
 
 RESTART_SECONDS: Final = 3  # between two starts of the supervisor
-RETRY_SECONDS: Final = 60  # the same, while something keeps every task from starting
+RETRY_SECONDS: Final = 60  # the same, after it has failed
 _NOT_SET_UP: Final = "the user has not allowed you to start agents in this repository"
 _SET_UP: Final = "Ask the user to run `tessera team` in a terminal of their own. Do not run it yourself."
 _FOR_USER: Final = "Tell the user, and call again once they have fixed it. Do not run that command yourself."
-_NOT_SERVED: Final = (
-    "the running agents do not include its recipient. If `tessera up` is running, the user must restart it."
-    " Otherwise move the task with tell, or cancel it"
-)
 
 
 class Starter:
@@ -41,8 +40,11 @@ class Starter:
         self._environ = environ
         self._store = store
         self._runtime = runtime
-        self._started_us: int | None = None
-        self._problem = ""  # of the last start
+        self._restarts = self._records and restarts.Restarts(
+            self._records, environ, runtime, runtime.elapsed_us()
+        )
+        self._started_us = self._polled_us = runtime.elapsed_us() - RETRY_SECONDS * SECOND_US
+        self.notice = ""  # the edits of `swarm.toml` that were not in effect at the last `prepare`
 
     @property
     def is_set_up(self) -> bool:
@@ -95,45 +97,39 @@ class Starter:
                 f"worktree: your directory {self._directory} no longer exists, so it has no files to give",
                 next="Ask the user to restart you in a checkout of the repository.",
             )
-        call = self._start(Start(worktree))
-        if call is None:
-            raise InvalidState(f"no agent was started: {self._problem}", next=_FOR_USER)
-        return call
-
-    def keep_running(self, recipients: Collection[str]) -> None:
-        """Start the supervisor for tasks with these recipients, unless it runs or was started just now."""
-        if not recipients or self._records is None or self._records.running():
-            return
-        seconds = RETRY_SECONDS if all(map(self.obstacle, recipients)) else RESTART_SECONDS
-        if self._started_us is None or self._runtime.elapsed_us() - self._started_us >= seconds * SECOND_US:
-            self._start(Start())
-
-    def problem(self) -> str:
-        """Return why the supervisor cannot run, with the remedy, or "" if nothing is known."""
-        report = self._records and self._records.supervisor()
-        if report and report.process.is_running():
-            self._problem = ""
-        return self._problem or (report.problem if report else "")
-
-    def obstacle(self, recipient: str) -> str:
-        """Return why no agent starts for a recipient, with the remedy, or "" if nothing is known."""
-        report = self._records and self._records.supervisor()
-        own = report.obstacles.get(recipient, _NOT_SERVED) if report and report.obstacles else ""
-        return self.problem() or own
-
-    def _start(self, request: Start) -> Call | None:
-        consent = self._records and self._records.consent()
-        directory = Path(consent.root) if consent and not self._directory.is_dir() else self._directory
-        started = launch(request, directory, self._environ())
-        self._started_us = self._runtime.elapsed_us()
-        self._problem = started.problem
+        started = launch(Start(worktree), self._directory, self._environ())
+        self.notice = started.notice
+        if started.call is None:
+            raise InvalidState(f"no agent was started: {started.problem}", next=_FOR_USER)
         return started.call
+
+    def keep_running(self, store: Callable[[], Tessera], *, has_work: bool) -> None:
+        """Start the supervisor for this lead's runnable tasks, or else after a decision about any others."""
+        now_us = self._runtime.elapsed_us()
+        if not (self._records and self.is_set_up) or self._records.running() or not self._uses_team_store():
+            return
+        report = self._records.supervisor()
+        seconds = RETRY_SECONDS if report and report.problem else RESTART_SECONDS
+        if has_work and now_us >= self._started_us + seconds * SECOND_US:
+            restarts.start(self._records, self._environ())
+            self._started_us = self._runtime.elapsed_us()
+        elif self._restarts and now_us >= self._polled_us + RESTART_SECONDS * SECOND_US:
+            self._polled_us = now_us
+            self._restarts.poll(store)
+
+    def situation(self) -> Situation | None:
+        """Return the team's current state, or None outside a repository."""
+        return Situation(self._records) if self._records else None
+
+    def _uses_team_store(self) -> bool:
+        location = self._records and repository_store.recorded(self._records.repository)
+        return bool(location) and store_id(location or "") == self._store
 
     def _consent(self) -> Consent:
         consent = self._records and self._records.consent()
         if self._records is None or not consent:
             raise Forbidden(f"worktree: {_NOT_SET_UP}", next=_SET_UP)
-        if store_id(repository_store.recorded(self._records.repository) or "") != self._store:
+        if not self._uses_team_store():
             raise InvalidState(
                 "worktree: this session does not use the repository's store, where started agents get tasks",
                 next="Ask the user to restart you without TESSERA_STORE.",

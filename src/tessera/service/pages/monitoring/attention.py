@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
@@ -23,7 +23,7 @@ from tessera.features.triage.agent_list import AgentList
 from tessera.features.triage.earlier_tries import Handled, all_handled
 from tessera.features.triage.root_causes import root_causes
 from tessera.features.user_tasks.destinations import Destinations, destinations
-from tessera.features.user_tasks.names import with_landings
+from tessera.features.user_tasks.names import TEAM_QUEUE, with_landings
 from tessera.library import attention
 from tessera.library.agent_reasons import AgentReasons
 from tessera.service.http.responses import Response
@@ -41,6 +41,7 @@ LABELS = Guarded(dashboard_queries.task_labels, None)
 ROOT_CAUSES = Guarded(root_causes, None)
 HANDLED = Guarded(all_handled, None)
 DESTINATIONS = Guarded(destinations, None)
+StallReader = Callable[[], Sequence[attention.Finding]]  # says why started agents make no progress; blocks
 
 
 class Attention(attention.Report, frozen=True):
@@ -63,6 +64,7 @@ class Attention(attention.Report, frozen=True):
     agents: AgentList
     as_of: str
     swarms: tuple[str, ...] = ()  # the names of the swarms that the key can see
+    stalls: Sequence[attention.Finding] = ()  # of started agents, which every page shows
     mail: Sequence[Any] = ()  # never cached, because it depends on the connection as well as the key
 
     @property
@@ -95,13 +97,19 @@ class Attention(attention.Report, frozen=True):
         The navigation bar shows this number as a badge. It equals the sum of the counts in the headings of
         the overview page.
         """
-        return self.count + self.unlisted_parks + len(self.mail)
+        return self.count + self.unlisted_parks + len(self.stalls) + len(self.mail)
 
 
 class AttentionCache:
     """Caches, for a short time, the summary of what needs attention. Each API key has its own entry."""
 
-    def __init__(self, actions: PageActions, read_mail: user_mail.MailReader | None = None) -> None:
+    def __init__(
+        self,
+        actions: PageActions,
+        read_mail: user_mail.MailReader | None = None,
+        read_stalls: StallReader | None = None,
+    ) -> None:
+        self._read_stalls = read_stalls
         self._actions = actions
         self._read_mail = read_mail
         self._cache: dict[str | None, tuple[int, str, Attention]] = {}
@@ -154,6 +162,8 @@ class AttentionCache:
         return error if similar is None else NotFound(f"no queue {name}: did you mean {similar}?")
 
     async def _load(self, request: PageRequest) -> Attention:
+        read_stalls = self._read_stalls if grants.sees_queue(request.caller, TEAM_QUEUE) else None
+        stalls = await self._actions.engine.compute(read_stalls) if read_stalls else ()
         failures: models.FailureGroups = await self._actions.read(request, "failures", models.AskFailures())
         parked, known, running = await read_questions(self._actions, request)
         parks = {(task.task_id, task.parks) for task in parked.tasks}
@@ -199,6 +209,7 @@ class AttentionCache:
             destinations=await self._actions.read(request, DESTINATIONS, None),
             as_of=failures.as_of,
             swarms=tuple(with_landings(covered)),
+            stalls=stalls,
         )
 
 

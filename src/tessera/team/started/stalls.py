@@ -1,0 +1,155 @@
+"""Say why the tasks of started agents make no progress, to the lead, `tessera status` and the web UI alike.
+
+Each reason is derived from the repository's files and the disk at the time of asking. It therefore needs no
+running process and no writable store, and disappears with its cause.
+
+Why: docs/decisions/team.md#a-stall-is-derived-not-stored
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import TesseraError, Unavailable
+from tessera.core.limits import PAGE_MAX
+from tessera.core.locations import checkout_update, repository_store, store_paths
+from tessera.core.operations.paging import all_items
+from tessera.core.task_addresses import recipient_of, team_of
+from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUES
+from tessera.features.user_tasks.problems import Kind, kind_of
+from tessera.library.attention import Finding
+from tessera.team.started.records import TEAM_COMMAND, Records, team_id
+
+if TYPE_CHECKING:
+    from tessera.library import Tessera
+    from tessera.models import FoundTask, SentTask
+
+FREE_BYTES_MIN: Final = 1 << 20  # a disk with less counts as full, as failed writes leave a few blocks free
+_NOT_RUNNING: Final = "The supervisor that runs the agents has exited. To restart it, run `tessera team`."
+_NOT_SERVED: Final = (
+    "The running agents do not include a task's recipient. If `tessera up` is running, restart it."
+    " Otherwise give the task to another agent, or cancel it."
+)
+
+
+class Stall(NamedTuple):
+    """Why work makes no progress, and what the user can do about it."""
+
+    reason: str
+    command: str = ""
+    question_id: str = ""  # set if the reason is an open question
+
+
+class Situation:
+    """A team's state at one moment. Each part is read when it is first needed."""
+
+    def __init__(self, records: Records) -> None:
+        self._records = records
+        self._report = records.supervisor()
+
+    @cached_property
+    def checkout(self) -> Stall | None:
+        """An interrupted update of the user's checkout, which matters even if no task is left."""
+        reason = checkout_update.incomplete(self._records.repository.state)
+        return Stall(reason) if reason else None
+
+    @cached_property
+    def disk(self) -> Stall | None:
+        """A full disk among those that hold the repository, its store and the agents' files."""
+        repository = self._records.repository
+        store = repository_store.recorded(repository) or ""
+        places: list[str | Path] = [repository.main, repository.state]
+        places += [Path(store).parent] if store and store_paths.is_file(store) else []
+        places += self._report.directories if self._report else []
+        full = next(filter(_is_full, places), None)
+        return Stall(f"The disk that holds {full} is full. Free some space.") if full else None
+
+    @property
+    def notice(self) -> str:
+        """The edits of `swarm.toml` that the running agents ignore, or ""."""
+        return self._report.notice if self._report and self._is_running else ""
+
+    def of(self, task: SentTask | FoundTask) -> Stall | None:
+        """Return the one reason why an unfinished task is stalled, or None if none is known."""
+        if stall := self.disk or self._refusal or (task.queue == TEAM_LANDINGS and self.checkout):
+            return stall
+        report = self._report
+        if task.state not in ("ready", "leased"):
+            return None  # it waits for a decision, which restarts the supervisor
+        if not (report and self._is_running):
+            return Stall((report and report.problem) or _NOT_RUNNING, TEAM_COMMAND)
+        if report.trouble:
+            return Stall(report.trouble)
+        recipient = recipient_of(task.labels) or ""
+        reason = task.state == "ready" and report.obstacles and report.obstacles.get(recipient, _NOT_SERVED)
+        return Stall(redact(reason), question_id=report.questions.get(recipient, "")) if reason else None
+
+    def explain(self, error: Unavailable) -> Unavailable:
+        """Add to a store's error the reasons that its readers would otherwise have been given."""
+        has_moved = not self._records.repository.state.parent.exists()
+        stalls = (self.disk, self._refusal if has_moved else None, self.checkout)
+        reasons = [each.reason for each in stalls if each]
+        return Unavailable("\n".join([error.detail, *reasons]), definite=error.definite) if reasons else error
+
+    def findings(self, store: Tessera) -> list[Finding]:
+        """Return each stall once, as `status` and the web UI list it. They list the questions themselves."""
+        self.withdraw_advice(store)
+        stalls = dict.fromkeys([self.checkout, *map(self.of, unfinished(self._records, store))])
+        found = [
+            Finding("stalled", each.reason, each.command) for each in stalls if each and not each.question_id
+        ]
+        return [*found, Finding("settings", self.notice, TEAM_COMMAND)] if self.notice else found
+
+    def withdraw_advice(self, store: Tessera) -> bool:
+        """While an update is incomplete, withdraw the requests to commit. Return True if there were any."""
+        if self.checkout is None:
+            return False
+        own = {task.task_id for task in unfinished(self._records, store)}
+        outdated = [
+            asked
+            for asked in all_items(store.questions, open=True, limit=PAGE_MAX)
+            if kind_of(asked) is Kind.CHECKOUT and self.checkout.reason not in asked.question
+            if asked.task_id in own or (asked.asked_by or "").endswith(f":{self._records.repository.root}")
+        ]
+        for asked in outdated:
+            with suppress(TesseraError):  # the key may not, or the disk is full
+                store.answer(asked.question_id, None, withdraw=True)
+        return bool(outdated)
+
+    @cached_property
+    def _refusal(self) -> Stall | None:
+        reason = self._records.refusal()
+        return Stall(reason, TEAM_COMMAND) if reason else None
+
+    @cached_property
+    def _is_running(self) -> bool:
+        return bool(self._report and self._report.process.is_running())
+
+
+def unfinished(records: Records, store: Tessera) -> Iterator[FoundTask]:
+    """Yield the repository's unfinished tasks and landings. Other repositories may share the queues."""
+    consent = records.consent()
+    team = consent.team if consent else team_id(records.repository.main)
+    counts = store.counts().queues
+    for queue in counts.keys() & TEAM_QUEUES:
+        for state in ("ready", "leased", "waiting"):
+            if getattr(counts[queue], state):
+                tasks = all_items(store.find_tasks, queue=queue, state=state, limit=PAGE_MAX)
+                yield from (task for task in tasks if team_of(recipient_of(task.labels) or "") == team)
+
+
+def _is_full(directory: str | Path) -> bool:
+    try:
+        disk = os.statvfs(directory)
+    except OSError:
+        return False
+    blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
+    # Some file systems report no size, or no number of inodes.
+    has_no_space = disk.f_blocks > 0 and blocks * disk.f_frsize < FREE_BYTES_MIN
+    return has_no_space or (disk.f_files > 0 and disk.f_ffree == 0)

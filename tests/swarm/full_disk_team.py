@@ -1,0 +1,45 @@
+"""Fill the disk that holds a team's repository and store, in a small file system at the given path."""
+
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+from tests.support.waiting import until
+from tests.swarm.project import Project
+from tests.swarm.started_team import Team
+from tests.swarm.surfaces import Surfaces
+
+
+def fill(path):
+    with suppress(OSError), path.open("ab", buffering=0) as file:
+        while True:
+            file.write(bytes(4_096))
+
+
+def main(directory):
+    project = Project(directory)
+    filler = directory / "filler"
+    reason = f"The disk that holds {project.path} is full. Free some space."
+    with Team(project) as team:
+        team.set_up(landing={"check": "true"})
+        lead = team.lead()
+        task_id = lead.change("await go", "write a a")
+        lead.until(task_id, "is working")
+        surfaces = Surfaces(team, lead)
+        (team.sessions / "later").touch()
+
+        fill(filler)
+        (team.sessions / "later").rename(team.sessions / "go")
+        until(lambda: fill(filler) or all(reason in text for text in surfaces.texts()), 120)
+        filler.unlink()
+
+        assert "It has landed" in lead.result(task_id)
+        surfaces.until_none_says(reason)
+
+    project.store.close()
+    fill(filler)  # without any process, the store cannot even be opened
+    assert reason in project.run("status", code=1)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))
