@@ -89,6 +89,17 @@ def test_an_incomplete_update_replaces_the_advice_to_commit(team, project):
     surfaces.until_none_says("is incomplete")
 
 
+def test_an_incomplete_update_is_reported_without_a_team_too(team, project):
+    state = team.records.repository.state
+    state.mkdir(exist_ok=True)
+    head = project.git("rev-parse", "main").strip()
+    surfaces = Surfaces(team)
+
+    checkout_update.save(state, checkout_update.Update("main", head, head))
+
+    surfaces.until_all_say(checkout_update.incomplete(state))
+
+
 def test_the_reason_of_a_blocked_landing_follows_the_checkout_and_ends_before_the_check(team, project):
     checking = team.sessions / "checking"
     project.commit("other", "Other.")

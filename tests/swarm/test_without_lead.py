@@ -12,6 +12,7 @@ from tessera.swarm.supervisor import processes
 from tessera.team.started.records import Records
 from tests.support.waiting import until
 from tests.swarm import mcp_client
+from tests.swarm.started_team import SCRIPTED
 
 pytestmark = pytest.mark.costly
 
@@ -126,6 +127,19 @@ def test_work_continues_when_git_removes_the_settings(team, project, command):
 
     assert "It passed the check `true`" in lead.result(task_id)
     assert project.store.task(task_id).attempts == 1
+
+
+def test_a_forge_that_the_user_has_not_agreed_to_runs_no_command(team, project, origin):
+    ran = team.sessions / "ran"
+    landing = {**LANDING, "push": "origin"}
+    team.set_up(landing=landing)
+    forge = {"url": "https://forge.invalid/a/b", "kind": "gitea", "token_command": f"touch {ran}"}
+    project.write_config(SCRIPTED, landing=landing, forge=forge)
+    lead = team.lead()
+
+    assert "has changed (forge)" in lead.result(lead.change("write a a"))
+    assert "done by" in lead.result(lead.start("say Done."))
+    assert (project.holds("main:a"), ran.exists()) == (True, False)
 
 
 def test_down_finds_a_swarm_after_git_has_removed_its_lock(team, project):

@@ -32,7 +32,7 @@ REMOTE_POLL_SECONDS: Final = 5  # each request may be billed
 
 def stalls(url: str, store: Tessera) -> list[Finding]:
     """Return why the started agents that use a store make no progress."""
-    repository = _repository_of(url)
+    repository = _repository_of(url) or _interrupted_repository()
     return _situation(repository).findings(store) if repository else []
 
 
@@ -44,6 +44,14 @@ def _repository_of(url: str) -> Repository | None:
             repository = repository_store.repository_of(directory)
             if repository and (own := repository_store.recorded(repository)) and _normalized(own) == location:
                 return repository
+    return None
+
+
+def _interrupted_repository() -> Repository | None:
+    """Return this process's repository if an update of its checkout has begun, whichever store it uses."""
+    with suppress(OSError):
+        repository = repository_store.repository_of(Path.cwd())
+        return repository if repository and checkout_update.read(repository.state) else None
     return None
 
 
@@ -77,11 +85,11 @@ class Watch(ExitStack):
         self._opened: Tessera | None = None
 
     def __enter__(self) -> Watch:
+        self.callback(lambda: self._opened.close() if self._opened else None)
         if self._repository:
             stop = threading.Event()
             thread = threading.Thread(target=self._follow, args=[stop], name="tessera-team", daemon=True)
             thread.start()
-            self.callback(lambda: self._opened.close() if self._opened else None)
             self.push(self._conclude)
             self.callback(thread.join)
             self.callback(stop.set)
@@ -90,8 +98,9 @@ class Watch(ExitStack):
     def stalls(self) -> list[Finding]:
         """Return why the started agents make no progress. A store that is unavailable gives no reasons."""
         self._poll()  # the page that follows a decision must not report the supervisor as missing
+        repository = self._repository or _interrupted_repository()
         with suppress(TesseraError, OSError):
-            return _situation(self._repository).findings(self._store()) if self._repository else []
+            return _situation(repository).findings(self._store()) if repository else []
         return []
 
     @cached_property
