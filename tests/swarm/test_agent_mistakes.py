@@ -35,15 +35,17 @@ def test_a_damaged_git_link_cannot_reach_the_checkout(project: Project, swarm: S
 
 @pytest.mark.parametrize("damage", ["find . -mindepth 1 -delete", 'rm -rf "$PWD"'])
 def test_a_deleted_worktree_is_not_a_result(project: Project, swarm: Swarm, damage: str) -> None:
-    """The attempt fails instead of landing the deletion of every file. Its commits are kept."""
-    swarm.task("a", f"echo one > first.txt; {COMMIT} First; {damage}", "echo one > a.txt")
+    """The attempt fails instead of landing the deletion of every file. The next one can use its commits."""
+    swarm.task(
+        "a", f"echo one > first.txt; {COMMIT} First; {damage}", "git show tessera/a/1:first.txt > a.txt"
+    )
 
     swarm.drain()
 
     (error,) = swarm.errors("a")
     assert "worktree" in error
     assert project.files() == ["README", "a.txt"]
-    assert project.git("log", "--all", "--format=%s", "--", "first.txt") == "First"
+    assert project.git("show", "main:a.txt") == "one"
 
 
 def test_an_attempt_that_ends_inside_a_rebase_fails(project: Project, swarm: Swarm) -> None:

@@ -21,7 +21,8 @@ def test_each_change_lands_where_its_lead_was(team, project, tmp_path):
     assert "without the changes of" in lead.error("delegate", text="Next", worktree="change", needs=[first])
     (team.sessions / "go").touch()
     assert "landed in main" in lead.result(first)
-    assert "landed in other" in lead.result(lead.change("write d d", needs=[first]))
+    assert "merge that branch" in lead.until(lead.change("write e e", needs=[first]), "other lacks")
+    assert "landed in other" in lead.result(lead.change("write d d", after=[first]))
 
     files = {name: project.files(name) for name in ("main", "other", "linked")}
     assert files == {"main": ["README", "a"], "other": ["README", "b", "d"], "linked": ["README", "c"]}

@@ -192,7 +192,7 @@ def test_a_parked_task_is_reported_only_while_it_waits(
 
 @pytest.mark.costly
 def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
-    """A task fails once, is sent back once, and lands. No merge of its failed attempt is advised."""
+    """A task fails once, is sent back once, and lands. No merge of a leftover branch is advised."""
     script = (
         'case "$TESSERA_TASK_ID $TESSERA_ATTEMPT" in'
         " 'a 1') touch half; echo out of ideas >&2; exit 1;; 'a 2') touch broken a.txt;; *) rm broken;; esac"
@@ -215,10 +215,13 @@ def test_progress_and_failed_attempts(project: Project, cli: InProcess) -> None:
     assert "out of ideas" in output
     assert not any(text in output for text in ("done:", "land:a", "git merge"))
     assert output.endswith("fixes: 1 landed\n")
-    (cleanup,) = advice_in(cli.run("down"))
+    assert project.branches() == ["main"]
+
+    project.git("branch", "tessera/a/1", project.git("commit-tree", "-p", "main", "-m", "Half", "main:"))
+    output = cli.run("down")
+    (cleanup,) = advice_in(output)
     assert f"failed attempts at tasks that have landed: 1. To delete them: {cleanup}" in output
-    for command in advice_in(output):
-        cli.paste(command)
+    cli.paste(cleanup)
     assert project.branches() == ["main"]
 
 

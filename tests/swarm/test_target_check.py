@@ -7,8 +7,8 @@ from unittest import mock
 import pytest
 
 from tessera.features.user_tasks.stored import Landed
+from tessera.library.git_history.reader import Reader
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.git.command import Git
 from tessera.swarm.git.remote import fetched_ref
 from tessera.swarm.supervisor.target_check import Target, Verdict
 from tests.swarm.project import Project
@@ -154,7 +154,7 @@ def test_pushed_work_is_in_the_remote_branch(project: Project) -> None:
 
 
 @pytest.mark.parametrize("count", [300, pytest.param(10_000, marks=pytest.mark.slow)])
-def test_many_squashed_tasks_need_four_git_processes(project: Project, count: int) -> None:
+def test_many_squashed_tasks_need_five_git_processes(project: Project, count: int) -> None:
     history = History(project)
     git = history.checkout.git
     header = "commit refs/tessera/night\ncommitter A <a@b> 1700000000 +0000\ndata 0\n"
@@ -166,6 +166,6 @@ def test_many_squashed_tasks_need_four_git_processes(project: Project, count: in
     history.git(
         "reset", "--hard", history.git("commit-tree", "-p", "main", "-m", "All", f"{landed[0]}^{{tree}}")
     )
-    with mock.patch.object(Git, "run", autospec=True, side_effect=Git.run) as run:
+    with mock.patch.object(Reader, "run", autospec=True, side_effect=Reader.run) as run:
         assert history.commits() == [history.tip()] * count
-    assert run.call_count == 4
+    assert run.call_count == 5

@@ -30,6 +30,8 @@ NoteKind = Literal["general", "message", "revocation", "issue_closed", "issue_re
 FOR_PERSON: Final[Subject] = {"answerer": "person"}
 # Part of the subject of a `dependency` question that the agent which has delegated the task may answer.
 FOR_SENDER: Final[Subject] = {"answerer": "sender"}
+# The subject of the only `problem` question that an agent may answer.
+MISSING_WORK: Final[Subject] = {"kind": "missing-work"}
 # The subject of a `session` question that holds back its task: when the user interrupted it, in microseconds.
 INTERRUPTED_AT: Final = "interrupted_at"
 
@@ -49,4 +51,6 @@ def is_for_person(purpose: str, subject: Subject, *, is_delegated: bool = False)
     """
     if purpose == "dependency":
         return not (is_delegated or FOR_SENDER.items() <= subject.items())
+    if purpose == "problem":
+        return subject != MISSING_WORK
     return purpose != "general" or subject == FOR_PERSON

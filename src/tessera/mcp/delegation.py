@@ -18,6 +18,8 @@ from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks import acceptance, calls, chains, stored
 from tessera.library import Tessera
 from tessera.library.briefing.untrusted import attributed
+from tessera.library.git_history import landed
+from tessera.library.git_history.reader import Reader
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.library.user_tasks.rounds import output_of
@@ -48,6 +50,7 @@ class Progress(msgspec.Struct, omit_defaults=True):
     pull_request: str | None = None
     file_count: int = 0
     files: list[str] = []  # fewer than `file_count` if the list is too long
+    warnings: list[str] = []
     answer_offset: int = 0  # where the rest of a truncated answer starts
     answer: str = ""
 
@@ -59,6 +62,7 @@ class Delegation:
     store: Tessera
     queues: Sequence[str]
     is_running: bool
+    git: Reader | None = None  # of the repository in which work lands
 
     def delegate(self, request: Delegate) -> Progress:
         """Enqueue a task, unless an identical call has done so."""
@@ -108,8 +112,7 @@ class Delegation:
         if done := [task for task in chain.tasks if task.state == "done"]:
             _add_work(progress, output_of(self.store, done[-1].task_id), offset)
         if isinstance(chain.outcome, stored.Landed):
-            progress.commit = chain.outcome.landed
-            progress.pull_request = chain.outcome.pull_request
+            self._add_landing(progress, chain, chain.outcome)
         elif chain.landings:
             checkpoint = msgspec.json.encode(self.store.handover(chain.landings[-1].task_id).checkpoint)
             saved = lenient.decode(checkpoint, stored.Checkpoint)
@@ -120,6 +123,17 @@ class Delegation:
         if not progress.finished:
             self._add_wait(progress, chain)
         return progress
+
+    def _add_landing(self, progress: Progress, chain: chains.Chain[TaskView], outcome: stored.Landed) -> None:
+        task_ids = tuple(task.task_id for task in chain.tasks)
+        verdicts = landed.in_own_branches(self.git, {task_ids: outcome})
+        verdict = verdicts.get(task_ids, landed.Verdict(outcome.landed))
+        progress.status = verdict.status.value
+        progress.reason = verdict.detail
+        progress.commit = verdict.commit
+        progress.pull_request = outcome.pull_request
+        if outcome.dependency_files and verdict.commit:
+            progress.user_action = f"The change affects dependencies. {stored.NOT_INSTALLED}"
 
     def _add_wait(self, progress: Progress, chain: chains.Chain[TaskView]) -> None:
         last = chain.last
@@ -149,6 +163,7 @@ def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:
     while len(msgspec.json.encode(files)) > FILES_CHARS_MAX:
         files = files[: len(files) * 3 // 4]
     progress.files = files
+    progress.warnings = output.get(stored.WARNINGS, [])
 
 
 def ask_user(question_id: str) -> str:

@@ -95,10 +95,10 @@ def create_worker(
     opening = threading.Lock()
 
     def lane_of(change: Change | None) -> _Lane:
-        target = change.target if change else None
+        own = repository.toward(change)
+        target = own.target if change else None
         with opening:
             if target not in lanes:
-                own = repository.toward(change)
                 lanes[target] = _lane(spec, store, own, turns, attester, say, runtime, forge, quiet=quiet)
             return lanes[target]
 

@@ -35,6 +35,8 @@ REMOVED = {
     "tessera.swarm.forges.cache",
     "tessera.swarm.gates.additions.calls",
     "tessera.swarm.gates.weakened_tests",
+    "tessera.swarm.git.changed_lines",
+    "tessera.swarm.git.presence",
     "tessera.swarm.runners.agent_limits.queue_budgets",
     "tessera.wake.event_bridge",
 }

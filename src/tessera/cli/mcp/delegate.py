@@ -107,13 +107,15 @@ class Session(ExitStack):
         return self._restricted
 
     def _run(self, tool: Declaration, request: Any) -> Progress:
+        from tessera.library.git_history.reader import reader_of
         from tessera.mcp.delegation import Delegation
 
         if is_agents_process():  # it could otherwise multiply its budget
             raise Forbidden("a swarm's agent cannot use these tools", next="Do the work, or use `split`.")
         with self._lock:
             store = self.store()
-            return tool.function(Delegation(store, self._queues, self._is_running(store)), request)
+            delegation = Delegation(store, self._queues, self._is_running(store), reader_of(self._directory))
+            return tool.function(delegation, request)
 
     def _open(self) -> Tessera:
         from tessera.app import open

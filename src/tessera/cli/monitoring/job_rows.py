@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from msgspec import structs
@@ -15,6 +16,8 @@ from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line, shortened
 from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
 from tessera.features.workflows.jobs import UNFINISHED
+from tessera.library.git_history import jobs
+from tessera.library.git_history.reader import reader_of
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -22,15 +25,16 @@ if TYPE_CHECKING:
 
 SHOWN_TASKS_MAX: Final = 30  # more than a task may delegate
 _DETAILS_CHARS_MAX: Final = 120
-_STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes"}
+_STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes", jobs.MISSING: "not in branch"}
 
 
 def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob]:
     """Return the latest jobs, or that of a task. A service of version 0.7 has none to offer."""
     try:
-        return store.team_jobs(task_id, limit=limit).jobs
+        found = store.team_jobs(task_id, limit=limit).jobs
     except TesseraError:  # the tree only adds to a command's output
         return []
+    return [jobs.checked(job, reader_of(Path.cwd())) for job in found]
 
 
 def show_job(store: Tessera, task_id: str) -> None:

@@ -40,6 +40,9 @@ class Change(Struct, frozen=True, omit_defaults=True):
     needs_approval: bool = False  # from the user, before it lands
     subdirectory: str = "."  # in which the lead works
     missing: tuple[str, ...] = ()  # the lead's uncommitted files
+    last_rename: int | None = (
+        None  # when an earlier branch lost the name `target`; later renames are followed
+    )
 
 
 class Call(Struct, frozen=True, omit_defaults=True):

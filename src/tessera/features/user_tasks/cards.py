@@ -89,10 +89,15 @@ class Card(Struct, frozen=True):
     pull_request: stored.Record | None
     can_retry: bool
     can_cancel: bool
-    worth_reading: tuple[stored.Excerpt, ...]
+    landed: stored.Landed | None
     worker: str  # the full name of the agent's worker
     is_unmeasured: bool  # an agent or a reviewer has worked, but reported no priced usage
     is_delegated: bool
+
+    @property
+    def worth_reading(self) -> tuple[stored.Excerpt, ...]:
+        """The tests that its landed work changes, removes or skips."""
+        return self.landed.worth_reading if self.landed else ()
 
 
 class AskBoard(Struct, frozen=True):
@@ -262,7 +267,7 @@ class CardMaker:
             pull_request=self._pull_request(chain),
             can_retry=last.row.state in FAILED,
             can_cancel=last.row.state not in ENDED,
-            worth_reading=chain.outcome.worth_reading if isinstance(chain.outcome, stored.Landed) else (),
+            landed=chain.outcome if isinstance(chain.outcome, stored.Landed) else None,
             worker=name,
             is_unmeasured=any(step.row.serial not in self._spending for step in paid)
             or any(spent.unpriced for spent in spending if spent),

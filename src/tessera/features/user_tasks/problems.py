@@ -11,6 +11,7 @@ from typing import Final
 
 from tessera.core import old_markers
 from tessera.core.limits import SECOND_US
+from tessera.core.purposes import MISSING_WORK
 from tessera.core.times.timestamps import instant_us
 from tessera.features.queue.models import Question
 
@@ -23,6 +24,7 @@ class Kind(StrEnum):
     CHECKOUT = "checkout"  # the user's uncommitted changes, rebase or diverged branch
     DEPENDENCY = "dependency"  # such a task is parked instead; see `tessera.swarm.dependencies`
     IDLE = "idle"  # the agent still runs, but has been silent for as many seconds as the subject says
+    MISSING_WORK = MISSING_WORK["kind"]  # the target branch lacks landed work that the task needs
     PROGRAM = "program"  # the agent's program or command cannot start
     REMOTE = "remote"
     SETUP = "setup"  # the worktree, the setup command, a hook or the signer

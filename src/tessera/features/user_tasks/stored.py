@@ -13,6 +13,10 @@ from msgspec import Struct
 from tessera.features.user_tasks.reviews.verdicts import Review
 
 BRANCH_PREFIX: Final = "tessera-pr/"
+WARNINGS: Final = "warnings"  # in the output of an agent's task: a list of texts for the user
+NOT_INSTALLED: Final = (
+    "Tessera installs nothing in the user's checkout, so run the project's install command."
+)
 _WEB_URL: Final = re.compile(r"https?://(?![/\\])[!-~]+", re.IGNORECASE | re.ASCII)
 
 
@@ -66,6 +70,7 @@ class Landed(Struct, frozen=True, omit_defaults=True):
     checked: tuple[Checked, ...] = ()
     left_out: str | None = None  # the task's last commit, if a person merged the pull request without it
     worth_reading: tuple[Excerpt, ...] = ()  # the tests that it changes, removes or skips
+    dependency_files: tuple[str, ...] = ()  # the first manifests and lock files whose dependencies it changes
 
 
 class SentBack(Struct, frozen=True):

@@ -149,6 +149,7 @@ class Job:
         asked = self._questions.get(chain.last.row.serial, ())
         question = next((row for row in asked if ask and row.question_id == ask.question_id), None)
         outcomes = [self.loader.outcomes.get(each.task_id) for each in chain.landings]
+        landed = [each for each in outcomes if isinstance(each, stored.Landed)]
         recipient = value_of(chain.tasks[-1].row.labels, RECIPIENT) or ""
         return TeamTask(
             task_id=member.task_id,
@@ -161,7 +162,8 @@ class Job:
             recipient=self.short_name(recipient.removeprefix(WORKTREE_PREFIX).partition("@")[0]),
             question=handover.question(question, self.loader.tx.now) if question else None,
             review=self._review(chain),
-            commits=[each.landed for each in outcomes if isinstance(each, stored.Landed)],
+            commits=[each.landed for each in landed],
+            branch=landed[-1].into if landed and not landed[-1].pushed_to else "",
             has_diff=any(not isinstance(each, stored.Accepted) for each in outcomes),
             cost_usd=card.cost_usd if self.maker.has_prices(chain) else None,
             is_unmeasured=card.is_unmeasured,

@@ -44,6 +44,8 @@ class TeamTask(Answer, frozen=True):
     """The recorded cost. Null if none was recorded."""
     is_unmeasured: bool
     """True if the cost leaves out work that reported no usage, or that has no price."""
+    branch: str = ""
+    """The branch in which its last commit has landed. Empty if there is none, or if it was pushed."""
 
 
 class TeamJob(Answer, frozen=True):

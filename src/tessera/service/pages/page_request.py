@@ -17,6 +17,7 @@ from tessera.features.access.grants import Caller
 from tessera.features.access.guard import Guarded
 from tessera.features.access.key_lookup import digest
 from tessera.features.access.rows import KeyRow
+from tessera.library.git_history.reader import Reader
 from tessera.service.callers.key_cache import KeyCache
 from tessera.service.http.exchange import Pairs
 from tessera.service.http.request import Request
@@ -109,7 +110,10 @@ class PageRequest:
 class PageActions:
     """Gives page handlers access to the store's operations, and to forms and sessions."""
 
-    def __init__(self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, runtime: Runtime) -> None:
+    def __init__(
+        self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, runtime: Runtime, git: Reader | None
+    ) -> None:
+        self.git = git  # of the repository in which work lands, if the service can reach it
         self.engine = engine
         self.keys = keys
         self.runtime = runtime

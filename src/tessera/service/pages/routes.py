@@ -21,6 +21,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.features.access import grants
 from tessera.features.user_tasks.acceptance import ACCEPT, REFUSE
+from tessera.library.git_history.reader import reader_near
 from tessera.service.callers.key_cache import KeyCache
 from tessera.service.http.exchange import Pairs
 from tessera.service.http.request import Request
@@ -121,7 +122,7 @@ class Pages:
         user_mail: MailReader | None = None,
         team_stalls: StallReader | None = None,
     ) -> None:
-        actions = self._actions = PageActions(engine, keys, bodies, runtime)
+        actions = self._actions = PageActions(engine, keys, bodies, runtime, reader_near(settings.store))
         self._has_edge = bool(settings.edge_secret)
         self._sign_in = SignIn(actions, settings.store)
         # Behind a proxy, the connection does not reveal who is asking.

@@ -80,6 +80,16 @@ class Branches:
                 )
         return is_gone
 
+    def delete_attempt(self, branch: str, tip: str) -> None:
+        """Delete the branch of a superseded attempt, unless the user has moved it or has it checked out.
+
+        Tessera's updates leave no message in a reflog, and those of git's commands for people do.
+        """
+        log = ("log", "--walk-reflogs", "--format=:%gs", "--ignore-missing", HEADS + branch, "--")
+        git = self._checkout.git
+        if git.resolve(HEADS + branch) is None or set(git.text(*log).splitlines()) == {":"}:
+            self.delete(branch, if_part_of=tip)
+
     def collect_garbage(self) -> None:
         """Prune the task branches in Tessera's private clone, then run `git gc`.
 

@@ -11,9 +11,9 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from tessera.library.git_history.presence import SOURCE_TRAILER as SOURCE_TRAILER
 from tessera.swarm.git.command import Git
 
-SOURCE_TRAILER: Final = "Source-Commit"
 _TREE_TRAILER: Final = "Merged-Tree"
 LANDED_SUFFIX: Final = ", which has landed"  # ends the subject of a merge that takes no changes
 _SOURCE: Final = re.compile(rf"^{SOURCE_TRAILER}: ([0-9a-f]+)$", re.MULTILINE)

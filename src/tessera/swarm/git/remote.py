@@ -8,7 +8,6 @@ no CI run and appear in no branch list.
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
 import shlex
@@ -21,6 +20,8 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
+from tessera.library.git_history.landed import FETCHED_REFS as FETCHED_REFS
+from tessera.library.git_history.landed import fetched_ref as fetched_ref
 from tessera.swarm.config import Forge
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone, content_of
@@ -29,7 +30,6 @@ from tessera.swarm.git.credentials import Credentials
 from tessera.swarm.git.settings import URL_SECRETS
 
 WORK_REFS: Final = "refs/tessera/finished/"
-FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
 WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those beyond its limit
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
 _LFS_HOOK: Final = re.compile(rb'#!/bin/sh\n(command -v git-lfs .*\n)?git lfs pre-push "\$@"\s*')
@@ -233,11 +233,6 @@ class Remote:
             self._credentials.run(
                 lambda git: git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
             )
-
-
-def fetched_ref(remote: str, branch: str) -> str:
-    """Return the local ref that tracks a remote's `branch`. Its reflog lists the earlier tips."""
-    return FETCHED_REFS + hashlib.sha256(f"{remote} {branch}".encode()).hexdigest()[:12]
 
 
 def _push(git: Git, *arguments: str, hooks: bool = False) -> None:

@@ -13,6 +13,8 @@ from msgspec.structs import replace
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.features.user_tasks.calls import Change
+from tessera.library.git_history import renames
+from tessera.library.git_history.reader import Reader
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import FILE, Forge, Landing, forge_of, uses_pull_requests
 from tessera.swarm.forges import tokens
@@ -77,15 +79,19 @@ class Repository:
         self._without_target = f"restart with another branch as `into` under [landing] in {FILE}"
 
     def toward(self, change: Change | None) -> Repository:
-        """Return the repository as a lead's `change` sees it, with its own target and no remote."""
+        """Return the repository as a lead's `change` sees it: with its own target and no remote.
+
+        A target that has been renamed since the change was delegated is followed.
+        """
         if change is None:
             return self
+        target = renames.current_name(Reader(self.checkout.git_dir), change.target, change.last_rename)
         local = copy.copy(self)
-        local.landing = replace(self.landing, into=change.target, push=None, force=False, tick=False)
+        local.landing = replace(self.landing, into=target, push=None, force=False, tick=False)
         local.remote = None
         local.uses_pull_requests = False
-        local._target = change.target
-        local._without_target = "cancel the task"
+        local._target = target
+        local._without_target = "switch to another branch, and have the lead move the task there with `tell`"
         return local
 
     @property

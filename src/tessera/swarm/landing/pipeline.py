@@ -14,7 +14,7 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.states import state_word
 from tessera.core.text.money import amount_text, total_text
 from tessera.features.queue.models import Lease
-from tessera.features.user_tasks.calls import CALL_KIND
+from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.features.user_tasks.names import RETURNED, derived_id
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked
@@ -130,6 +130,11 @@ class Pipeline:
                     return self._conclude(candidate, outcome)
             return self._conclude(candidate, self._target.land(candidate))
         except Blocked as blocked:
+            if (
+                self._repository.toward(call_in(candidate.task.brief).change).target
+                != self._repository.target
+            ):
+                return Release()  # the branch has just been renamed
             return blockers.report(context, blocked, f"cannot land yet: {candidate.title}", self._say)
         except GitKilled:
             return Release(1)
@@ -185,7 +190,7 @@ class Pipeline:
                 self._say(f"will not land: {candidate.title}: {outcome.why}")
             case Landed() if not candidate.is_unchanged:
                 task_ids = resolution.landed_with(candidate.context.store, candidate.task)
-                self._clean_up(candidate, outcome.pushed_to, task_ids)
+                self._clean_up(candidate, outcome, task_ids)
                 if candidate.work.includes and not outcome.left_out:
                     included.withdraw_reviews(candidate)
                 if not self._quiet:
@@ -230,8 +235,11 @@ class Pipeline:
         self._say(f"sent back to an agent: {candidate.title}: {failure_line.of(why)}")
         return output
 
-    def _clean_up(self, candidate: Candidate, pushed_to: str | None, task_ids: Iterable[str]) -> None:
-        """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits."""
+    def _clean_up(self, candidate: Candidate, landed: Landed | None, task_ids: Iterable[str]) -> None:
+        """Delete the agents' branches for `task_ids`, keeping any that have unmerged commits.
+
+        Once work has landed, the failed and interrupted attempts at it are deleted too.
+        """
         branches = self._repository.branches
         work = candidate.work
         names = {work.branch} if branches.is_task_branch(work.branch) else set()
@@ -239,7 +247,10 @@ class Pipeline:
             names |= branches.of_task(name_of(task_id)).keys()
         for name in names:
             branches.delete(name, if_part_of=work.commit)
-        if pushed_to is not None:  # this push included whatever an earlier release failed to push
+        for task in tasks.lineage_of(candidate.context.store, candidate.task) if landed else ():
+            for name, tip in branches.of_task(name_of(task.task_id)).items():
+                branches.delete_attempt(name, tip)
+        if landed and landed.pushed_to:  # this push included whatever an earlier release failed to push
             store = candidate.context.store
             queue = candidate.context.lease.queue
             with suppress(TesseraError):  # the key may not dismiss tasks

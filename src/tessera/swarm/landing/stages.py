@@ -9,7 +9,7 @@ from typing import Final
 from tessera.core.purposes import Subject
 from tessera.swarm import config
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.dependencies import dropped
+from tessera.swarm.dependencies import dropped, missing_work
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
@@ -67,13 +67,15 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
     - The agent built on another task's work, and that work's merge was cancelled or is no longer recorded.
 
     Call this before every merge attempt, because these things can change while a branch waits. Return None if
-    the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
+    the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no. Raise
+    `Blocked` if the target lacks work that the task needs.
     """
     git = repository.clone.git
     target = repository.target
     work = candidate.work
     if _was_refused(candidate):
         return Refused(work.branch, "a person has refused it")
+    missing_work.require_none(candidate.context, repository, candidate.task)
     merged = [base, *candidate.excluded_commits(repository, base)]
     foreign = [
         each for each in work.bases if not git.is_ancestor(each, base) and git.is_ancestor(each, work.commit)

@@ -1,14 +1,16 @@
-"""Add to a landing's outcome the tests that it has changed, removed or skipped.
+"""Add to a landing's outcome the tests that it has changed, removed or skipped, and changed dependencies.
 
 They are read from git afterwards, so it does not matter how the work landed, or who allowed it.
 """
 
 from __future__ import annotations
 
+import os
 from typing import Final
 
 import msgspec
 
+from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.stored import Excerpt, Landed
 from tessera.swarm.gates import check_settings, excerpts
 from tessera.swarm.gates.inspection import Inspection
@@ -16,17 +18,22 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import advances, judging
 from tessera.swarm.landing.candidate import Candidate
+from tessera.swarm.lifecycle import manifests
 from tessera.swarm.transcript import recording
 
 EXCERPTS_LOGGED_MAX: Final = 3
+MANIFESTS_MAX: Final = 10
 
 
 def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> Landed:
-    """Return `landed` with its `worth_reading` filled in."""
+    """Return `landed` with its `worth_reading` and `dependency_files` filled in."""
     git = repository.clone.git
     redactor = recording.of(candidate.context).redactor
     try:
         before, after = _span(landed, repository, candidate)
+        files = manifests.with_changed_dependencies(git, before, after)[:MANIFESTS_MAX]
+        names = (visible(os.fsencode(name).decode(errors="replace")) for name in files)
+        landed = msgspec.structs.replace(landed, dependency_files=tuple(names))
         if not any(map(check_settings.may_check, git.changed_files(before, after))):
             return landed
         gates = Inspection(git, redactor, repository.landing.check)
@@ -37,12 +44,15 @@ def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> La
 
 
 def log_suffix(landed: Landed) -> str:
-    """Return the text that follows a `landed:` line. It is empty if nothing is worth reading."""
+    """Return the text that follows a `landed:` line. It is empty if nothing needs attention."""
     lines = [", worth reading:"] if landed.worth_reading else []
     for index, excerpt in enumerate(landed.worth_reading):
         lines.append(f"  {excerpt.reason}: {excerpt.place}")
         if index < EXCERPTS_LOGGED_MAX:
             lines += [f"    {line}" for line in excerpt.lines.splitlines()]
+    if landed.dependency_files:
+        files = ", ".join(landed.dependency_files)
+        lines = [*(lines or [""]), f"  It changes dependencies, in {files}. Install them in your checkout."]
     return "\n".join(lines)
 
 

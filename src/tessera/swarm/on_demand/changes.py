@@ -7,6 +7,8 @@ from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
 from tessera.features.user_tasks.calls import Call, Change
+from tessera.library.git_history import renames
+from tessera.library.git_history.reader import Reader
 from tessera.swarm import intervention
 from tessera.swarm.config import FILE, Landing
 from tessera.swarm.git.checkout import BRANCH_PREFIXES, Checkout
@@ -32,4 +34,5 @@ def describe(directory: Path, landing: Landing, own_settings: str) -> Call:
         del statuses[FILE]
     missing = snapshots.abridged(list(map(snapshots.printable, statuses)))
     subdirectory = snapshots.printable(os.path.relpath(directory, checkout.root))
-    return Call(change=Change(target, subdirectory=subdirectory, missing=missing))
+    last_rename = renames.last_time(Reader(checkout.git_dir), target)
+    return Call(change=Change(target, subdirectory=subdirectory, missing=missing, last_rename=last_rename))

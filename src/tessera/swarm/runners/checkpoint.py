@@ -60,6 +60,8 @@ class Checkpoint(msgspec.Struct):
     seconds: float = 0  # how long the agent has worked on this attempt
     exit_decides: bool = False  # the agent cannot report and the gates are off, so no person is asked
     justification: str = ""  # from the agent's latest report
+    request: str = ""  # what Tessera has asked of the agent before it commits the work; see `Mailbox`
+    warnings: list[str] = []  # for the task's result
 
     def take_answers(self, lease: Lease, questions: Sequence[Question]) -> list[str]:
         """Return the new answers to the task's questions, as sentences for the agent's next prompt.

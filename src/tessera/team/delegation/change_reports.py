@@ -12,32 +12,37 @@ from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.text.safe_text import shortened
-from tessera.features.user_tasks.calls import Change
 from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.reviews.diffs import Diff
 from tessera.features.user_tasks.reviews.display import revealed
 from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
-from tessera.features.user_tasks.stored import Checkpoint, Landed
+from tessera.features.user_tasks.stored import NOT_INSTALLED, WARNINGS, Checkpoint, Landed
 from tessera.library import Tessera
 from tessera.library.briefing.untrusted import quote
+from tessera.library.git_history.landed import Verdict
 from tessera.library.user_tasks.rounds import landed_rounds, output_of
 from tessera.mcp.delegation import TEXT_CHARS_MAX
 from tessera.models import TaskView
 
 FILES_SHOWN_MAX: Final = 20
 TESTS_SHOWN_MAX: Final = 5
+WARNINGS_CHARS_MAX: Final = 2_000
 
 
 def summaries(store: Tessera, chain: Chain[TaskView]) -> str:
     """Return the agents' final messages on the newest commit's work. A repair describes only itself."""
-    earlier = [each.brief["task"] for each, _ in landed_rounds(store, chain) if each != chain.landing]
-    task_ids = [task.task_id for task in chain.tasks]
-    own = task_ids[task_ids.index(earlier[-1]) + 1 :] if earlier and earlier[-1] in task_ids else task_ids
-    answers = (str(output_of(store, task_id).get("answer") or "") for task_id in own)
+    answers = (str(output_of(store, task_id).get("answer") or "") for task_id in _rounds(store, chain))
     return "\n\n".join(dict.fromkeys(filter(None, answers)))
 
 
-def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed) -> Iterator[str]:
+def _rounds(store: Tessera, chain: Chain[TaskView]) -> list[str]:
+    """Return the ids of the rounds that have worked on the newest commit."""
+    earlier = [each.brief["task"] for each, _ in landed_rounds(store, chain) if each != chain.landing]
+    task_ids = [task.task_id for task in chain.tasks]
+    return task_ids[task_ids.index(earlier[-1]) + 1 :] if earlier and earlier[-1] in task_ids else task_ids
+
+
+def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed, verdict: Verdict) -> Iterator[str]:
     """Yield the lines that describe the newest commit, its files, its check and its review."""
     output = output_of(store, chain.tasks[-1].task_id)
     files = output.get("files", [])
@@ -47,8 +52,10 @@ def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed) -> Iterat
     if saved.advance and saved.advance.commit == landed.landed and saved.advance.file_count is not None:
         files = saved.advance.files
         count = saved.advance.file_count
-    yield f"It has landed in {landed.into} as commit {landed.landed[:COMMIT_CHARS_SHOWN]}."
+    yield whereabouts(landed, verdict)
     yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}"
+    if landed.dependency_files and verdict.commit:
+        yield f"It changes dependencies, in {json_text(landed.dependency_files)}. {NOT_INSTALLED}"
     check = saved.advance and saved.advance.check
     yield f"It passed the check `{check}`." if check else "It is unchecked: Tessera ran no tests on it."
     review = saved.review
@@ -61,15 +68,35 @@ def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed) -> Iterat
         yield f"Worth the user's attention:\n{quote(tests)}"
 
 
-def of_earlier_commits(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
-    """Yield a line on the commits of earlier rounds, if there are any."""
-    earlier = (landed for landing, landed in landed_rounds(store, chain) if landing != chain.landing)
-    if commits := ", ".join(each.landed[:COMMIT_CHARS_SHOWN] for each in earlier):
+def whereabouts(landed: Landed, verdict: Verdict) -> str:
+    """Return a sentence on where a landed commit is now."""
+    branch = verdict.moved_to or landed.into
+    if verdict.commit:
+        return f"It has landed in {branch} as commit {verdict.commit[:COMMIT_CHARS_SHOWN]}."
+    if verdict.may_be_edited:
+        return f"Its commit was rewritten. It {verdict.detail}."
+    return f"It is no longer in {branch}. It {verdict.detail}."
+
+
+def of_earlier_commits(chain: Chain[TaskView], verdicts: dict[Landed, Verdict]) -> Iterator[str]:
+    """Yield lines on the commits of earlier rounds, if there are any."""
+    earlier = [verdict for landed, verdict in verdicts.items() if landed != chain.outcome]
+    if commits := ", ".join(each.commit[:COMMIT_CHARS_SHOWN] for each in earlier if each.commit):
         yield f"Earlier commits of this task, which have landed: {commits}."
+    yield from (f"An earlier commit of this task {each.detail}." for each in earlier if not each.commit)
+
+
+def warnings(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
+    """Yield what went wrong while the newest commit's work was committed, such as discarded files."""
+    texts = (
+        text for task_id in _rounds(store, chain) for text in output_of(store, task_id).get(WARNINGS, ())
+    )
+    if text := "\n".join(dict.fromkeys(texts)):
+        yield f"Warnings. Tell the user if they matter:\n{quote(shortened(text, WARNINGS_CHARS_MAX))}"
 
 
 def of_unlanded(
-    store: Tessera, chain: Chain[TaskView], change: Change, has_branch: Callable[[str], bool]
+    store: Tessera, chain: Chain[TaskView], target: str | None, has_branch: Callable[[str], bool]
 ) -> str:
     """Return where the work of a failed or cancelled change is."""
     for task in reversed(chain.tasks):
@@ -77,7 +104,7 @@ def of_unlanded(
         attempt = saved.get("worktree", {}).get("branch") if isinstance(saved, dict) else None
         branch = output_of(store, task.task_id).get("branch") or attempt
         if branch and has_branch(branch):
-            command = shlex.join(["git", "diff", f"{change.target}...{branch}"])
+            command = shlex.join(["git", "diff", f"{target}...{branch}"])
             return f"This work has not landed. It is on the branch {branch}: {command}"
     return "This work has not landed, and no branch has it."
 

@@ -18,11 +18,16 @@ from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import UNFINISHED, Round
 from tessera.mcp.delegation import title_of
 from tessera.team.delegation import started_tasks
+from tessera.team.delegation.branches import Branches
 from tessera.team.sessions.joined_session import JoinedSession
 
 TRIES_MAX: Final = 20  # a task is between two stages only for a moment, unless its worker is killed there
 RETRY_SECONDS: Final = 0.25
 _MOVED: Final = "Moved. The new agent starts from the last finished work, if there is any."
+_GONE: Final = (
+    "Its branch has been deleted, so it will be blocked once its agent has finished. Calling tell then"
+    " moves it to the branch that is checked out."
+)
 
 
 def send(
@@ -40,37 +45,46 @@ def send(
     store = session.store()
     recipient = session.starter.recipient(to) if to else ""
     message = attributed("message", text, f"The AI agent {session.name}")
+    branches = Branches(session.member.directory)
     for _ in range(TRIES_MAX):
         current = Round.newest(store, task_id)
-        if recipient or current.task.state not in UNFINISHED:
-            call = _options(session, current)
+        change = call_in(current.task.brief).change
+        is_gone = change is not None and branches.is_gone(change)
+        if recipient or current.task.state not in UNFINISHED or (is_gone and current.task.state == "ready"):
+            call = _options(session, current, None if is_gone else branches.target_of(change))
             await_task()
             if _begin_round(current, text, message, call, recipient):
                 return [_MOVED if to else "Sent. The conversation continues.", *started_tasks.remarks(call)]
         else:
-            _require_approval_if_planning(session, call_in(current.task.brief).change)
+            _require_approval_if_planning(session, change)
             with suppress(InvalidState):  # its agent has just finished
-                return [steering.tell(store, task_id, message, session.name)]
+                return [steering.tell(store, task_id, message, session.name), *([_GONE] if is_gone else [])]
         runtime.sleep(RETRY_SECONDS)
     raise InvalidState("its agent is just finishing, so the message was not sent", next="Call tell again.")
 
 
-def _options(session: JoinedSession, current: Round) -> Call:
-    """Return the options of the next round. A change keeps its branch, its reviewer and its approval."""
+def _options(session: JoinedSession, current: Round, target: str | None) -> Call:
+    """Return the options of the next round. A change keeps its reviewer, its approval and its `target`.
+
+    Without a `target`, it moves to the branch that is checked out.
+    """
     call = call_in(current.task.brief)
     if call.change is None:
         return replace(session.starter.prepare("read"), runs_after_failures=call.runs_after_failures)
     now = session.starter.prepare("change").change
     assert now is not None
-    is_here = now.target == call.change.target
+    is_here = target in (None, now.target)
     if not is_here and current.last.state not in UNFINISHED:
         raise InvalidState(
-            f"that change was for the branch {call.change.target}, but {now.target} is checked out",
+            f"that change was for the branch {target}, but {now.target} is checked out",
             next="Delegate a new change, or ask the user to switch back.",
         )
-    missing = now.missing if is_here else ()
-    needs_approval = call.change.needs_approval or session.is_read_only()
-    return replace(call, change=replace(call.change, missing=missing, needs_approval=needs_approval))
+    change = replace(
+        call.change, missing=(), needs_approval=call.change.needs_approval or session.is_read_only()
+    )
+    if is_here:
+        change = replace(change, target=now.target, last_rename=now.last_rename, missing=now.missing)
+    return replace(call, change=change)
 
 
 def _begin_round(current: Round, text: str, message: str, call: Call, recipient: str) -> bool:

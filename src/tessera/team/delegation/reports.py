@@ -7,7 +7,7 @@ from typing import Final
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
-from tessera.core.purposes import is_for_person
+from tessera.core.purposes import MISSING_WORK, is_for_person
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import recipient_of
 from tessera.core.text.safe_text import shortened
@@ -22,6 +22,7 @@ from tessera.library.user_tasks.usage import used_by
 from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
 from tessera.models import SentTask, TaskView
 from tessera.team.delegation import change_reports
+from tessera.team.delegation.branches import Branches
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.started.records import relay
@@ -44,6 +45,7 @@ class Reports:
         self._store = session.store()
         self._starter = session.starter
         self._checkouts = session.checkouts
+        self._branches = Branches(session.member.directory)
 
     def of_sent(self, task: SentTask, first: int = 0, *, is_stalled: bool = False) -> str:
         """Describe a task that is on its sender's list."""
@@ -105,6 +107,8 @@ class Reports:
     def _question(self, task: SentTask, question_id: str, first: int) -> str:
         asked = self._store.question(question_id)
         question = _excerpt(task.question or "", QUESTION_CHARS_MAX)
+        if asked.subject == MISSING_WORK:
+            return f"is blocked:\n{question}\n{_DECIDE.format(question_id=question_id, repair='')}"
         if asked.purpose == "problem":
             return f"is blocked. Tell the user:\n{question}"
         if not is_for_person(asked.purpose, asked.subject, is_delegated=asked.task_id == task.task_id):
@@ -132,11 +136,12 @@ class Reports:
             ending = "failed, and is not retried again" if state == "dead" else "was cancelled"
             lines = [f"{ending}:\n{_excerpt(reason or 'No reason was given.')}"]
             if change:
-                lines.append(change_reports.of_unlanded(store, chain, change, self._starter.has_branch))
+                target = self._branches.target_of(change)
+                lines.append(change_reports.of_unlanded(store, chain, target, self._starter.has_branch))
             if state == "dead" and is_started(chain.tasks[0]):
                 lines.append("To try again, call tell. Set its `to` if another program should take over.")
         if change:
-            lines += change_reports.of_earlier_commits(store, chain)
+            lines += change_reports.of_earlier_commits(chain, self._branches.verdicts(store, chain))
         if not is_started(chain.tasks[0]):
             last_id = chain.tasks[-1].task_id
             checkouts = self._checkouts
@@ -161,10 +166,12 @@ class Reports:
         author = _short_name(result.worker, task)
         if change:
             summaries = _page(task_id, change_reports.summaries(store, chain), first)
+            warnings = change_reports.warnings(store, chain)
             if not isinstance(chain.outcome, Landed):
-                return f"ended without a change. {author} wrote:\n{summaries}"
-            landing = change_reports.of_landing(store, chain, chain.outcome)
-            return "\n".join([f"done by {author}:", summaries, *landing])
+                return "\n".join([f"ended without a change. {author} wrote:", summaries, *warnings])
+            verdict = self._branches.verdicts(store, chain)[chain.outcome]
+            landing = change_reports.of_landing(store, chain, chain.outcome, verdict)
+            return "\n".join([f"done by {author}:", summaries, *landing, *warnings])
         output = result.output
         if isinstance(output, dict) and is_started(task):
             output = output.get("answer", output)
@@ -172,7 +179,9 @@ class Reports:
         return f"done by {author}:\n{text}{self._commit(task_id) if chain.status is Status.LANDED else ''}"
 
     def _commit(self, task_id: str) -> str:
-        found = Delegation(self._store, [], is_running=True).progress(task_id)
+        found = Delegation(self._store, [], is_running=True, git=self._branches.git).progress(task_id)
+        if found.status != Status.LANDED:
+            return f"\nIt is no longer in its branch. It {found.reason}."
         where = " ".join(filter(None, (found.commit and f"as commit {found.commit}", found.pull_request)))
         return f"\nIt has landed {where}. Changed files ({found.file_count:,}): {json_text(found.files)}"
 

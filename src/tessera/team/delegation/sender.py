@@ -105,7 +105,7 @@ class Sender:
             after,
         ]
         call = started_tasks.options(session, request)
-        started_tasks.require_order(session.store(), after, call)
+        started_tasks.require_order(session, after, call)
         remarks = []
         if call:
             fields |= started_tasks.fields(fields["brief"], call)

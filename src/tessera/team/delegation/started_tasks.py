@@ -14,10 +14,10 @@ from tessera.core.task_addresses import is_reserved, recipient_of
 from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.calls import CALL, Call, Change, call_in
 from tessera.features.user_tasks.names import TEAM_QUEUE, TEAM_QUEUES
-from tessera.library import Tessera
 from tessera.library.briefing.untrusted import quote
 from tessera.library.user_tasks.sent_rounds import chain_of, state_of
 from tessera.models import SentTask, TaskView
+from tessera.team.delegation.branches import Branches
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.delegation_tools import Delegate
 
@@ -55,14 +55,14 @@ def identity(call: Call) -> list[Any]:
     return [call.after, change, call.runs_after_failures]
 
 
-def require_order(store: Tessera, earlier: Iterable[str], call: Call | None) -> None:
+def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | None) -> None:
     """Raise `InvalidRequest` if a new task would lack the files of an unfinished one that comes first.
 
     Only a change can wait for a change. A snapshot is taken now, and other tasks do not wait for landings.
     """
     for task_id in earlier:
         try:
-            chain = chain_of(store, task_id)
+            chain = chain_of(session.store(), task_id)
         except NotFound:
             if call is None:  # the store decides, and may accept a task that this key cannot read
                 continue
@@ -73,7 +73,8 @@ def require_order(store: Tessera, earlier: Iterable[str], call: Call | None) -> 
         first = call_in(chain.tasks[-1].brief)
         if state_of(chain) in ENDED_STATES or first.snapshot:
             continue
-        if (first.change and _target(first) != _target(call)) or (call and call.snapshot):
+        target = Branches(session.member.directory).target_of(first.change)
+        if (target and target != _target(call)) or (call and call.snapshot):
             advice = " To have a change reviewed before it lands, set its review." if first.change else ""
             raise InvalidRequest(
                 f"the agent would get your files as they are now, without the changes of {task_id}",

@@ -5,8 +5,9 @@ This module also has each task's detail page, and the actions that steer, redo, 
 
 from __future__ import annotations
 
+import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import msgspec
@@ -20,8 +21,10 @@ from tessera.features.user_tasks import cards, details, problems
 from tessera.features.user_tasks.cards import AskBoard, Board
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
 from tessera.features.user_tasks.stages import Stage
+from tessera.features.user_tasks.stored import Landed
 from tessera.features.user_tasks.work import work_in
 from tessera.library import Tessera
+from tessera.library.git_history import landed
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.service.http.responses import Response
@@ -69,6 +72,7 @@ class SwarmPages(Handlers):
             request,
             "swarm.html",
             board=board,
+            verdicts=await self._verdicts(board.cards.get(Stage.LANDED, ())),
             asked=params,
             page=int(page),
             destinations=await self._actions.read(request, DESTINATIONS, None),
@@ -76,6 +80,14 @@ class SwarmPages(Handlers):
             added=fields.get("added"),
             warnings=await self._forge_questions(request, board),
         )
+
+    async def _verdicts(self, shown: Iterable[cards.Card]) -> dict[str, landed.Verdict]:
+        """Return what git shows of the cards' landed work, by task id."""
+        landings: dict[landed.TaskIds, Landed] = {
+            (card.task_id,): card.landed for card in shown if card.landed
+        }
+        verdicts = await asyncio.to_thread(landed.in_own_branches, self._actions.git, landings)
+        return {task_ids[0]: verdict for task_ids, verdict in verdicts.items()}
 
     async def _forge_questions(self, request: PageRequest, board: Board) -> list[tuple[str, str, bool]]:
         """Return `(id, text, is_problem)` for each open question of the tasks that poll a forge.
@@ -112,6 +124,7 @@ class SwarmPages(Handlers):
             messages={each.note_id: each for each in notes if each.kind == "message"},
             details=found,
             card=found.card,
+            verdict=(await self._verdicts([found.card])).get(found.card.task_id),
             work=work_in(found.output),
             transcripts=[(step, by_attempt(step.entries)) for step in recent],
         )

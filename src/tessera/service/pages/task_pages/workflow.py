@@ -6,6 +6,7 @@ A workflow with delegated tasks is a job, which is shown as a tree with its agen
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from typing import Any, Final
 
@@ -20,6 +21,7 @@ from tessera.features.workflows.details import AskDetails, Details, details
 from tessera.features.workflows.folding import Node, fold
 from tessera.features.workflows.jobs import STAGES
 from tessera.features.workflows.members import URGENCY, Member, Workflow, by_urgency, counts, workflow
+from tessera.library.git_history import jobs
 from tessera.service.http.responses import Response
 from tessera.service.pages.drawing import timeline
 from tessera.service.pages.drawing.workflow_graph import draw
@@ -76,11 +78,13 @@ class WorkflowPage(RetryHandlers):
 
     async def _job(self, request: PageRequest, flow: Workflow) -> Response:
         stage = request.fields.get("stage") or None
-        if stage not in (None, *STAGES):
+        if stage not in (None, jobs.MISSING, *STAGES):
             raise InvalidRequest(f"stage: must be one of {', '.join(STAGES)}")
         more = request.fields.get("all")
         sizes = JOB_TASKS[bool(stage) or more == "tasks"], JOB_MESSAGES[more == "messages"]
-        found: JobPage = await self._actions.read(request, _JOB, AskJob(flow, *sizes, stage))
+        ask = AskJob(flow, *sizes, "landed" if stage == jobs.MISSING else stage)
+        found: JobPage = await self._actions.read(request, _JOB, ask)
+        found = found._replace(job=await asyncio.to_thread(jobs.checked, found.job, self._actions.git))
         return await self._attention.page(
             request,
             "workflow_job.html",

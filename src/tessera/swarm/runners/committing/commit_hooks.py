@@ -49,13 +49,13 @@ class CommitHooks:
         worktree: Worktree,
         place: TaskBranch,
         run: RunCommand,
-        say: Callable[[str], object],
+        warn: Callable[[str], object],
     ) -> None:
         self._repository = repository
         self._worktree = worktree
         self._place = place
         self._run = run
-        self._say = say
+        self._warn = warn
         self._directory = repository.checkout.hooks_directory()
         if not self.has_any():
             self._directory = _installed_hooks(repository, worktree) or self._directory
@@ -134,7 +134,7 @@ class CommitHooks:
         )
         if self._repository.landing.hooks or failure.code not in CANNOT_RUN:
             raise Blocked(Kind.SETUP, problem)
-        self._say(f"warning: skipped a hook, because {problem}")
+        self._warn(f"skipped a hook, because {problem}")
 
 
 def _installed_hooks(repository: Repository, worktree: Worktree) -> Path | None:

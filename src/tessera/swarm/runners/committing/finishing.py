@@ -12,7 +12,6 @@ from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
-from tessera.swarm.lifecycle.work import title_of
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.committing import authorship, commit_check, squashing
 from tessera.swarm.runners.committing.commit_hooks import CommitHooks, Rejected, RunCommand
@@ -24,26 +23,8 @@ FILES_SHOWN_MAX: Final = 20
 SUBJECTS_TRIED_MAX: Final = 10
 
 
-def commit_work(
-    repository: Repository,
-    worktree: Worktree,
-    saved: Checkpoint,
-    context: Context,
-    message: str,
-    run: RunCommand,
-    say: Callable[[str], object],
-) -> str:
-    """Commit the agent's remaining changes and run the commit checks.
-
-    Returns:
-        The final commit message: `message`, with any edits by git hooks.
-
-    Raises:
-        Failed: The work cannot be committed, for example because of conflict markers or an unfinished rebase.
-        Rejected: A hook rejected the work, or it adds a very large file or a private file such as `.env`.
-        Blocked: A hook is broken.
-    """
-    place = saved.worktree
+def stage_work(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
+    """Stage the agent's changes. Raise `Failed` if it has left conflicts or a rebase unfinished."""
     _require_finished(repository, worktree, place)
     if undecided := markerless_conflicts.undecided(worktree):
         raise Failed(
@@ -53,6 +34,28 @@ def commit_work(
     worktree.stage()
     if marked := worktree.files_with_conflict_markers(place.base):
         raise Failed(f"conflict markers are left in {_listed(marked)}")
+
+
+def commit_work(
+    repository: Repository,
+    worktree: Worktree,
+    saved: Checkpoint,
+    context: Context,
+    message: str,
+    run: RunCommand,
+    warn: Callable[[str], object],
+) -> str:
+    """Commit what `stage_work` has staged, and run the commit checks.
+
+    Returns:
+        The final commit message: `message`, with any edits by git hooks.
+
+    Raises:
+        Failed: The agent has changed files that its task may not change, or left its work elsewhere.
+        Rejected: A hook rejected the work, or it adds a very large file or a private file such as `.env`.
+        Blocked: A hook is broken.
+    """
+    place = saved.worktree
     lease = context.lease
     files = [] if worktree.is_merging() else worktree.staged_files()
     if why := commit_check.refusal(context.store, lease.queue, lease.task_id, files, at_end=True):
@@ -64,9 +67,8 @@ def commit_work(
                 f"the agent changed nothing on the task's branch, and left its work {where}."
                 " The agent must not switch branches or use `git stash`"
             )
-        title = title_of(context.handover.title, lease.brief) or lease.task_id
-        say(f"warning: {title}: the result does not include the work that the agent left {where}")
-    hooks = CommitHooks(repository, worktree, place, run, say)
+        warn(f"the result does not include the work that the agent left {where}")
+    hooks = CommitHooks(repository, worktree, place, run, warn)
     subjects = _other_subjects(worktree, saved, context) if hooks.runs("commit-msg") else []
     has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
     if worktree.head() == place.base:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 import msgspec
 
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.features.user_tasks.calls import call_in
+from tessera.features.user_tasks.stored import WARNINGS
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates.inspection import Inspection
@@ -32,12 +34,17 @@ from tessera.swarm.lifecycle.work import (
 )
 from tessera.swarm.plans.identity import source_in
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
-from tessera.swarm.runners.committing import authorship, commit_check, finishing, ignored_files
+from tessera.swarm.runners.committing import authorship, commit_check, finishing
 from tessera.swarm.runners.committing.commit_hooks import Rejected, RunCommand
+from tessera.swarm.runners.committing.ignored_files import IgnoredFiles
 from tessera.swarm.transcript import recording
 from tessera.worker import Context
 
-CHECKPOINT_RESERVE_BYTES: Final = 1_000  # for the short fields that finishing adds
+WARNINGS_MAX: Final = 4
+WARNING_BYTES_MAX: Final = 1_000
+CHECKPOINT_RESERVE_BYTES: Final = (
+    1_000 + WARNINGS_MAX * WARNING_BYTES_MAX
+)  # for the fields that finishing adds
 
 
 def finish(
@@ -67,13 +74,17 @@ def finish(
     saved.answer = fitted(answer, room)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
     message = authorship.message(context, saved, title, answer)
+    warn = partial(_warn, context, saved, title, say)
+    ignored = None
     try:
         if call.is_read_only:
             worktree.repair_link()
             worktree.git.run("reset", "--quiet", "--hard", place.base)
             worktree.git.run("clean", "--quiet", "-ffd")
         else:
-            message = finishing.commit_work(repository, worktree, saved, context, message, run, say)
+            finishing.stage_work(repository, worktree, place)
+            ignored = IgnoredFiles(worktree, place.base)
+            message = finishing.commit_work(repository, worktree, saved, context, message, run, warn)
         commit = worktree.head()
         is_settled = saved.includes or commit == place.base
         if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.target):
@@ -83,6 +94,8 @@ def finish(
                 place, branch=repository.branches.publish(place.branch, commit)
             )
     except Rejected:
+        if ignored and (warning := ignored.warning(has_commit=True)):  # the next attempt gets a new worktree
+            warn(warning, is_routine=ignored.is_only_output)
         saved.rejected = worktree.head()
         saved.save(context)
         raise
@@ -93,13 +106,30 @@ def finish(
     blockers.resolve(context)
     if commit != place.base:
         _share(repository, context, place.base, commit, title, say)
-    if not call.is_read_only and (warning := ignored_files.warning(worktree, place.base, commit)):
-        say(f"warning: {title}: {warning}")
-        context.note(recording.of(context).redact(warning))
+    if ignored and (warning := ignored.warning(has_commit=commit != place.base)):
+        warn(warning, is_routine=ignored.is_only_output and commit != place.base)
     saved.finished = Finished(saved.answer, commit, fitted(message, room), saved.outcome)
     saved.answer = None
     saved.save(context)
     saved.finished = Finished(shortened_answer(answer), commit, message, saved.outcome)
+
+
+def _warn(
+    context: Context,
+    saved: Checkpoint,
+    title: str,
+    say: Callable[[str], object],
+    text: str,
+    *,
+    is_routine: bool = False,
+) -> None:
+    """Add a warning to the task's result. Unless it `is_routine`, also print it, and leave it as a note."""
+    text = recording.of(context).redact(text)
+    short = fitted(text, WARNING_BYTES_MAX)
+    saved.warnings = [*(each for each in saved.warnings if each != short), short][-WARNINGS_MAX:]
+    if not is_routine:
+        say(f"warning: {title}: {text}")
+        context.note(short)
 
 
 def output(repository: Repository, context: Context, saved: Checkpoint, *, lands: bool) -> dict[str, Any]:
@@ -114,6 +144,7 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     finished = saved.finished
     title = title_of(context.handover.title, lease.brief) or lease.task_id
     returned = split_brief(lease.brief)[1]
+    warnings = {WARNINGS: saved.warnings} if saved.warnings else {}
     has_pull_request = lands and returned is not None and returned.pull_request is not None
     if finished.commit == place.base and not has_pull_request:  # a landing has to conclude a merged one
         ticks = repository.landing.tick and source_in(lease.brief)
@@ -122,7 +153,7 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
             _enqueue_landing(context)
         elif lands and ticks:
             landing_tasks.enqueue_tick(store, lease.queue, lease.task_id, title, place.base)
-        return {"answer": finished.answer, "branch": None, "outcome": finished.outcome}
+        return {"answer": finished.answer, "branch": None, "outcome": finished.outcome, **warnings}
     git = repository.clone.git
     includes = tuple(commit for commit in saved.includes if git.is_ancestor(commit, finished.commit))
     work = Work(
@@ -130,9 +161,13 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
     )
     if lands:
         _enqueue_landing(context)
-    return output_for(
-        git, work, finished.answer, recording.of(context).redact if repository.landing.gates else str
-    ) | ({"justification": saved.justification} if saved.justification else {})
+    return (
+        output_for(
+            git, work, finished.answer, recording.of(context).redact if repository.landing.gates else str
+        )
+        | ({"justification": saved.justification} if saved.justification else {})
+        | warnings
+    )
 
 
 def resubmit(context: Context, returned: Returned) -> dict[str, Any]:

@@ -75,7 +75,8 @@ class Mailbox:
             f"{entry.kind} {entry.version}": f"# Instructions\n\n{entry.text}"
             for entry in self.context.store.handover(self.context.lease.task_id).instructions
         } | {note.note_id: _paragraphs(note) for note in self.unread()}
-        return {key: text for key, text in texts.items() if key not in self.saved.sent}
+        texts["request"] = self.saved.request
+        return {key: text for key, text in texts.items() if text and key not in self.saved.sent}
 
 
 def _paragraphs(note: Note) -> str:

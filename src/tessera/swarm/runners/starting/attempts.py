@@ -16,6 +16,7 @@ from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import side_work
+from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.swarm.git.repository import Repository
@@ -153,6 +154,7 @@ class Attempts:
                 commit for commit in merged.includes if not interrupted or commit != interrupted.commit
             ],
             rejected=rejected.commit if rejected else None,
+            warnings=previous.warnings if previous and (rejected or interrupted) else [],
             given_up=previous.given_up if previous else [],
             continues=author.session if author and worktree.path == at else "",
         )
@@ -185,6 +187,10 @@ class Attempts:
         elif previous is not None and previous.worktree.branch in earlier and not rejected:
             branch = previous.worktree.branch
             situation.append(f"An earlier attempt was interrupted. Its work is on the branch {branch}.")
+        if earlier and repository.clone.import_commit(tip := earlier[next(reversed(earlier))]):
+            situation += ignored_files.advice_on(
+                repository.clone.git.text("log", "-1", "--format=%B", tip, "--")
+            )
         if last.failures and last.last_error:
             situation.append(task_prompt.quoted("The last attempt failed with:", redact(last.last_error)))
         if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
@@ -236,6 +242,10 @@ class Attempts:
         with a detached HEAD. The task's branch is deleted if it has no new commits.
         """
         try:
+            if (
+                self.repository.checkout.git.resolve(HEADS + place.branch) is None
+            ):  # it has not been submitted
+                message = ignored_files.noted_in(message, worktree)
             if self.shared_worktree() is None:
                 self.workspaces.remove(worktree, message)
             else:
@@ -275,7 +285,9 @@ class Attempts:
     def _remove_worktrees(self, task_id: str) -> None:
         """Remove the worktrees of a task's earlier attempts, after committing their unfinished work."""
         for worktree in self.repository.worktrees.of_task(task_id):
-            self.workspaces.remove(worktree, f"Unfinished work on {task_id}")
+            self.workspaces.remove(
+                worktree, ignored_files.noted_in(f"Unfinished work on {task_id}", worktree)
+            )
 
 
 def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:

@@ -18,7 +18,7 @@ from tessera.features.user_tasks.calls import call_in
 from tessera.library.briefing.sections import bullets
 from tessera.library.user_tasks.rounds import UNKNOWN_COMMIT
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.dependencies import dropped, own_change
+from tessera.swarm.dependencies import dropped, missing_work, own_change
 from tessera.swarm.git import markerless_conflicts, provenance
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError
@@ -65,7 +65,7 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
 
     A branch is omitted if `base` already contains it, if it was dropped from the target branch after it
     landed, or if its pull request will never be merged. Raise `Blocked` if a branch's commit cannot be
-    fetched.
+    fetched, or if a lead's change needs work that its target lacks.
     """
     store = context.store
     lease = context.lease
@@ -75,6 +75,8 @@ def needed_by(context: Context, repository: Repository, base: str) -> tuple[list
     def is_absent(work: Work) -> bool:
         return not provenance.landed_as(git, work.commit, base, *work.bases)
 
+    if call.change:
+        missing_work.require_none(context, repository, store.task(lease.task_id))
     needed = []
     notes = []
     for task in (*resolution.results(store, lease), *lease.children):

@@ -15,11 +15,10 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from tessera.core.limits import DAY_SECONDS
-from tessera.swarm.git import changed_lines
-from tessera.swarm.git.command import Git, GitError
-from tessera.swarm.git.provenance import SOURCE_TRAILER
-from tessera.swarm.git.ref_files import OBJECT_ID
+from tessera.library.git_history import changed_lines
+from tessera.library.git_history.reader import OBJECT_ID, Reader, Unreadable
 
+SOURCE_TRAILER: Final = "Source-Commit"  # names the commit that a squashed or rebased one replaces
 COMPARED_COMMITS_MAX: Final = 2_000  # of the branch, whose changed lines are read
 # `git merge --squash` indents the messages that it combines.
 _TASK: Final = re.compile(r"^ *Task: (\S+)", re.MULTILINE)
@@ -63,7 +62,7 @@ class _Commit(NamedTuple):
         return f"{self.authored_at} {self.message}"
 
 
-def find(git: Git, tip: str, wanted: Collection[Wanted]) -> dict[Wanted, Finding]:
+def find(git: Reader, tip: str, wanted: Collection[Wanted]) -> dict[Wanted, Finding]:
     """Look for each of `wanted` in the history of the commit `tip`."""
     if not wanted:
         return {}
@@ -74,7 +73,7 @@ def find(git: Git, tip: str, wanted: Collection[Wanted]) -> dict[Wanted, Finding
 class _Search:
     """Looks for a commit by its id, then by its message, and then by its changed lines."""
 
-    def __init__(self, git: Git, tip: str, commits: set[str]) -> None:
+    def __init__(self, git: Reader, tip: str, commits: set[str]) -> None:
         self._git = git
         self._landed = _log(git, filter(OBJECT_ID.fullmatch, commits), "--no-walk")
         self._outside = _log(git, [*self._landed, f"^{tip}"])
@@ -142,7 +141,7 @@ class _Search:
         parents = {name: commits[name].parents for name in (*lost, *candidates)}
         try:
             changes = changed_lines.of_commits(self._git, parents)
-        except GitError:  # a partial clone lacks the contents of old files
+        except Unreadable:  # a partial clone lacks the contents of old files
             return dict.fromkeys(lost, Finding(Presence.UNCLEAR))
         changed_at: dict[changed_lines.Line, list[int]] = defaultdict(
             list
@@ -168,7 +167,7 @@ class _Search:
         return findings
 
 
-def _log(git: Git, revisions: Iterable[str], *options: str) -> dict[str, _Commit]:
+def _log(git: Reader, revisions: Iterable[str], *options: str) -> dict[str, _Commit]:
     """Read commits, children before their parents. Revisions that the repository lacks are ignored."""
     stdin = "".join(f"{revision}\n" for revision in revisions).encode()
     log = ("log", "-z", "--format=%H %ct %at %P%n%B", "--topo-order", "--ignore-missing", *options)

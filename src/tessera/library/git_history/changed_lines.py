@@ -5,13 +5,12 @@ from __future__ import annotations
 import io
 from collections.abc import Iterator, Mapping, Sequence
 
-from tessera.swarm.git.command import Git
-from tessera.swarm.git.ref_files import OBJECT_ID
+from tessera.library.git_history.reader import OBJECT_ID, Reader
 
 Line = int  # a hash of a file's name and a line's text, which is negated if the line was removed
 
 
-def of_commits(git: Git, parents: Mapping[str, Sequence[str]]) -> dict[str, set[Line]]:
+def of_commits(git: Reader, parents: Mapping[str, Sequence[str]]) -> dict[str, set[Line]]:
     """Compare each commit in `parents` with its first parent, using one git process."""
     pairs = "".join(" ".join([commit, *others[:1]]) + "\n" for commit, others in parents.items())
     options = ("--stdin", "--root", "--patch", "--unified=0", "--no-renames", "--full-index")

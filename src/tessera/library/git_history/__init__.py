@@ -1,0 +1,1 @@
+"""Read the history of the user's repository, to find out what has become of landed work and of branches."""

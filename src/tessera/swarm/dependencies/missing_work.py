@@ -1,0 +1,59 @@
+"""Hold a lead's change back while its branch lacks the work of a change that it needs.
+
+The user may reset or revert a commit at any time, so this is checked before the agent starts, and again
+before its work is merged.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from tessera.core.needs import RUN
+from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.calls import call_in
+from tessera.features.user_tasks.stored import Landed
+from tessera.library.git_history import landed
+from tessera.library.git_history.reader import Unreadable
+from tessera.library.user_tasks.rounds import landed_rounds
+from tessera.swarm.blockers import Blocked, Kind, kind_of
+from tessera.swarm.git.repository import Repository
+from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.swarm.lifecycle.listing import read_title
+from tessera.worker import Context
+
+
+def require_none(context: Context, repository: Repository, task: TaskView) -> None:
+    """Raise `Blocked` if the target lacks work that `task` needs, unless it was told to run without that."""
+    store = context.store
+    call = call_in(task.brief)
+    if call.change is None or call.runs_after_failures:
+        return
+    rounds = landing_tasks.lineage_of(store, task)
+    needed: dict[landed.TaskIds, Landed] = {}
+    for task_id in sorted({task_id for each in rounds for task_id in each.depends_on}):
+        chain = landing_tasks.chain_of(store, task_id)
+        for _, outcome in landed_rounds(store, chain) if chain else ():
+            needed[outcome.landed, task_id] = outcome
+    verdicts = {}
+    with suppress(Unreadable):  # the next git command reports that
+        verdicts = landed.in_branch(repository.checkout.git_dir, repository.target, needed) if needed else {}
+    missing = [(ids[-1], each) for ids, each in verdicts.items() if not (each.commit or each.may_be_edited)]
+    if missing and not _may_run(context, rounds):
+        task_id, verdict = missing[0]
+        raise Blocked(
+            Kind.MISSING_WORK,
+            f'{repository.target} lacks the work of "{read_title(store, task_id)}", which this task needs. It'
+            f' {verdict.detail}. Restore that work, or answer "{RUN}" to continue without it, or cancel this'
+            " task.",
+        )
+
+
+def _may_run(context: Context, rounds: list[TaskView]) -> bool:
+    """Return True if any round of a task, or its landing, has been allowed to continue."""
+    store = context.store
+    chain = landing_tasks.chain_of(store, rounds[0].task_id)
+    return any(
+        kind_of(asked) is Kind.MISSING_WORK and asked.answer == RUN
+        for step in (*rounds, *(chain.landings if chain else ()))
+        for asked in store.handover(step.task_id).questions
+    )

@@ -1,0 +1,42 @@
+"""Ask the lead's repository where a change lands, and whether its commits are still there."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from tessera.features.user_tasks.calls import Change
+from tessera.features.user_tasks.chains import Chain
+from tessera.features.user_tasks.stored import Landed
+from tessera.library import Tessera
+from tessera.library.git_history import landed, renames
+from tessera.library.git_history.reader import HEADS, Unreadable, reader_of
+from tessera.library.user_tasks.rounds import landed_rounds
+from tessera.models import TaskView
+
+
+class Branches:
+    """The branches of the repository that contains `directory`. The methods block."""
+
+    def __init__(self, directory: str) -> None:
+        self.git = reader_of(Path(directory))
+
+    def target_of(self, change: Change | None) -> str | None:
+        """Return the current name of the branch in which a change lands."""
+        if change is None or self.git is None:
+            return change.target if change else None
+        return renames.current_name(self.git, change.target, change.last_rename)
+
+    def is_gone(self, change: Change) -> bool:
+        """Return True if the branch in which a change lands has been deleted."""
+        ref = f"{HEADS}{self.target_of(change)}"
+        with suppress(Unreadable):
+            return self.git is not None and ref not in self.git.refs(ref)
+        return False
+
+    def verdicts(self, store: Tessera, chain: Chain[TaskView]) -> dict[Landed, landed.Verdict]:
+        """Look for the commit of each round of a task that has landed, oldest first."""
+        task_ids = [task.task_id for task in chain.tasks]
+        rounds = {(each.landed, *task_ids): each for _, each in landed_rounds(store, chain)}
+        found = landed.in_own_branches(self.git, rounds, is_their_repository=True)
+        return {each: found.get(ids, landed.Verdict(each.landed)) for ids, each in rounds.items()}
