@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tessera.client import AsyncTessera
+from tessera.core.failures import provider_outages
 from tessera.worker import agent_accounts, command_limits, lease_clock, program
 from tests.cli.scripts import script
 from tests.wake.conftest import until
@@ -169,11 +170,46 @@ def test_a_usage_limit_pauses_only_its_worker_and_status_shows_it(cli, store) ->
     command = script("claude", f"echo run >> runs; {LIMITS['claude']}; exit 1")
 
     with cli.process(*WORK, "--drain", "--wait", "--", command) as worker:
-        until(lambda: "w1 waits for its usage limit, until " in cli("status").stdout, "the pause")
+        until(lambda: "w1 waits for its provider, until " in cli("status").stdout, "the pause")
         cli("work", "q", "--drain", "--", "cat")
         finish(worker)
 
     assert (outcomes(store), Path("runs").read_text()) == ([("done", 0)] * 2, "run\n")
+
+
+def test_the_command_that_a_pause_names_ends_it(cli, store) -> None:
+    store.enqueue("q", "a")
+    command = script("claude", f"test -e seen && exit; touch seen; {LIMITS['claude']}; exit 1")
+    remedy = "tessera limits pause q 0 --resource worker:w1"
+
+    with cli.process(*WORK, "--drain", "--wait", "--", command) as worker:
+        until(lambda: remedy in cli("status").stdout, "the pause")
+        cli(*remedy.split()[1:])
+        assert remedy in finish(worker)
+
+    assert outcomes(store) == [("done", 0)]
+
+
+def test_an_outage_uses_no_attempt_until_it_has_lasted_for_hours(cli, store, monkeypatch) -> None:
+    monkeypatch.setattr(agent_accounts, "FIRST_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(provider_outages, "PAUSES_SECONDS", (0.01,) * 4)
+    for words in ("4", "5"):
+        store.enqueue("q", words)
+    body = "n=$(cat); echo >> $n; test $(wc -l < $n) -gt $n || { echo 'API Error: 529 Overloaded'; exit 1; }"
+
+    cli(*WORK, "--drain", "--", script("claude", body))
+
+    assert outcomes(store) == [("done", 0), ("done", 1)]
+
+
+def test_an_unwatched_drain_exits_in_a_long_outage(cli, store, monkeypatch) -> None:
+    monkeypatch.setattr(agent_accounts, "FIRST_PAUSE_SECONDS", 120)
+    store.enqueue("q", "a")
+
+    result = cli(*WORK, "--drain", "--", script("claude", "echo 'API Error: 529 Overloaded'; exit 1"), code=1)
+
+    assert "the provider is unavailable" in result.stderr
+    assert outcomes(store) == [("ready", 0)]
 
 
 def test_a_rate_limit_without_a_reset_is_waited_out(cli, store, monkeypatch) -> None:
@@ -194,7 +230,8 @@ def test_a_missing_login_stops_the_worker_after_its_running_tasks(cli, store, na
 
     result = cli(*WORK, "--parallel", "2", "--", command, code=1)
 
-    assert "No attempt was used. Log in" in result.stderr
+    assert "No attempt was used." in result.stderr
+    assert f"Start `{name}` by hand, and log in" in result.stderr
     assert outcomes(store) == [("done", 0), ("ready", 0), ("ready", 0)]
 
 
@@ -203,6 +240,7 @@ def test_a_missing_login_stops_the_worker_after_its_running_tasks(cli, store, na
     [
         ("claude", "echo 'Prompt is too long'"),
         ("codex", "cat >&2; echo 'ERROR: invalid request' >&2"),
+        ("codex", "head -n 2 >&2"),
         ("other", "echo 'API Error: 429 Too Many Requests'"),
         ("other", "echo 'You have reached your daily export limit. Try again in 6 hours.'"),
         ("other", "echo 'Your access token could not be refreshed'"),

@@ -110,6 +110,10 @@ def has_changes() -> bool:
     return bool(subprocess.run(command, shell=True, capture_output=True, check=False).stdout)
 
 
+class ProgramError(Exception):
+    """The turn ends with an error response."""
+
+
 def turn(session: str, prompt: str, model: str) -> str:
     """Perform the remaining steps, and return the stop reason."""
     file = SESSIONS / session
@@ -187,9 +191,11 @@ def turn(session: str, prompt: str, model: str) -> str:
         elif word == "verdict":  # end a review with this decision
             review = prompt.rpartition('{"review": "')[2].partition('"')[0]
             say(session, json.dumps({"review": review, "decision": rest, "comment": "Scripted."}))
-        elif word == "fail":  # an error of the program, which has no message id
+        elif word == "fail" and "CODEX_PATH" in os.environ:  # Codex's error is a message without an id
             update(session, "agent_message_chunk", content={"type": "text", "text": rest})
             return "end_turn"
+        elif word == "fail":  # other programs respond with an error
+            raise ProgramError(rest)
         elif word == "stop":  # end the turn with this message; the next turn continues
             say(session, rest.replace("\\n", "\n"))
             return "end_turn"
@@ -232,7 +238,12 @@ def main() -> None:
             send(id=number, error={"code": -32000, "message": "Authentication required"})
         elif method == "session/prompt":
             session = params["sessionId"]
-            reason = turn(session, params["prompt"][0]["text"], model)
+            try:
+                reason = turn(session, params["prompt"][0]["text"], model)
+            except ProgramError as error:
+                spend(session, TURN_USD)
+                send(id=number, error={"code": -32603, "message": f"Internal error: {error}"})
+                continue
             spend(session, TURN_USD)
             usage = {"inputTokens": 7, "outputTokens": 3, "totalTokens": 10}
             send(id=number, result={"stopReason": reason, "usage": usage})

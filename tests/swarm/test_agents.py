@@ -13,7 +13,8 @@ from tessera.features.queue.models import Question
 from tessera.swarm.blockers import NEEDS_ANSWER
 from tessera.swarm.config import Agents, Budget
 from tessera.swarm.runners import acp
-from tessera.swarm.runners.agent_limits import failure_streak
+from tessera.swarm.runners.agent_limits import account_pauses, failure_streak
+from tessera.swarm.runners.launching import programs
 from tessera.swarm.runners.launching.programs import TESSERA
 from tests.swarm.in_process import draining, invoke
 from tests.swarm.project import AGENT, Project
@@ -45,7 +46,7 @@ def test_tasks_become_branches(project: Project) -> None:
     project.task(
         "limited",
         "write e.txt one",
-        "stop You've hit your session limit. Try again in 1 second.",
+        "fail You've hit your session limit. Try again in 1 second.",
         "say Continued.",
     )
     project.task("answers", "say Forty-two: 429 Too Many Requests is not a limit here.")
@@ -138,16 +139,26 @@ def test_daily_budget(project: Project) -> None:
 
 def test_a_usage_limit_pauses_every_worker_of_the_account(project: Project) -> None:
     """Workers of that account wait until the pause ends, while workers of another account continue."""
-    project.task("limited", "stop API Error: 429 Too Many Requests")
-    invoke(project, *WORK, "--once", "--account", "shared")
+    project.task("limited", "fail API Error: 429 Too Many Requests")
+    printed = invoke(project, *WORK, "--once", "--account", "shared")
     assert "at its account's limit until" in invoke(project, "top")
     with draining(project, Agents(AGENT, account="shared")):
         project.task("plain", "say Done.")
         assert "done: plain" in project.run(*WORK, "--once", "--account", "spare")
         project.task("later", "say Done.")
-        project.store.cancel("limited", "No longer needed.")
-        project.store.pause_starts("agent-limits", 0, resource="account:shared")
-    assert project.store.task("later").state == "done"
+        invoke(project, *printed.partition("sooner, run: tessera ")[2].splitlines()[0].split())
+    assert [project.store.task(name).state for name in ("limited", "later")] == ["done", "done"]
+
+
+def test_an_agent_that_quotes_an_error_pauses_nothing(project: Project) -> None:
+    limit = "You've hit your usage limit. Try again in 3 hours."
+    project.task("answers", "report no_change", f"stop {limit}")
+    assert "done: answers" in invoke(project, *WORK, "--once")
+    project.task("fails")
+    plain = ("work", "fixes", "--worker", "w", "--once", "--worktree", "--", "sh", "-c")
+    invoke(project, *plain, f'echo "{limit}"; echo "API Error: 529"; echo "2 tests failed"; exit 1')
+    assert project.store.task("fails").failures == 1
+    assert account_pauses(project.store) == {}
 
 
 def test_path_locks(project: Project) -> None:
@@ -247,6 +258,44 @@ def test_processes_end_with_their_task(project: Project) -> None:
     assert project.running() == []
 
 
+@pytest.mark.parametrize(
+    ("package", "version", "is_used"),
+    [
+        ("@agentclientprotocol/codex-acp", "2.100.0", True),
+        ("@agentclientprotocol/codex-acp", "2.9.0", False),
+        ("@zed-industries/codex-acp", "3.0.0", False),
+    ],
+)
+def test_an_adapter_in_the_path(
+    tmp_path: Path, monkeypatch, package: str, version: str, is_used: bool
+) -> None:
+    script = tmp_path / "package" / "bin" / "main.js"
+    script.parent.mkdir(parents=True)
+    script.touch(0o755)
+    manifest = {"name": package, "version": version, "bin": {"codex-acp": "bin/main.js"}}
+    (tmp_path / "package" / "package.json").write_text(json.dumps(manifest))
+    (tmp_path / "codex-acp").symlink_to(script)
+    (tmp_path / "codex").touch(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(programs, "install_adapter", lambda *_: ("pinned",))
+
+    found = programs.program("codex", print)
+
+    assert found.command == (str(tmp_path / "codex-acp") if is_used else "pinned",)
+
+
+def test_an_unknown_adapter_that_fails_is_named(project: Project, tmp_path: Path) -> None:
+    for name in ("codex", "codex-acp"):
+        (tmp_path / name).write_text("#!/bin/sh\nexit 3\n")
+        (tmp_path / name).chmod(0o755)
+    project.env["PATH"] = f"{tmp_path}:{project.env['PATH']}"
+    project.task("a")
+
+    printed = invoke(project, "work", "fixes", "--worker", "w", "--agent", "codex", "--once", code=1)
+
+    assert f"Its adapter is {tmp_path / 'codex-acp'}" in printed
+
+
 def test_a_codex_error_fails_the_attempt(project: Project, tmp_path: Path) -> None:
     """Codex's adapter reports an error as a message without an id, and then ends the turn normally."""
     for name in ("codex", "codex-acp"):
@@ -275,7 +324,7 @@ def test_setup_errors(project: Project, tmp_path: Path) -> None:
         project, *work, "--agent", "sh -c 'exit 3'", code=1
     )
     logged_out = ("--agent", f"env SCRIPTED_LOGGED_OUT=1 {AGENT}")
-    assert "is not logged in: start it once by hand" in invoke(project, *work, *logged_out, code=1)
+    assert "is not logged in, or its provider" in invoke(project, *work, *logged_out, code=1)
     (tmp_path / "elsewhere").mkdir()
     elsewhere = ("--agent", AGENT, "--repository", str(tmp_path / "elsewhere"))
     assert "is not in a git repository" in invoke(project, *work, *elsewhere, code=1)

@@ -94,7 +94,7 @@ def test_a_usage_limit_switches_immediately(project: Project, tmp_path: Path) ->
     agents = Agents(
         first, model="small", fallback=(Fallback(model="large", account="spare"), Fallback(other))
     )
-    steps = ("log log", f"with small stop {LIMIT}", "with large log log", f"with large stop {LIMIT}")
+    steps = ("log log", f"with small fail {LIMIT}", "with large log log", f"with large fail {LIMIT}")
     project.task("limited", *steps, "say Done.")
     project.task("meanwhile", "log log")
     messages: list[str] = []
@@ -124,10 +124,24 @@ def test_a_usage_limit_switches_immediately(project: Project, tmp_path: Path) ->
     assert trailers(project, "afterwards") == ["Agent: first", "Model: small"]
 
 
+def test_an_empty_balance_stops_the_worker_unless_it_has_another_account(project: Project) -> None:
+    project.task("a", "with small fail Credit balance is too low", "log log")
+    messages: list[str] = []
+    agents = Agents(AGENT, model="small", fallback=(Fallback(model="large", account="spare"),))
+    with worker_for(project, agents, messages) as worker:
+        worker.run(drain=True)
+    assert [model for model, _ in logged(project, "a")] == ["large"]
+    assert "Add credit" in "".join(messages)
+
+    project.task("b", "fail Credit balance is too low")
+    assert "Add credit" in invoke(project, *WORK, "--agent", AGENT, "--account", "only", code=1)
+    assert project.store.task("b").failures == 0
+
+
 def test_the_task_budget_covers_all_entries(project: Project) -> None:
     """The cost before a switch counts, and a conversation that waited for approval keeps its fallback."""
     agents = Agents(AGENT, model="small", task_usd=0.2, fallback=(Fallback(model="large", account="spare"),))
-    project.task("a", f"with small stop {LIMIT}", "log log")
+    project.task("a", f"with small fail {LIMIT}", "log log")
     with worker_for(project, agents, []) as worker:
         for _ in range(2):
             worker.run(once=True)

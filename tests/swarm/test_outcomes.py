@@ -6,9 +6,10 @@ import sys
 
 import pytest
 
-from tessera.core.failures.provider_outages import begins_with_outage
+from tessera.core.failures import provider_outages
+from tessera.core.failures.account_errors import is_outage
 from tessera.swarm import gates
-from tessera.swarm.runners.turns import ending, outages
+from tessera.swarm.runners.turns import ending
 from tessera.swarm.sandbox.choice import HINT
 from tests.swarm.agent_dialogue import answer, prompts
 from tests.swarm.cli_runner import InProcess
@@ -93,13 +94,15 @@ def test_a_report_survives_a_killed_worker(project: Project, swarm: Swarm) -> No
 def test_an_outage_pauses_the_account(
     project: Project, swarm: Swarm, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(outages, "PAUSES_SECONDS", (600,))
+    monkeypatch.setattr(provider_outages, "PAUSES_SECONDS", (600,))
     swarm.task("a", f"echo {OUTAGE}; exit 1")
 
     assert OUTAGE in swarm.work()
 
     assert swarm.errors("a") == []
-    assert "paused by a provider outage until" in cli.run("status")
+    status = cli.run("status")
+    assert "paused by a provider outage until" in status
+    assert "tessera limits pause agent-limits 0 --resource account:" in status
 
 
 @pytest.mark.external
@@ -107,11 +110,11 @@ def test_an_endless_outage_becomes_a_failure(
     project: Project, swarm: Swarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An ordinary failure in a sandbox also gets no advice about the sandbox."""
-    monkeypatch.setattr(outages, "PAUSES_SECONDS", ())
+    monkeypatch.setattr(provider_outages, "PAUSES_SECONDS", ())
     project.store.define_queue("fixes", max_attempts=1)
     swarm.sandbox = {}
     swarm.task("a")
 
     assert HINT not in swarm.work(command=f"echo {OUTAGE}; exit 1") + swarm.work(command="exit 1")
     assert OUTAGE in swarm.errors("a")[0]
-    assert begins_with_outage(project.store.task("a").last_error)  # so it is not shown as a lesson
+    assert is_outage(project.store.task("a").last_error)  # so it is not shown as a lesson

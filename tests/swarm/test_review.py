@@ -134,7 +134,12 @@ def test_an_agent_that_cannot_decide_makes_the_landing_wait_or_ask(
     project: Project, swarm: Swarm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stage, "FAILURES_MAX", 2)
-    scripts = ("no-such-program", 'echo "You\'ve hit your usage limit"', "exit 1", "echo crashed >&2; exit 1")
+    scripts = (
+        "no-such-program",
+        'echo "You\'ve hit your usage limit"; exit 1',
+        "exit 1",
+        "echo crashed >&2; exit 1",
+    )
     reviewer = Reviewer(swarm, tmp_path, *scripts, f"{APPROVE}; sleep 600", timeout_seconds=600)
     store = project.store
     finish(project, {"one": {"one.txt": "text"}})

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tessera.core.failures.usage_limits import paused_until
 from tessera.features.queue.limits.models import Budget
+from tessera.swarm.runners.acp_client.acp_process import error_code
 from tessera.swarm.runners.acp_client.acp_sdk import acp
 from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.costs.turn_usage import TurnUsage
@@ -54,25 +54,31 @@ def test_reports_on_stderr_count_once_when_their_line_is_complete(tmp_path: Path
 
 
 @pytest.mark.parametrize(
-    ("meta", "data", "seconds"),
+    ("meta", "data", "expected"),
     [
-        ({}, {"codexErrorInfo": "usageLimitExceeded"}, 600),
-        ({}, {"codexErrorInfo": {"httpConnectionFailed": {}}}, None),
-        ({}, {"errorKind": "rate_limit"}, 600),
-        ({}, {"errorName": "provider.quota"}, 600),
-        ({"_claude/rateLimit": REJECTED}, None, 7_200),
-        ({"_claude/rateLimit": REJECTED | {"resetsAt": NOW * 2}}, None, 600),
+        ({}, {"codexErrorInfo": "usageLimitExceeded"}, ("limit", None, False)),
+        ({}, {"codexErrorInfo": {"httpConnectionFailed": {"httpStatusCode": None}}}, ("outage", None, False)),
+        ({}, {"codexErrorInfo": {"httpConnectionFailed": {"httpStatusCode": 400}}}, None),
+        ({}, {"errorKind": "rate_limit"}, ("limit", None, False)),
+        ({}, {"errorKind": "billing_error"}, ("credit", None, False)),
+        ({}, {"errorKind": "invalid_request"}, None),
+        ({}, {"errorName": "provider.quota"}, ("limit", None, False)),
+        ({"_claude/rateLimit": REJECTED}, None, ("limit", 7_200, False)),
+        ({"_claude/rateLimit": REJECTED | {"rateLimitType": "seven_day_opus"}}, None, ("limit", 7_200, True)),
+        ({"_claude/rateLimit": REJECTED | {"resetsAt": NOW * 2}}, None, ("limit", None, False)),
         ({"_claude/rateLimit": REJECTED | {"isUsingOverage": True}}, None, None),
         ({"_claude/rateLimit": REJECTED | {"status": "allowed_warning"}}, None, None),
-        ({"_tessera/limit": {"message": "Not now.", "resetsAt": NOW + 90}}, None, 90),
+        ({"_tessera/limit": {"message": "Not now.", "resetsAt": NOW + 90}}, None, ("limit", 90, False)),
+        ({"_tessera/error": "503"}, {"errorName": "APIError"}, ("outage", None, False)),
     ],
 )
-def test_structured_signals_pause_the_account(meta: dict[str, Any], data: Any, seconds: int | None) -> None:
-    """The error's text does not have to describe a limit."""
+def test_structured_reports_classify_an_error(meta: dict[str, Any], data: Any, expected: Any) -> None:
+    """The error's text does not have to describe its cause."""
     usage = new_usage()
     report(usage, meta)
-    signal = usage.limit_behind(acp.RequestError.internal_error(data))
-    assert paused_until("Not now.", signal, NOW * 10**6) == (seconds and (NOW + seconds) * 10**6)
+    error = usage.failure("Not now.", error_code(acp.RequestError.internal_error(data))).account_error
+    reset_us = error and error.reset_us(NOW * 10**6)
+    assert (error and (error.kind, reset_us and reset_us // 10**6 - NOW, error.is_for_model)) == expected
 
 
 def test_final_usage_is_read_without_the_sdks_model() -> None:

@@ -20,9 +20,9 @@ KEYCHAIN_ADVICE: Final = (
     "Claude Code keeps its login in the macOS Keychain, which is not shared with the sandbox. Run"
     " `claude setup-token`, and export the token as CLAUDE_CODE_OAUTH_TOKEN before you start Tessera"
 )
-_TOKENS: Final = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "CLAUDE_CODE_OAUTH_TOKEN")
+TOKENS: Final = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "CLAUDE_CODE_OAUTH_TOKEN")
 _ANTHROPIC: Final = Provider(
-    (*_TOKENS, "ANTHROPIC_BASE_URL"),
+    (*TOKENS, "ANTHROPIC_BASE_URL"),
     ("${ANTHROPIC_BASE_URL:-https://api.anthropic.com}", "https://platform.claude.com"),
 )
 _CLOUDS: Final = {  # by the variable that selects them
@@ -56,7 +56,7 @@ def _providers(settings: Settings, environ: Mapping[str, str], model: str | None
 def needs_keychain(settings: Settings, environ: Mapping[str, str]) -> bool:
     """Return True if no variable, setting or file gives Claude Code a login."""
     return not (
-        any(map(environ.get, _TOKENS))
+        any(map(environ.get, TOKENS))
         or settings.get("apiKeyHelper")
         or _ANTHROPIC not in _providers(settings, environ, None)
         or any((CLAUDE.config_directory(environ) / name).exists() for name in CLAUDE.config.logins)

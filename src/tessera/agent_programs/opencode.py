@@ -13,11 +13,6 @@ from tessera.agent_programs.record import AgentProgram, Directory, Provider, Ref
 
 INLINE_SETTINGS: Final = "OPENCODE_CONFIG_CONTENT"  # a variable that overrides the configuration files
 SETTINGS_FILE: Final = "OPENCODE_CONFIG"  # a variable that names one more of them
-# The types of version 2's errors that mean a provider's rate limit, quota or usage limit.
-LIMIT_ERRORS: Final = (
-    *("provider.rate-limit", "provider.quota", "provider.free-limit", "provider.go-limit"),
-    *("provider.budget-limit", "provider.model-budget-limit", "provider.chatgpt-limit"),
-)
 _REFERENCE: Final = r"\{env:(\w+)\}"
 # Without these it installs its plugin SDK from npm for every task, and waits for that.
 _INSTALLED: Final = {

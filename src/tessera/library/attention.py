@@ -355,8 +355,8 @@ def _paused(
     for name in dict.fromkeys(checked):
         for pause in timed_pauses(store, name, PAGE_MAX if name in joined | served else 1):
             if worker := workers.get(pause.resource or ""):
-                text = f"{worker.name} waits for its usage limit, until {moment(pause.paused_until or '')}"
-                yield Finding("paused", text, "", name)
+                text = f"{worker.name} waits for its provider, until {moment(pause.paused_until or '')}"
+                yield Finding("paused", text, pause_finding(name, pause).command, name)
             elif (pause.resource or "").startswith(WORKER_RESOURCE_PREFIX):
                 continue  # that worker has exited
             elif name in joined or not (pause.kind or pause.resource or queues[name].leased):

@@ -14,6 +14,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.errors import IdempotencyConflict
+from tessera.core.failures.account_errors import AccountError, Signal, diagnose
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 
@@ -31,6 +32,12 @@ class AgentRun(Struct):
     error: str | None = None
     usage: dict[str, Any] = {}
     cost_usd: float | None = None
+    error_status: str = ""  # of the provider's response
+
+    @property
+    def account_error(self) -> AccountError | None:
+        """The run's error, if its account or its provider has caused it."""
+        return diagnose(self.error, Signal(self.error_status)) if self.error else None
 
     @property
     def reached_no_model(self) -> bool:
@@ -119,6 +126,7 @@ def _parse_claude_result(result: dict[str, Any]) -> AgentRun:
         error=(answer or "\n".join(errors) or None) if result.get("is_error") else None,
         usage=result["usage"],
         cost_usd=result["total_cost_usd"],
+        error_status=str(result.get("api_error_status") or ""),
     )
 
 

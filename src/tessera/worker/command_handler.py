@@ -17,7 +17,7 @@ import msgspec
 
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, StaleLease, TesseraError
-from tessera.core.failures.provider_outages import is_outage
+from tessera.core.failures.account_errors import AccountError
 from tessera.core.limits import TRANSCRIPT_ENTRY_BYTES_MAX
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.temporary_directories import sweep
@@ -98,6 +98,7 @@ class CommandHandler:
         self._breakers = {text: breaker, not text: copy(breaker)}
         self._warn = warn
         self.after_success: Callable[[int], None] | None = None  # gets the process group before it is killed
+        self.on_account_error: Callable[[AccountError], None] | None = None  # may raise its own exception
         self._redact = redact
         self._text_advice = text_advice
         self._briefing = briefing
@@ -163,12 +164,15 @@ class CommandHandler:
             if breaker is not None:
                 breaker.succeeded()
             if unattended:
-                unattended.account.succeeded()
+                unattended.account.succeeded(lease.task_id)
             return verdict.output
-        if unattended and (release := await unattended.account.excuse(verdict.last_lines, context)):
-            return release
-        if unattended and is_outage(verdict.error or "") and context._held.has_slept:
-            return Release(PAUSE_SECONDS, reason="its connection was lost while the machine slept")
+        if problem := verdict.account_error:
+            if self.on_account_error is not None:
+                self.on_account_error(problem)
+            if unattended and problem.kind == "outage" and context._held.has_slept:
+                return Release(PAUSE_SECONDS, reason="its connection was lost while the machine slept")
+            if unattended and (release := await unattended.account.excuse(problem, context)):
+                return release
         if verdict.rejected:
             context._rejected_output = _in_parts(
                 error_text.redactor_for(lease.brief).redact(verdict.rejected)

@@ -7,12 +7,13 @@ import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import IO, Any, Final, Protocol
 
 import msgspec
 
+from tessera.core.failures.account_errors import AccountError, diagnose_output
 from tessera.core.failures.causes import ANALYZED_BYTES_MAX, truncate_error
 from tessera.core.limits import OUTPUT_BYTES_MAX
 from tessera.core.system.atomic_write import atomic_write
@@ -64,8 +65,7 @@ class Verdict:
     setup: str | None = None  # the suspected problem with the worker's setup, if any
     retry: bool = True
     rejected: str = ""  # an answer that is not JSON
-    # Of a failed command's report, stdout and stderr.
-    last_lines: tuple[str, ...] = field(default=(), compare=False)
+    account_error: AccountError | None = None  # why an agent program has failed, if the task is not the cause
 
 
 def judge(
@@ -76,6 +76,7 @@ def judge(
     text: bool = False,
     run: AgentRun | None = None,
     redact: Callable[[str], str] = str,
+    stdin: bytes = b"",
 ) -> Verdict:
     """Derive a task result from a command's exit code and output.
 
@@ -91,7 +92,9 @@ def judge(
             error=_error_message(code, stdout, stderr, run, redact),
             run=run,
             setup=_setup_problem(code, run),
-            last_lines=_last_lines((run and run.error) or "", _text(stdout), _text(stderr)),
+            account_error=run.account_error
+            if run is not None and run.error
+            else diagnose_output(_text(stdout), _text(stderr), _text(stdin)),
         )
     if text and run is not None:
         return Verdict(ok=True, output=run.answer, run=run)
@@ -118,10 +121,6 @@ def judge(
 
 def _text(printed: bytes) -> str:
     return printed.decode(encoding_of(printed), errors="replace")
-
-
-def _last_lines(*texts: str) -> tuple[str, ...]:
-    return tuple(text.strip().rpartition("\n")[2] for text in texts if text.strip())
 
 
 def _setup_problem(code: int, run: AgentRun | None) -> str | None:
@@ -267,7 +266,15 @@ class Program:
         run = parse_run(iter(partial(self._stdout.readline, STDOUT_BYTES_MAX), b""))
         self._stdout.seek(0)
         stdout = _tail(self._stdout) if code else self._stdout.read(STDOUT_BYTES_MAX + 1)
-        verdict = judge(code, stdout, _tail(self._stderr), text=text, run=run, redact=redact)
+        verdict = judge(
+            code,
+            stdout,
+            _tail(self._stderr),
+            text=text,
+            run=run,
+            redact=redact,
+            stdin=self._input_files["stdin"],
+        )
         if not (text and truncate and code == 0):
             return verdict
         output = verdict.output.encode(errors="replace") if verdict.ok else _tail(self._stdout, KEPT_BYTES)

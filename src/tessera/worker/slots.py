@@ -427,7 +427,8 @@ class WorkerRun:
 
     def _pause_seconds(self) -> float:
         assert self._settings.pause_seconds is not None
-        seconds = self._settings.pause_seconds() or self._claim_delay.seconds()
+        paused = min(self._settings.pause_seconds(), RETRY_SECONDS)  # the user can end it
+        seconds = paused or self._claim_delay.seconds()
         return seconds or (RETRY_SECONDS if self._has_overdue_result() else 0)
 
     def _has_overdue_result(self) -> bool:

@@ -231,6 +231,22 @@ class LiveScenes:
         swarm.until(lambda: swarm.home.run("git", "branch", "--list", "tessera/three/1"), "the branch")
         assert "half.txt" in swarm.home.run("git", "ls-tree", "--name-only", "tessera/three/1")
 
+    def test_an_empty_balance(self, swarm: Swarm) -> None:
+        """The task waits for the user, who is told the remedy. It continues in the same session."""
+        has_paid = threading.Event()
+
+        def script() -> Steps:
+            if not has_paid.is_set():
+                yield Refuse(402, {"type": "billing_error", "message": "Your credit balance is too low."})
+            yield from report("no_change", "Paid.")
+
+        swarm.task("unpaid", script)
+        assert "Add credit" in swarm.question().question
+        has_paid.set()
+        swarm.until(lambda: swarm.store.task("unpaid").state == "done", "the task to end")
+        assert swarm.store.task("unpaid").failures == 0
+        assert all(asked.answered_at for asked in swarm.store.questions("unpaid").questions)
+
     def test_an_account_usage_limit(self, swarm: Swarm) -> None:
         """In the replacement session, a provider's usage limit pauses the account without failing the
         task.
@@ -243,4 +259,5 @@ class LiveScenes:
         swarm.until(lambda: swarm.store.task("four").not_before, "the task to be given back")
         assert swarm.store.task("four").last_error is None
         assert re.search(rf"{swarm.program} +at its account's limit", swarm.home.run("tessera", "top"))
+        swarm.store.cancel("four", "It has shown enough.")
         swarm.store.pause_starts("agent-limits", 0, resource=f"account:{swarm.program}")

@@ -188,6 +188,14 @@ def _handler(model: Model) -> type[BaseHTTPRequestHandler]:
             call_id, step = model.answer(api.request(payload))
             if isinstance(step, Refuse) and not step.status:
                 self.close_connection = True
+            elif isinstance(step, Refuse) and step.status == 200:
+                failure = {"type": "error", "error": step.error}
+                *begun, _ = api.events(payload, call_id, Say("Half of"))
+                if path.endswith("/responses"):
+                    failure = {"type": "response.failed", "response": {"id": "r", "error": step.error}}
+                else:
+                    begun.pop()  # the reason for stopping
+                self._send(200, "text/event-stream", b"".join(_events([*begun, failure])))
             elif isinstance(step, Refuse):
                 self._send(
                     step.status,

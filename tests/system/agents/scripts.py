@@ -35,7 +35,10 @@ class Say:
 
 @dataclass(frozen=True)
 class Refuse:
-    """An error response from the model provider. With status 0, the connection is dropped instead."""
+    """An error response from the model provider.
+
+    With status 0, the connection is dropped instead. With 200, the error interrupts a streamed response.
+    """
 
     status: int
     error: Mapping[str, Any]

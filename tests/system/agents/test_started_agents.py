@@ -198,6 +198,15 @@ def test_a_missing_key_is_taken_from_the_restarted_lead(team: Team, lead: str, w
     assert team.store.task(only_task(team)).failures == 0
 
 
+def test_an_agent_gets_the_token_that_claude_hides_from_its_mcp_servers(team: Team) -> None:
+    token = team.home.env["CLAUDE_CODE_OAUTH_TOKEN"] = team.home.env.pop("ANTHROPIC_API_KEY")
+    team.start("claude")
+    team.delegate("claude")
+
+    assert "\n> Nothing is wrong.\n" in team.wake()
+    assert team.model.logins == {f"Bearer {token}"}
+
+
 @pytest.mark.slow
 def test_a_task_continues_after_a_login(team: Team) -> None:
     settings = team.home.path / ".codex" / "config.toml"
@@ -227,6 +236,7 @@ def test_after_a_usage_limit_another_program_does_the_task(team: Team, lead: str
     team.start(lead)
     team.delegate(worker)
     assert f"{worker} is paused until" in team.wake()
+    assert f"tessera limits pause agent-limits 0 --resource account:{worker}" in team.wake()
     assert team.store.task(only_task(team)).failures == 0
 
     team.work = say("In its place.\nDONE")

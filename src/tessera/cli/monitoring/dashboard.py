@@ -185,6 +185,7 @@ def read_dashboard(
         *_killed(root),
         *(_waiting_session(entry) for entry in idle if entry.waits_for),
         *(team_rows.unread_mail() if url else ()),
+        *(_account_remedies(store, now_us, stalls) if approvals.QUEUE in totals else ()),
     ]
     findings.sort(key=lambda each: _ORDER.index("question" if each.type == "review" else each.type))
     findings = [*stalls, *findings]
@@ -344,6 +345,14 @@ def _problem_row(problem: Finding, now_us: int) -> Row:
         cause=problem.subject if problem.type == "dead" and problem.count > 1 else "",
         session=problem.subject if problem.type == "session" else "",
     )
+
+
+def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) -> Iterator[Finding]:
+    """Name the command that ends each account's pause, unless a stall of the team does."""
+    for account, (until_us, _) in accounts.account_pauses(store).items():
+        command = accounts.end_command(account)
+        if until_us > now_us and not any(command in stall.summary for stall in stalls):
+            yield Finding("paused", f"the agents of {account} are paused", command, subject=account)
 
 
 def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:

@@ -37,12 +37,13 @@ def run(
     if is_watched and not (params["quiet"] or once or drain or shutdown.is_supervised):
         results = command_lines.command("results", params["queue"])
         click.echo(f"Taking tasks until you press Ctrl-C. For the answers: {results}", err=True)
-    is_agent = program_of(command) is not None
+    program = program_of(command)
+    is_agent = program is not None
     account = AgentAccount(
         worker.finish,
         log.warning,
         runtime,
-        is_agent=is_agent,
+        program=program.name if program else None,
         may_wait=params["wait"] or (not once and (params["keep_going"] or is_watched or not drain)),
         may_stop=not params["keep_going"],
     )

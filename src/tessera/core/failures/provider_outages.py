@@ -1,27 +1,27 @@
-"""Recognize an agent program's error about an overloaded, failing or unreachable LLM provider."""
+"""Decide how long a task waits for an overloaded, failing or unreachable LLM provider."""
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
-LAST_LINES: Final = 3  # earlier lines may be the output of the project's own code
-_OUTAGE: Final = re.compile(
-    # Claude Code
-    r"API Error: (5\d\d\b|Repeated 529|Overloaded|Connection |Unable to connect|Request timed out)"
-    r"|Internal error: Request timed out"
-    # Codex
-    r"|(unexpected status|exceeded retry limit, last status:) 5\d\d\b|stream disconnected before completion"
-    r"|currently experiencing high demand|Selected model is at capacity|Connection failed: error sending"
-)
+# The pauses of one task, about four hours in all. After that the task itself may be the cause, so it fails.
+PAUSES_SECONDS: Final = (5, 10, 20, 40, 80, 160, *[300] * 48)
 
 
-def is_outage(error: str) -> bool:
-    """Return True if an agent program's error message ends with a report of a provider outage."""
-    lines = error.strip().splitlines()
-    return bool(_OUTAGE.match(error)) or any(map(_OUTAGE.search, lines[-LAST_LINES:]))
+class Backoff:
+    """Counts the outages that each task has met in a row."""
 
+    def __init__(self) -> None:
+        self._counts: dict[str, int] = {}
 
-def begins_with_outage(error: str) -> bool:
-    """Return True if an error of any origin is such a report. Another error may merely quote one."""
-    return bool(_OUTAGE.match(error) or _OUTAGE.match(re.sub(r"^(Internal error|ERROR): ", "", error)))
+    def next_seconds(self, task_id: str) -> int:
+        """Return how long to pause after a task has met an outage, or 0 if that counts as a failure."""
+        count = self._counts.pop(task_id, 0)
+        if count == len(PAUSES_SECONDS):
+            return 0
+        self._counts[task_id] = count + 1
+        return PAUSES_SECONDS[count]
+
+    def reset(self, task_id: str) -> None:
+        """Record that a task's attempt has ended in another way."""
+        self._counts.pop(task_id, None)

@@ -8,8 +8,8 @@ from itertools import islice
 from typing import Any, Final
 
 from tessera.core.canonical_json import json_text
+from tessera.core.failures.account_errors import is_outage
 from tessera.core.failures.causes import error_summary
-from tessera.core.failures.provider_outages import begins_with_outage
 from tessera.core.limits import QUERY_CHARS_MAX
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.text_tasks import own_words
@@ -81,9 +81,7 @@ def _dead_ends(
         task_id = warning.task_id
         if task_id in known_ids or (warning.error and warning.error in seen):
             continue
-        if begins_with_outage(
-            warning.error or ""
-        ):  # the LLM provider failed, which says nothing about the task
+        if is_outage(warning.error or ""):  # the LLM provider failed, which says nothing about the task
             continue
         if warning.score < CLOSE_SCORE_MIN:
             weak_matches += 1

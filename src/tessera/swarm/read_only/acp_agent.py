@@ -10,13 +10,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.failures.account_errors import ProgramError
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.limits.models import Budget
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import ALL, ALLOW, REFUSE, Request, Rules
 from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget
 from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart
-from tessera.swarm.runners.acp_client.conversation import Conversation, TurnFailed
+from tessera.swarm.runners.acp_client.conversation import Conversation
 from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.costs.turn_usage import TurnUsage
 from tessera.swarm.runners.launching.choices import Choice
@@ -95,18 +96,12 @@ class AcpAgent:
             turn = await conversation.ask(prompt)
         except CannotStart as error:
             raise CannotRun(str(error)) from error
-        except TurnFailed as error:
+        except ProgramError as error:
             self._require_budget()
-            raise AgentError(
-                f"{self._name} failed: {error}", self._usage.limit_behind(error.__cause__)
-            ) from error
-        if self._usage.limit is not None and self._usage.has_stopped_at_limit:
-            limit = self._usage.limit
-            raise AgentError(f"{self._name} has reached its usage limit: {limit.message}", limit)
+            raise AgentError(f"{self._name} failed: {error}", error.account_error) from error
         if turn.stop_reason != "end_turn":
             self._require_budget()
-            message = f"{self._name} stopped ({turn.stop_reason}): {shortened(turn.answer, 200)}"
-            raise AgentError(message, may_be_limit=False)
+            raise AgentError(f"{self._name} stopped ({turn.stop_reason}): {shortened(turn.answer, 200)}")
 
     async def close(self) -> None:
         """Cancel any prompt in progress, and terminate the agent program."""

@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Mapping
 from typing import Final, Protocol
 
-from tessera.core.failures.usage_limits import LimitSignal, quotes_limit
+from tessera.core.failures.account_errors import ProgramError, diagnose_output
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import strays
 from tessera.swarm.runners.launching import named_programs
@@ -22,22 +22,12 @@ from tessera.worker.program import CANNOT_RUN
 ANSWER_BYTES_MAX: Final = 10_000_000
 
 
-class AgentError(Exception):
+class AgentError(ProgramError):
     """An agent could not answer. The message says why."""
-
-    def __init__(self, message: str, limit: LimitSignal | None = None, *, may_be_limit: bool = True) -> None:
-        """Create the error. `limit` is set if the agent program reported reaching a usage limit.
-
-        Callers also search `message` for signs of a usage limit. Pass `may_be_limit=False` to prevent that,
-        for example if the message quotes the agent's own words.
-        """
-        super().__init__(message)
-        self.limit = limit
-        self.may_be_limit = may_be_limit
 
 
 class CannotRun(AgentError):
-    """The agent program does not start, is not logged in, or rejects a setting."""
+    """The agent program does not start, or rejects a setting."""
 
 
 class OverBudget(AgentError):
@@ -118,18 +108,15 @@ class CommandAgent:
                 self.runs += [run] if run else []
                 self.answer = (run.answer if run else printed.decode(errors="replace")).strip()
             if run is not None and run.error is not None:
-                raise AgentError(f"{choice.name} failed: {run.error}")
+                raise AgentError(f"{choice.name} failed: {run.error}", run.account_error)
             if code:
                 stderr.seek(max(0, stderr.seek(0, 2) - ERROR_CHARS_MAX))
-                output = (
-                    stderr.read().decode(errors="replace").strip()
-                    or self.answer[-ERROR_CHARS_MAX:]
-                    or "no error message"
-                )
+                errors = stderr.read().decode(errors="replace").strip()
+                output = errors or self.answer[-ERROR_CHARS_MAX:] or "no error message"
                 hint = "" if workspaces.sandbox is None else hint_for(output)
                 kind = CannotRun if code in CANNOT_RUN else AgentError
                 message = f"{choice.name} failed with exit code {code}: {output}{hint}"
-                raise kind(message, may_be_limit=quotes_limit(output))
+                raise kind(message, diagnose_output(self.answer, errors, self._transcript))
 
     async def close(self) -> None:
         """Terminate the processes that the command has left running."""

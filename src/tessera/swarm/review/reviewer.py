@@ -7,11 +7,9 @@ from collections.abc import Callable
 from functools import cache
 from typing import Final
 
-from tessera.core.failures.usage_limits import is_limit, paused_until
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.temporary_directories import TemporaryDirectory
-from tessera.core.times.timestamps import rfc3339
 from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.reviews.verdicts import Verdict
 from tessera.library import Tessera
@@ -30,9 +28,9 @@ from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.runners.costs.spending import budget_of, request_for_more
 from tessera.swarm.runners.costs.task_costs import ModelJob
 from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX
+from tessera.swarm.runners.launching import missing_login
 from tessera.swarm.runners.launching.choices import choices_of
 from tessera.swarm.runners.prompts import issue_messages, task_prompt
-from tessera.swarm.runners.turns import outages
 from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
@@ -44,6 +42,7 @@ POLL_SECONDS: Final = 0.2
 STARTED_POLLS: Final = 50  # after which a silent program counts as started
 USAGE_POLLS: Final = 10  # between two records of the usage
 BUDGET_WAIT_SECONDS: Final = 5.0
+PAUSE_WAIT_SECONDS_MAX: Final = 30.0  # the user can end a longer pause
 _OVER_BUDGET: Final = "The reviewer has spent its budget for one review."
 
 
@@ -73,14 +72,12 @@ class Reviewer:
     ) -> None:
         choice = choices_of(block)[0]
         self.name = str(choice)
-        self._account = choice.account
+        self._choice = choice
         self._block = block
         self._timeout_seconds = spec.review.timeout_seconds
         self._workspaces = workspaces
-        self._say = say
         self._runtime = runtime
-        self._outages = outages.Pauses()
-        self._accounts = Accounts(store, runtime)
+        self._accounts = Accounts(store, say, runtime)
         self._approvals = Approvals(store, spec.name, say, runtime)
         self._budgets = spec.budgets
 
@@ -89,8 +86,8 @@ class Reviewer:
 
         The reviewer must wait while its account is at a usage limit, or while the budget of `queue` is spent.
         """
-        if seconds := self._accounts.paused().get(self._account):
-            return seconds
+        if seconds := self._accounts.paused().get(self._choice.account):
+            return min(seconds, PAUSE_WAIT_SECONDS_MAX)
         budget = self._budgets.get(queue)
         return (
             BUDGET_WAIT_SECONDS
@@ -103,7 +100,7 @@ class Reviewer:
 
         Raises:
             AgentError: The program failed, and may succeed next time.
-            Blocked: The program or its sandbox cannot start.
+            Blocked: The program or its sandbox cannot start, or it needs a login or credit.
             GaveUp: The time or the budget is spent, or no verdict could be parsed after several tries.
             Limited: The reviewer's account has reached its usage limit, and has been paused.
             Stopped: The worker is shutting down.
@@ -122,7 +119,7 @@ class Reviewer:
         except OverBudget as error:
             raise GaveUp(_OVER_BUDGET) from error
         except AgentError as error:
-            self._pause_if_limited(context.lease.task_id, error)
+            self._blame_account(context, error)
             raise
 
     def _prepare(self, candidate: Candidate, preview: Preview, review_id: str) -> str:
@@ -208,23 +205,17 @@ class Reviewer:
             if polls % USAGE_POLLS == 0:
                 await asyncio.to_thread(jobs.note, "in_progress")
 
-    def _pause_if_limited(self, task_id: str, error: AgentError) -> None:
-        now_us = self._runtime.now_us()
-        problem = "has reached its account's usage limit"
-        reason = recording.current().redact(str(error))
-        if not error.may_be_limit or (until_us := paused_until(str(error), error.limit, now_us)) is None:
-            pause = self._outages.seconds_after(task_id, reason)
-            if not pause:
-                return
-            problem = "is paused"
-            reason = f"{outages.REASON}: {reason}"
-            until_us = now_us + pause * SECOND_US
-        if self._accounts.pause(self._account, (until_us - now_us) / SECOND_US, reason):
-            self._say(
-                f"the reviewer {problem}: {reason}\n"
-                f"Reviews wait until {rfc3339(until_us)[:16]} UTC. This does not count as a failure."
+    def _blame_account(self, context: Context, error: AgentError) -> None:
+        """Raise `Blocked` or `Limited` if the reviewer's account or its provider has caused `error`."""
+        cause = error.account_error
+        if cause and cause.remedy:
+            is_sandboxed = self._workspaces.sandbox is not None
+            advice = missing_login.advice(
+                cause, self._choice.name, context.lease.queue, is_sandboxed=is_sandboxed
             )
-        raise Limited from error
+            raise Blocked(Kind.PROGRAM, f"the reviewer cannot start: {advice}") from error
+        if self._accounts.pause_after(cause, context.lease.task_id, self._choice.account, "the reviewer"):
+            raise Limited from error
 
 
 class _Jobs:
@@ -244,8 +235,6 @@ async def _converse(agent: Agent, review_id: str, request: str) -> Verdict:
     problem = ""
     for _ in range(ANSWERS_MAX):
         await agent.ask(request)
-        if is_limit(agent.answer):
-            raise AgentError(agent.answer)
         try:
             return prompt.verdict_in(review_id, recording.current().redact(agent.answer))
         except ValueError as error:

@@ -13,20 +13,18 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.failures.usage_limits import ProgramError
 from tessera.core.limits import SECOND_US
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.times import awake_time
 from tessera.core.times.timestamps import instant_us
-from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.models import Budget, Lease
 from tessera.swarm import blockers
 from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.permissions.rules import ALL, READ_ONLY_MODES, Request, Rules
-from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart, NotLoggedIn
-from tessera.swarm.runners.acp_client.conversation import Conversation, Turn, TurnFailed
+from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart
+from tessera.swarm.runners.acp_client.conversation import Conversation, Turn
 from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.costs.spending import request_for_more
@@ -125,7 +123,6 @@ class AcpHandler(TaskHandler):
         ending = Ending(context, saved, worktree)
         mailbox = Mailbox(context, saved)
         step: Report | Park | Request | None = None
-        has_lead = context.lease.queue == TEAM_QUEUE
 
         async def converse(prompt: str) -> Turn:
             """Prompt the agent until `step` is decided or a turn is cut short. Return the last turn."""
@@ -136,12 +133,7 @@ class AcpHandler(TaskHandler):
                 while turn.is_interrupted and await asyncio.to_thread(is_held, context):
                     await asyncio.to_thread(ending.forget)
                     turn = await conversation.ask(task_prompt.resumed(await asyncio.to_thread(mailbox.take)))
-                if (
-                    turn.stop_reason != "end_turn"
-                    or turn.over_budget
-                    or asker.pending
-                    or usage.has_stopped_at_limit
-                ):
+                if turn.stop_reason != "end_turn" or turn.over_budget or asker.pending:
                     break
                 saved.exit_decides = not (self._repository.landing.gates or tools.requests.has_mcp_client)
                 if saved.exit_decides:
@@ -180,8 +172,7 @@ class AcpHandler(TaskHandler):
                     usd_max = None if budget.usd is None else budget.usd - budget.spent_usd
                     is_resumed = await self._open(conversation, context, saved, usd_max, tools)
                     # The provider may still reject the login, and each new report would wake the lead.
-                    keep = blockers.Kind.PROGRAM if has_lead else None
-                    await asyncio.to_thread(blockers.resolve, context, keep=keep)
+                    await asyncio.to_thread(blockers.resolve, context, keep=blockers.Kind.PROGRAM)
                     if (saved.session or saved.continues) and not is_resumed:  # the program has lost it
                         situation = [task_prompt.unfinished_work(saved.worktree)]
                         first = await asyncio.to_thread(self._first_prompt, context, saved, situation)
@@ -197,14 +188,7 @@ class AcpHandler(TaskHandler):
                     await conversation.close()
                     await asyncio.to_thread(_record_end, conversation, job, turn)
         except CannotStart as error:  # a set-up problem, not the task's fault
-            if has_lead and isinstance(error, NotLoggedIn):
-                raise Unfit(missing_login.REJECTED.format(program=agent.program.name)) from error
             raise Unfit(str(error)) from InvalidRequest(str(error))
-        except TurnFailed as error:
-            if has_lead and str(error).startswith(missing_login.NO_KEY):
-                raise Unfit(missing_login.UNSET.format(program=agent.program.name)) from error
-            await asyncio.to_thread(missing_login.resolve, context)
-            raise ProgramError(str(error), usage.limit_behind(error.__cause__)) from error
         await asyncio.to_thread(missing_login.resolve, context)
         if turn is not None and turn.over_budget is not None:
             return turn.over_budget
@@ -217,8 +201,6 @@ class AcpHandler(TaskHandler):
             )
         if turn is None or turn.is_interrupted:
             return None
-        if usage.limit is not None and usage.has_stopped_at_limit:
-            raise ProgramError(usage.limit.message, usage.limit)
         if turn.stop_reason != "end_turn":
             raise Failed(f"the agent stopped ({turn.stop_reason}): {turn.answer}")
         return step

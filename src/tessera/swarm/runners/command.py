@@ -11,8 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO, cast
 
-from tessera.core.failures.provider_outages import is_outage
-from tessera.core.failures.usage_limits import ProgramError, quotes_limit
+from tessera.core.failures.account_errors import AccountError, ProgramError
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.features.queue.limits.models import Budget
@@ -82,13 +81,12 @@ class ShellCommandHandler(TaskHandler):
                 redact=recorder.redact,
             )
             handler.after_success = ending.await_jobs
+            handler.on_account_error = _raise
             try:
                 start = partial(self._start, worktree, tools.access + granted.access + named)
                 answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
             except Failed as failure:
                 await asyncio.to_thread(blockers.resolve, context)
-                if quotes_limit(str(failure)) or is_outage(str(failure)):
-                    raise ProgramError(str(failure)) from failure
                 self._hint_at_sandbox(str(failure))
                 raise
             finally:
@@ -126,6 +124,10 @@ class ShellCommandHandler(TaskHandler):
         """
         access += Access(read=(Path(env["TESSERA_LEASE_FILE"]).parent,))
         return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)
+
+
+def _raise(error: AccountError) -> None:
+    raise ProgramError(error.message, error)
 
 
 @contextmanager

@@ -12,18 +12,11 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
-from tessera.core.errors import NotFound, StaleLease, TesseraError
-from tessera.core.failures.usage_limits import (
-    MESSAGE_CHARS_MAX,
-    LimitSignal,
-    ProgramError,
-    paused_until,
-)
-from tessera.core.limits import SECOND_US
+from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
+from tessera.core.failures.account_errors import ProgramError
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import reserved_address, team_of
-from tessera.core.times.timestamps import rfc3339
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.library.user_tasks.rounds import AUTHOR
 from tessera.library.user_tasks.usage import used_by
@@ -44,6 +37,7 @@ from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.committing import results
 from tessera.swarm.runners.costs.spending import budget_of, request_for_more
+from tessera.swarm.runners.launching import missing_login
 from tessera.swarm.runners.launching.program_access import refresh_login
 from tessera.swarm.runners.permissions.approvals import Approvals
 from tessera.swarm.runners.prompts import feedback, lessons, task_context, task_prompt
@@ -51,7 +45,6 @@ from tessera.swarm.runners.prompts.mailbox import Mailbox
 from tessera.swarm.runners.starting import occupancy
 from tessera.swarm.runners.starting.attempts import Attempts
 from tessera.swarm.runners.starting.fallback import Chooser
-from tessera.swarm.runners.turns import outages
 from tessera.swarm.runners.turns.reports import Report
 from tessera.swarm.runners.turns.watchdog import Watchdog
 from tessera.swarm.sandbox.choice import hint_for
@@ -63,6 +56,7 @@ from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
 from tessera.worker.patient_store import wait_out_outages
 
 PROGRESS_CHARS_MAX: Final = 200
+RELEASE_SECONDS_MAX: Final = 10  # the pause holds a task back for longer, and the user can end that
 _AGAIN: Final = object()  # in place of an outcome: the agent has yet to read a message
 
 
@@ -94,7 +88,6 @@ class TaskHandler(ABC):
         self._repository = settings.repository
         self._workspaces = settings.workspaces
         self._say_once = cache(settings.say)
-        self._outages = outages.Pauses()
         self._announced: dict[str, str] = {}  # the last question of each running task
         self._attempts = Attempts(
             settings.repository, settings.workspaces, settings.say, self.continues_work, self._shared_worktree
@@ -303,7 +296,7 @@ class TaskHandler(ABC):
             hint = "" if self._workspaces.sandbox is None else hint_for(str(unfit))
             raise Blocked(Kind.PROGRAM, f"{unfit}{hint}") from unfit
         except ProgramError as error:
-            return await asyncio.to_thread(self._pause_or_fail, context, saved, str(error), error.limit)
+            return await asyncio.to_thread(self._pause_or_fail, context, saved, error)
         if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
             return Release()  # the worker is stopping, or the agent has parked or split the task
         if isinstance(reply, Request):
@@ -383,33 +376,31 @@ class TaskHandler(ABC):
         if self._workspaces.sandbox is not None and (hint := hint_for(error)):
             self._say_once(f"hint: {hint.strip()}")
 
-    def _pause_or_fail(
-        self, context: Context, saved: Checkpoint, error: str, limit: LimitSignal | None = None
-    ) -> Release:
-        """Handle an agent program's `error`, which may be a usage limit or a provider outage.
+    def _pause_or_fail(self, context: Context, saved: Checkpoint, error: ProgramError) -> Release:
+        """Handle an agent program's error. If waiting or a fallback helps, pause the account.
 
-        For those, pause the LLM provider account and release the task. For any other error, raise `Failed`.
+        Raises:
+            Blocked: A person must log in or pay. A worker without a supervisor raises `Unfit` instead.
+            Failed: The error counts against the task.
         """
-        error = recording.current().redact(error)
-        now_us = self._settings.runtime.now_us()
-        until_us = paused_until(error, limit, now_us)
-        problem = "has reached its account's usage limit"
-        task_id = context.lease.task_id
-        if until_us is None:
-            pause = self._outages.seconds_after(task_id, error)
-            if not pause:
-                raise Failed(error)
-            until_us = now_us + pause * SECOND_US
-            problem = "is paused"
-            error = f"{outages.REASON}: {error.strip()[-MESSAGE_CHARS_MAX:]}"
         assert saved.account is not None
-        seconds = (until_us - now_us) / SECOND_US
-        if self._settings.limits.pause_account(seconds, error.strip(), saved.account):
-            self._settings.say(
-                f"{saved.program} {problem}: {error.strip()}\n"
-                f"It takes no tasks until {rfc3339(until_us)[:16]} UTC. This does not count as a failure."
+        accounts = self._settings.limits.accounts
+        cause = error.account_error
+        has_fallback = self._settings.limits.has_other_account(saved.account)
+        if cause and cause.remedy and not (cause.kind == "credit" and has_fallback):
+            is_sandboxed = self._workspaces.sandbox is not None
+            advice = missing_login.advice(
+                cause, saved.program, context.lease.queue, is_sandboxed=is_sandboxed
             )
-        wait_seconds = self._chooser.seconds_until_available(saved.account, seconds)
+            advice = recording.current().redact(advice)
+            if self._settings.spec.is_supervised:
+                raise Blocked(Kind.PROGRAM, advice)
+            raise Unfit(advice) from InvalidRequest(advice)
+        missing_login.resolve(context)
+        seconds = accounts.pause_after(cause, context.lease.task_id, saved.account, saved.program)
+        if not seconds:
+            raise Failed(recording.current().redact(str(error)))
+        wait_seconds = min(RELEASE_SECONDS_MAX, self._chooser.seconds_until_available(saved.account, seconds))
         if wait_seconds < seconds:
             saved.awaits_fallback = True
             saved.save(context)

@@ -16,9 +16,10 @@ from tessera.wake.sessions.claude import HOLDS_WAKE
 def limit(turn: Turn, now_us: int) -> Problem | None:
     """Describe the usage limit that has ended an agent's last turn, unless it has reset."""
     if turn.resets_us > now_us:
-        return Problem(f"has reached its usage limit, until {moment(rfc3339(turn.resets_us))}")
+        until = moment(rfc3339(turn.resets_us))
+        return Problem(f"has reached its usage limit, until {until}. To continue sooner, prompt it")
     if turn.stop == "limited" and not turn.resets_us:
-        return Problem("has reached a usage limit or a rate limit")
+        return Problem("has reached a usage limit or a rate limit. To continue, prompt it")
     return None
 
 

@@ -29,8 +29,9 @@ from urllib.parse import urlencode
 import msgspec
 import psutil
 
-from tessera.agent_programs.opencode import LIMIT_ERRORS, OPENCODE
+from tessera.agent_programs.opencode import OPENCODE
 from tessera.agent_programs.record import table
+from tessera.core.failures.account_errors import is_limit
 from tessera.core.system.process_errors import PROCESS_ERRORS
 from tessera.wake import states
 from tessera.wake.limits import HOOK_SECONDS_MAX
@@ -315,7 +316,7 @@ def stop(session: Session, conversation: str) -> tuple[str | None, float]:
             error, at_ms = _last_error(session, conversation)
             if error.get("name") == INTERRUPTED:
                 return "interrupted", at_ms
-            if error.get("type") in LIMIT_ERRORS or table(error, "data").get("statusCode") == 429:
+            if is_limit(error.get("type")) or is_limit(table(error, "data").get("statusCode")):
                 return "limited", at_ms
             return "planning" if is_planning(session, conversation) else None, at_ms
     return None, 0

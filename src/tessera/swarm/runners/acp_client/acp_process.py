@@ -11,11 +11,13 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from tessera.core.failures.account_errors import ProgramError, Signal, code_of, diagnose
 from tessera.core.times import awake_time
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners.acp_client.acp_sdk import SessionNotification, acp
 from tessera.swarm.runners.launching import named_programs
-from tessera.swarm.runners.launching.program_access import program_access
+from tessera.swarm.runners.launching.codex_key import key_environment
+from tessera.swarm.runners.launching.program_access import program_access, user_environment
 from tessera.swarm.runners.launching.programs import Program
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
 from tessera.swarm.transcript import recording
@@ -27,16 +29,13 @@ GRACE_SECONDS: Final = 3.0  # between SIGTERM and SIGKILL
 LINE_BYTES_MAX: Final = 50 * 1024 * 1024  # a message may contain whole files
 STDERR_CHARS_SHOWN: Final = 2_000
 NOT_LOGGED_IN: Final = -32000  # an ACP error code
+_CODE_FIELDS: Final = ("errorKind", "codexErrorInfo", "errorName")  # in the data of each program's errors
 
 T = TypeVar("T")
 
 
 class CannotStart(Exception):
-    """The agent program is unusable: it does not start, is not logged in, or rejects a setting."""
-
-
-class NotLoggedIn(CannotStart):
-    """The agent program has no login, or its provider has rejected it."""
+    """The agent program is unusable: it does not start, or rejects a setting."""
 
 
 class AcpProcess:
@@ -56,6 +55,7 @@ class AcpProcess:
         In a sandbox, the process is granted `access` in addition to what the agent program always needs.
         """
         self._name = program.name
+        self._adapter_advice = program.adapter_advice
         self.log = log
         pipe = subprocess.PIPE
         argv, named = named_programs.locate(program.command, workspaces, worktree)
@@ -66,7 +66,8 @@ class AcpProcess:
             try:
                 granted = cleanup.enter_context(needs)
                 self._launcher = workspaces.launcher(worktree, granted.access + access + named)
-                env = {**env, **granted.env, **program.env}
+                key = key_environment(program, log.parent, user_environment(workspaces))
+                env = {**env, **granted.env, **program.env, **key}
                 self._child = self._launcher.start(argv, env=env, stdin=pipe, stdout=pipe, stderr=stderr)
             except OSError as error:
                 raise CannotStart(f"cannot run {program.command[0]}: {error.strerror or error}") from error
@@ -88,7 +89,7 @@ class AcpProcess:
         """Await a start-up request and return its response. Raise `CannotStart` if it fails.
 
         If the agent program rejects the request, the error reads "NAME refused to `action`", followed by
-        `advice`.
+        `advice`. Raise `ProgramError` instead if its account or its provider is the cause.
         """
         try:
             return await awake_time.wait_for(request, START_SECONDS)
@@ -98,19 +99,13 @@ class AcpProcess:
                 " Client Protocol, set `command` instead of `program` in swarm.toml"
             ) from None
         except acp.RequestError as error:
-            self.check_login(error)
-            raise CannotStart(f"{self._name} refused to {action} ({error_text(error)}){advice}") from error
+            if cause := diagnose(error_text(error), Signal(error_code(error))):
+                raise ProgramError(error_text(error), cause) from error
+            message = f"{self._name} refused to {action} ({error_text(error)}){advice}"
+            raise CannotStart(message + self._adapter_advice) from error
         except (ConnectionError, EOFError):
-            raise CannotStart(f"{self._name} exited during start-up: {await self.exit_report()}") from None
-
-    def check_login(self, error: acp.RequestError) -> None:
-        """Raise `NotLoggedIn` if `error` means that the agent program is not logged in."""
-        if error.code == NOT_LOGGED_IN:
-            raise NotLoggedIn(
-                f"{self._name} is not logged in: start it once by hand to log in."
-                " With a cloud provider, a proxy or the macOS Keychain, follow the sandbox warning that"
-                " `tessera up` prints"
-            ) from error
+            message = f"{self._name} exited during start-up: {await self.exit_report()}"
+            raise CannotStart(message + self._adapter_advice) from None
 
     async def exit_report(self) -> str:
         """Return a description of how the process exited, with the end of its stderr."""
@@ -132,6 +127,14 @@ class AcpProcess:
             self._child.close_streams()
             self._granted.close()
         await asyncio.to_thread(self._launcher.end_processes)
+
+
+def error_code(error: acp.RequestError) -> str:
+    """Return the program's own name for an error, or else the protocol's number or an HTTP status."""
+    if error.code == NOT_LOGGED_IN:
+        return "unauthorized"
+    data = error.data if isinstance(error.data, dict) else {}
+    return code_of(next(filter(None, map(data.get, _CODE_FIELDS)), error.code))
 
 
 def error_text(error: acp.RequestError) -> str:

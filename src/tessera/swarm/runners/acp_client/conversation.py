@@ -12,12 +12,19 @@ from typing import Any, Final, cast
 from msgspec import Struct
 
 from tessera.agent_programs.opencode import OPENCODE
+from tessera.core.failures.account_errors import ProgramError
 from tessera.core.names import VERSION
 from tessera.core.times import awake_time
 from tessera.swarm.permissions.rules import ALLOW, REFUSE, TOOL_SERVER, Request
 from tessera.swarm.permissions.tool_calls import ToolCall
 from tessera.swarm.runners.acp_client import acp_updates
-from tessera.swarm.runners.acp_client.acp_process import START_SECONDS, AcpProcess, CannotStart, error_text
+from tessera.swarm.runners.acp_client.acp_process import (
+    START_SECONDS,
+    AcpProcess,
+    CannotStart,
+    error_code,
+    error_text,
+)
 from tessera.swarm.runners.acp_client.acp_sdk import (
     AllowedOutcome,
     ClientCapabilities,
@@ -47,10 +54,6 @@ Decide = Callable[
     [Request], Awaitable[str | None]
 ]  # returns ALLOW, REFUSE, or None if there is no answer yet
 Progress = Callable[[str | None, float | None], None]
-
-
-class TurnFailed(Exception):
-    """The agent program exited or reported an error while it was working on a prompt."""
 
 
 class Turn(Struct):
@@ -233,7 +236,7 @@ class Conversation:
     async def ask(self, prompt: str) -> Turn:
         """Send a prompt and wait for the turn to end.
 
-        Raise `TurnFailed` if the program fails, and `CannotStart` if it turns out not to be logged in.
+        Raise `ProgramError` if the program exits or reports an error.
         """
         turn = await self._prompt(prompt)
         refusals = Counter[Request]()
@@ -245,9 +248,11 @@ class Conversation:
                 f"A person has refused what you asked for: {refused.what}\n\nContinue the task without it."
             )
         if self._failure is not None:
-            raise TurnFailed(
+            raise ProgramError(
                 f"Tessera could not process the agent's permission request: {self._failure!r}"
             ) from self._failure
+        if self._usage.stopped_with is not None and not self._is_cancelled:
+            raise self._usage.failure(self._usage.stopped_with)
         return turn
 
     async def _prompt(self, prompt: str) -> Turn:
@@ -265,19 +270,21 @@ class Conversation:
         try:
             end = await asyncio.shield(self._turn_running)
         except acp.RequestError as error:
-            self._process.check_login(error)
-            if self._is_cancelled or self._is_interrupted:  # some programs end such a turn with an error
-                return Turn("", "cancelled", self._over_budget, not self._is_cancelled)
-            raise TurnFailed(error_text(error)) from error
+            failure = self._usage.failure(error_text(error), error_code(error))
+            if failure.account_error or not (self._is_cancelled or self._is_interrupted):
+                raise failure from error
+            # Some programs end a cancelled turn with an error.
+            return Turn("", "cancelled", self._over_budget, not self._is_cancelled)
         except (ConnectionError, EOFError) as error:
-            raise TurnFailed(await self._process.exit_report()) from error
+            raise ProgramError(await self._process.exit_report()) from error
         self._transcript.end_text()
         if self._is_interrupted and not self._is_cancelled:
             await self._usage.end()
             return Turn("", "cancelled", is_interrupted=True)
         answer = self.message
         if answer and self._message_id is None and self._program.labels_messages and not self._is_cancelled:
-            raise TurnFailed(answer)  # a message without an id is the program's error
+            # A message without an id is the program's error, which may follow its warnings.
+            raise self._usage.failure(self._chunks[-1].strip() or answer)
         await self._usage.end()
         if end.stop_reason != "cancelled" and (answer or end.stop_reason != "end_turn"):
             self._refused = None

@@ -34,7 +34,7 @@ class AgentLimits:
         assert spec.agents is not None
         self.queues = list(spec.queues)
         self.choices = choices_of(spec.agents, spec.argv)
-        self.accounts = Accounts(store, runtime)
+        self.accounts = Accounts(store, say, runtime)
         self._runtime = runtime
         self._approvals = Approvals(store, spec.name, say, runtime)
         self._failures = failure_streak.FailureStreak(self._approvals, runtime)
@@ -60,14 +60,10 @@ class AgentLimits:
         self._generation += 1
         self._valid_until_us = 0
 
-    def pause_account(self, seconds: float, reason: str, account: str) -> bool:
-        """Stop all workers from using an LLM provider account for `seconds`.
-
-        Return True if the account was not already paused.
-        """
-        is_new = self.accounts.pause(account, seconds, reason)
-        self.invalidate()
-        return is_new
+    def has_other_account(self, account: str) -> bool:
+        """Return True if a fallback could take over from `account` now."""
+        unusable = {account, *self.accounts.paused()}
+        return any(choice.account not in unusable for choice in self.choices)
 
     def failed(self, task_id: str, error: str) -> None:
         """Record a failed attempt."""

@@ -1,4 +1,4 @@
-"""Count the tokens and cost of an agent's turn, and detect the LLM provider's usage limit errors.
+"""Count the tokens and cost of an agent's turn, and collect what the program reports about errors.
 
 Malformed usage reports from the agent program are ignored.
 """
@@ -16,19 +16,13 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct, structs
 
-from tessera.agent_programs import opencode
 from tessera.core.documents import lenient
-from tessera.core.failures.usage_limits import MESSAGE_CHARS_MAX, LimitSignal
+from tessera.core.failures.account_errors import NO_SIGNAL, ProgramError, Signal, diagnose
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners.launching.programs import Program
 from tessera.worker.agent_runs import AgentRun
 
-# The fields of an error's data in which the adapters classify it, and the values that mean a limit.
-_LIMIT_ERRORS: Final = {
-    "codexErrorInfo": ("usageLimitExceeded", "rateLimitExceeded"),
-    "errorKind": ("rate_limit", "billing_error"),
-    "errorName": opencode.LIMIT_ERRORS,
-}
+_MODEL_WINDOWS: Final = ("seven_day_opus", "seven_day_sonnet")  # of a Claude subscription
 _Amount = Annotated[float, Meta(ge=0, le=1e12)]
 _Count = Annotated[int, Meta(ge=0)]
 
@@ -63,6 +57,7 @@ class _ClaudeLimit(Struct, rename="camel"):
 
     status: str
     resets_at: _Amount | None = None
+    rate_limit_type: str | None = None
     is_using_overage: bool = False  # paid usage continues beyond the limit
 
 
@@ -72,8 +67,7 @@ class TurnUsage:
     Attributes:
         run: The model, and the usage of the turn so far.
         updated: An `asyncio.Event` that is set when `run` may have changed.
-        limit: The usage limit that the program has reported reaching, if any.
-        has_stopped_at_limit: True if the turn was cut short by that limit.
+        stopped_with: The provider's message, if Tessera's plugin has cut the turn short at a limit.
         plugin_log: The program's stderr, if Tessera's plugin may report there.
     """
 
@@ -91,8 +85,8 @@ class TurnUsage:
         self._ended = self.run.usage  # of the prompts that have ended; a refusal can lead to another
         self._reported: _PromptUsage | None = None  # in the response to the latest prompt
         self.updated = asyncio.Event()
-        self.has_stopped_at_limit = False
-        self.limit: LimitSignal | None = None
+        self.stopped_with: str | None = None
+        self._signal = NO_SIGNAL  # the latest report of a limit or an error
         self.plugin_log: Path | None = None
         self._log_bytes_read = 0
 
@@ -137,12 +131,10 @@ class TurnUsage:
                 self.run.usage = total
         self._ended = self.run.usage
 
-    def limit_behind(self, error: BaseException | None) -> LimitSignal | None:
-        """Return the usage limit that caused `error`, or None if the agent program signalled no limit."""
-        data = getattr(error, "data", None)
-        if isinstance(data, dict) and any(data.get(name) in kinds for name, kinds in _LIMIT_ERRORS.items()):
-            return self.limit or LimitSignal()
-        return self.limit
+    def failure(self, message: str, code: str = "") -> ProgramError:
+        """Return the exception for a program's error, given what it has reported during the turn."""
+        signal = self._signal
+        return ProgramError(message, diagnose(message, signal._replace(code=signal.code or code)))
 
     def _read_update(self, update: Any) -> None:
         meta = update.field_meta or {}
@@ -151,7 +143,8 @@ class TurnUsage:
             return
         if state := lenient.convert(meta.get("_claude/rateLimit"), _ClaudeLimit):
             is_reached = state.status == "rejected" and not state.is_using_overage
-            self.limit = LimitSignal(state.resets_at) if is_reached else None
+            is_for_model = state.rate_limit_type in _MODEL_WINDOWS
+            self._signal = Signal("rate_limit", state.resets_at, is_for_model) if is_reached else NO_SIGNAL
         elif not self._reports_requests:
             self._step_tokens = update.used
             if update.cost is not None and update.cost.currency == "USD":
@@ -173,9 +166,13 @@ class TurnUsage:
         if request := lenient.convert(meta.get("_tessera/request"), _ModelRequest):
             self._count_request(request)
         elif stop := lenient.convert(meta.get("_tessera/limit"), _OpencodeLimit):
-            self.limit = LimitSignal(stop.resets_at, stop.message[:MESSAGE_CHARS_MAX])
-            self.has_stopped_at_limit = True
-        return bool(request or stop)
+            self._signal = Signal("rate_limit", stop.resets_at)
+            self.stopped_with = stop.message
+        elif code := lenient.convert(meta.get("_tessera/error"), str):
+            self._signal = self._signal if self.stopped_with else Signal(code)
+        else:
+            return False
+        return True
 
     def _count_request(self, request: _ModelRequest) -> None:
         self._reports_requests = True

@@ -1,27 +1,34 @@
-"""Report a login problem of an agent that a lead has started. Its environment is that of the lead."""
+"""Tell the user how to repair an agent program's login or balance, and close that report when it works."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from tessera.core.failures.account_errors import AccountError
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm import blockers
+from tessera.swarm.sandbox.choice import HINT
 from tessera.worker import Context
 
-NO_KEY: Final = "Missing environment variable:"  # begins an error of Codex
-REJECTED: Final = (
-    "{program} is not logged in, or its provider rejects its key. Start `{program}` by hand, and log in."
-    " If it gets its key from an environment variable, quit the lead, export a valid key, and start the lead"
-    " again. With a cloud provider, a proxy or the macOS Keychain, follow the warning that `tessera team`"
-    " printed. A fix can take two minutes to apply."
+_IN_SANDBOX: Final = (
+    f"{HINT} With a cloud provider, a proxy or the macOS Keychain, follow the warning that `{{command}}`"
+    " prints."
 )
-UNSET: Final = (
-    "{program} has no key, because the variable that `env_key` names in its config.toml is not set. Quit the"
-    " lead, export that variable, and start the lead again. A fix can take two minutes to apply."
-)
+
+
+def advice(error: AccountError, program: str, queue: str, *, is_sandboxed: bool) -> str:
+    """Describe an error that waiting does not end. A lead's agents have the lead's environment."""
+    has_lead = queue == TEAM_QUEUE
+    lines = [error.advice(program, "the lead" if has_lead else "Tessera")]
+    if is_sandboxed and error.kind == "login":
+        lines.append(_IN_SANDBOX.format(command="tessera team" if has_lead else "tessera up"))
+    if has_lead:
+        lines.append("A fix can take two minutes to apply.")
+    return "\n".join(lines)
 
 
 def resolve(context: Context) -> None:
-    """Close the report that the task's agent program cannot start."""
+    """Close the report that the task's agent program cannot work."""
     for asked in context.handover.questions:
         if asked.answered_at is None and blockers.kind_of(asked) is blockers.Kind.PROGRAM:
             blockers.withdraw(context.store, asked)

@@ -1,4 +1,4 @@
-// An opencode plugin that reports usage and usage limits to the ACP client. See opencode_usage.py.
+// An opencode plugin that reports usage, usage limits and error codes to the ACP client. See opencode_usage.py.
 // It runs in the process of `opencode acp`, whose stdout is the connection.
 
 const WAIT_MS_MAX = 60_000; // a provider that asks for a longer wait has reached a usage limit
@@ -27,6 +27,11 @@ export const TesseraUsage = async ({ client }) => {
           cached_write_tokens: part.tokens.cache.write,
         };
         report(part.sessionID, { "_tessera/request": { usd: part.cost, tokens } });
+      } else if (type === "session.error" && properties.error) {
+        // opencode's own response has only the provider's message.
+        const { name, data } = properties.error;
+        const code = data?.statusCode ?? (data?.isRetryable ? "retryable" : name);
+        report(sessionID, { "_tessera/error": String(code) });
       } else if (type === "session.status" && status.next > Date.now() + WAIT_MS_MAX) {
         report(sessionID, { "_tessera/limit": { message: status.message, resetsAt: status.next / 1000 } });
         await client.session.abort({ path: { id: sessionID } });

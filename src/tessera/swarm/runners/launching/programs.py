@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import shutil
 import sys
@@ -38,6 +39,7 @@ class Program(Struct, frozen=True):
     model: str | None = None
     model_is_in_command: bool = False
     adapter_files: tuple[str, ...] = ()  # the adapter, and the Node.js that Tessera chose for it
+    adapter_advice: str = ""  # follows a start-up error, if the adapter is not the one that Tessera installs
     settings: Settings = {}  # override the program's own for each session
 
 
@@ -54,10 +56,29 @@ def program(given: str, say: Callable[[str], object]) -> Program:
         raise InvalidRequest(f"{given if known else repr(given)} is not installed, or not in the PATH")
     if known is None or known.adapter is None:
         return Program(Path(command[0]).name, command, mode=known.acp_mode if known else None)
-    on_path = shutil.which(known.adapter.command)
+    on_path = _adapter_on_path(known.adapter)
     command = (on_path,) if on_path else install_adapter(known.adapter, say)
     env = {known.adapter.path_variable: path}
-    return Program(given, command, env, known.acp_mode, known.labels_messages, adapter_files=command)
+    found = Program(given, command, env, known.acp_mode, known.labels_messages, adapter_files=command)
+    if on_path is None:
+        return found
+    advice = f"\nIts adapter is {on_path}. Remove that from the PATH to use {known.adapter.package}."
+    return replace(found, adapter_advice=advice)
+
+
+def _adapter_on_path(adapter: Adapter) -> str | None:
+    """Return the user's own adapter, unless npm has installed an older one or another package's command."""
+    path = shutil.which(adapter.command)
+    for directory in Path(path).resolve().parents[:2] if path else ():
+        package = program_settings.read_file(directory / "package.json")
+        is_recent = _numbers(str(package.get("version"))) >= _numbers(adapter.version)
+        if adapter.command in str(package.get("bin")):
+            return path if package.get("name") == adapter.package and is_recent else None
+    return path
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", version)]
 
 
 def program_for(choice: Choice, workspaces: Workspaces, say: Callable[[str], object]) -> Program:

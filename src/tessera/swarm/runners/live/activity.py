@@ -27,6 +27,7 @@ class Activity:
     wakes: set[str] = field(default_factory=set)  # the ids of the wakes that reached the model
     final_message: str = ""  # the model's text since the last prompt or tool call
     error: str = ""  # the error that ended or is delaying the last turn
+    error_code: str = ""  # the program's name for that error, or an HTTP status
     last_tool: str = ""
     model: str = ""
     tokens: Counter[str] = field(default_factory=Counter)

@@ -66,6 +66,7 @@ def _apply(line: Any, activity: Activity) -> None:
             activity.record_prompt(str(content))
         case {"type": "assistant", "isApiErrorMessage": True, "message": {"content": [{"text": str(text)}]}}:
             activity.error = text
+            activity.error_code = str(line.get("error"))
         case {"type": "assistant", "message": {"model": str(model), "content": list(parts)}}:
             activity.model = model
             for part in parts:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.core.failures.account_errors import code_of
 from tessera.swarm.runners.live.activity import Activity, JsonLinesTail, Screen
 from tessera.swarm.runners.live.events import Events
 from tessera.swarm.transcript.tool_calls import text_of
@@ -56,7 +57,9 @@ class Codex:
             case {"type": "task_complete"}:
                 self._status = "idle"
                 activity.final_message = event.get("last_agent_message") or ""
-                activity.error = (event.get("error") or {}).get("message", "")
+                error = event.get("error") or {}
+                activity.error = error.get("message", "")
+                activity.error_code = code_of(error.get("codex_error_info"))
             case {"type": "turn_aborted"}:  # Codex holds wakes until the user sends a message
                 self._status = "blocked"
             case {"type": "message", "role": "user", "content": content}:

@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager, suppress
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.failures.usage_limits import ProgramError
+from tessera.core.failures.account_errors import ProgramError
 from tessera.core.limits import SECOND_US
 from tessera.features.queue.limits.models import Budget
 from tessera.library import Tessera
@@ -22,6 +22,7 @@ from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.handler import Settings, TaskHandler
+from tessera.swarm.runners.launching import missing_login
 from tessera.swarm.runners.live.session import LiveSession
 from tessera.swarm.runners.live.task import POLL_SECONDS, RESPONSE_SECONDS, SCREEN_LINES, LiveTask
 from tessera.swarm.runners.permissions.approvals import Approvals
@@ -157,6 +158,7 @@ class LiveHandler(TaskHandler):
     ) -> Report | Request | None:
         session = self._session
         answer = None
+        has_reached_model = False
         earlier_commands = await asyncio.to_thread(session.commands)
         try:
             if not await task.begin(prompt):
@@ -165,6 +167,9 @@ class LiveHandler(TaskHandler):
             while not context.stopping:
                 await _sleep(context, POLL_SECONDS)
                 answer = await task.poll()
+                if not has_reached_model and (answer or task.run.usage):
+                    has_reached_model = True
+                    await asyncio.to_thread(missing_login.resolve, context)
                 if answer is not None:
                     saved.model = session.activity.model or saved.model
                     return answer

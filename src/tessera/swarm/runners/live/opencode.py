@@ -41,6 +41,7 @@ class Opencode:
                     self._add_events(parts, "message", activity.events)
         if activity.status == "busy":  # opencode retries forever
             activity.error = opencode.retried_error(session, RETRIES)
+            activity.error_code = ""
 
     def _add_events(self, parts: list[Any], kind: EntryKind, events: Events) -> None:
         """Add the completed `parts` of an opencode message (text, reasoning, tool calls) to `events`.
@@ -86,5 +87,9 @@ def _apply(info: dict[str, Any], parts: list[Any], activity: Activity) -> None:
             case {"type": "tool", "tool": str(name), "state": {"input": arguments}}:
                 activity.record_tool_call(name, arguments)
     match info:
-        case {"error": {"name": name, "data": {"message": str(text)}}} if name != opencode.INTERRUPTED:
+        case {"error": {"name": name, "data": {"message": str(text), **data}}} if (
+            name != opencode.INTERRUPTED
+        ):
             activity.error = text
+            code = data.get("statusCode") or ("retryable" if data.get("isRetryable") else name)
+            activity.error_code = str(code)

@@ -71,6 +71,7 @@ class Report(msgspec.Struct, frozen=True):
     wakes: set[str]
     final_message: str
     error: str
+    error_code: str
     last_tool: str
     model: _Name
     tokens: Annotated[dict[_Name, Annotated[int, msgspec.Meta(ge=0, le=10**15)]], msgspec.Meta(max_length=32)]

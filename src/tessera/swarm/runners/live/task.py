@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.failures.usage_limits import ProgramError, limited_until
+from tessera.core.failures.account_errors import ProgramError, Signal, diagnose
 from tessera.core.old_markers import SESSION_ENDING
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -200,9 +200,12 @@ class LiveTask:
             self._context.progress(progress_line(tool) if has_wake and tool else "woken")
         if self.run.usage:
             self._job.note(self.run)
-        if status == "busy" and has_wake and limited_until(error, self._settings.runtime.now_us()):
-            raise ProgramError(error)
+        cause = diagnose(error, Signal(activity.error_code)) if error else None
+        if status == "busy" and has_wake and cause and cause.kind != "outage":  # its retries are in vain
+            raise ProgramError(error, cause)
         if status == "idle" and has_wake and self._stable_polls >= STABLE_POLLS:
+            if error:
+                raise ProgramError(error, cause)
             return self._end_of_turn()
         polls_max = BLOCKED_POLLS if status == "blocked" else RESPONSE_SECONDS / POLL_SECONDS
         if status != "busy" and self._stable_polls >= polls_max:
@@ -212,8 +215,6 @@ class LiveTask:
     def _end_of_turn(self) -> Report | None:
         """Return the agent's report if the task is over. Otherwise prompt it again or ask the user."""
         activity = self._session.activity
-        if activity.error:
-            raise ProgramError(activity.error)
         if (self._is_waiting_for_user or self._undelivered_answers) and is_held(self._context):
             return None
         if self._is_report_stale:

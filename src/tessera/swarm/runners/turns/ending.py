@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.core.failures.usage_limits import ProgramError, is_limit
 from tessera.core.purposes import FOR_PERSON
 from tessera.features.queue.models import Handover, Question
 from tessera.features.user_tasks.calls import call_in
@@ -74,7 +73,7 @@ class Ending:
     def after_turn(self, message: str) -> Report | Park | str:
         """Return the task's outcome, a question for a person, or the agent's next prompt.
 
-        `message` is the turn's final message. Raise `ProgramError` if it is a usage limit error.
+        `message` is the turn's final message.
         """
         message = self._redact(message)
         step = self._unfinished(message) or self._new_answers() or self._judge(message)
@@ -109,8 +108,6 @@ class Ending:
         """Return the next step if the agent gave up, waits for an answer, or no longer has the task."""
         if not is_held(self._context):  # it has parked or split the task
             return Report("need_input")
-        if is_limit(message):
-            raise ProgramError(message)
         report = marked_in(message, success=False) or self.report
         if report and report.outcome == "gave_up":
             return Report("gave_up", report.message or message)

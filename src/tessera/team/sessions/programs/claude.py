@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from typing import Final
 
 import psutil
 
+from tessera.agent_programs.claude import TOKENS
 from tessera.core.runtime import Runtime
 from tessera.team.sessions.holder import Activity, Turn
 from tessera.team.sessions.programs.agent import SINGLE_RUN, Agent, unrecognized
@@ -78,6 +80,12 @@ class Claude(Agent):
 
     def is_read_only(self, thread: str, runtime: Runtime) -> bool:
         return recorded_modes.claude_is_planning(self._home, self.conversation(thread), runtime.sleep)
+
+    def terminal_environment(self, thread: str) -> Mapping[str, str]:
+        """Claude Code hides its login from MCP servers. Its other private variables concern only itself."""
+        inherited = running_programs.environment(self._process).items()
+        hidden = {name: value for name, value in inherited if name in TOKENS or not name.startswith("CLAUDE")}
+        return {**hidden, **os.environ}
 
     def _is_vacant(self) -> bool:
         record = self._record()

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import ClassVar, Final
 
 from tessera.agent_programs.record import Settings, table
+from tessera.core.failures.account_errors import is_limit
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
 from tessera.team.sessions.holder import Turn
@@ -79,7 +80,7 @@ class ClaudeTurns(Turns):
         turn = turn.continued()
         if entry["type"] == "user":
             return turn.interrupted(at_us) if text in _CLAUDE_INTERRUPTIONS else turn
-        if entry.get("error") == "rate_limit":
+        if is_limit(entry.get("error")):
             resets_at = table(entry, "quotaLimits").get("resetsAt") or 0
             return turn._replace(stop="limited", resets_us=round(resets_at * SECOND_US))
         return turn.finished(at_us, text) if entry["message"].get("stop_reason") == "end_turn" else turn
@@ -111,6 +112,6 @@ class CodexTurns(Turns):
                 return turn.interrupted(at_us)
             case "task_complete" if not event.get("error"):
                 return turn.finished(at_us, event.get("last_agent_message") or "")
-            case "task_complete" if table(event, "error").get("codex_error_info") == "usage_limit_exceeded":
+            case "task_complete" if is_limit(table(event, "error").get("codex_error_info")):
                 return turn.continued()._replace(stop="limited", resets_us=self._resets_us)
         return turn.continued()

@@ -1,0 +1,226 @@
+"""Recognize an agent program's errors that are no fault of its task: limits, outages, logins and balances.
+
+`_KNOWN` has every code and wording, and `tests/system/agents/test_account_errors.py` checks it against the
+real programs. Pass in only what a program reports as its own error, because an agent may quote anything.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Literal, NamedTuple
+
+from tessera.core.failures import usage_limits
+from tessera.core.limits import SECOND_US
+from tessera.core.text.terminal_text import strip_escapes
+
+MESSAGE_CHARS_MAX: Final = 600
+Kind = Literal["limit", "outage", "credit", "login"]
+
+
+class _Known(NamedTuple):
+    kind: Kind
+    codes: tuple[str, ...]  # patterns for the programs' error codes, and for HTTP statuses
+    wordings: tuple[str, ...]  # patterns for the beginning of a message
+    remedy: str = ""  # if waiting does not help
+
+
+_STATUS: Final = (
+    r"(\[?API Error: (Request rejected \()?|unexpected status |exceeded retry limit, last status: )"
+)
+_KNOWN: Final = (
+    _Known(
+        "login",
+        (),
+        ("Missing environment variable: `",),
+        "{program} has no key, because the variable that `env_key` names in its config.toml is not set."
+        " Export that variable, and start {starter} again.",
+    ),
+    _Known(
+        "login",
+        (),
+        ("Your apiKeyHelper script is failing",),
+        "{program} has no key, because the `apiKeyHelper` command in its settings fails."
+        " Check that the command works, and that it can read what it needs.",
+    ),
+    _Known(
+        "login",
+        (
+            *("401", "authentication_failed", "oauth_org_not_allowed", "cloud_credential_error"),
+            *(
+                "account_on_hold",
+                "verification_required",
+                "unauthorized",
+                "provider.auth",
+                "ProviderAuthError",
+            ),
+        ),
+        (
+            *(
+                rf"{_STATUS}401\b",
+                r"API Error: 403\b",
+                "[\\w ]{0,40}\u00b7 Please run /login",
+                "Failed to authenticate[.:] ",
+            ),
+            *("Invalid API key \u00b7", "Incorrect API key", "Your access token could not be refreshed"),
+            "workspace routing (discovery unauthorized|requires a ChatGPT account)",
+        ),
+        "{program} is not logged in, or its provider rejects its key. Start `{program}` by hand, and log in."
+        " If it gets its key from an environment variable, export a valid key, and start {starter} again.",
+    ),
+    _Known(
+        "credit",
+        ("402", "billing_error"),
+        (
+            *(rf"{_STATUS}402\b", "(Your )?credit balance is too low", r"Quota exceeded\. Check your plan"),
+            *(
+                "You exceeded your current quota",
+                "API Error: 400 You have reached your specified .{0,20}usage",
+            ),
+            *("Your (org|workspace) is out of (usage|credits)", "You hit your spend cap"),
+            *("Your seat type doesn.t include", "Your usage allocation has been disabled"),
+            *("Your group.s usage limit is set to", r"\w{1,20} [\d.]{1,5} requires usage credits"),
+            "To use Codex with your ChatGPT plan, upgrade",
+        ),
+        "The account of {program} has no credit left. Add credit or raise its spending limit at the provider,"
+        " or log in to another account.",
+    ),
+    _Known(
+        "limit",
+        ("429", "rate_limit", "(usage|rate)_?limit_?exceeded", r"provider\.(quota|[a-z-]+-limit)"),
+        (
+            *(rf"{_STATUS}429\b", "API Error: .{0,20}rate.?limit", "(429 )?Too Many Requests"),
+            *("You(.ve| have) (hit|reached) your .{0,40}(limit|budget|cap)", "You.re out of (extra )?usage"),
+            *("(Claude (AI )?|The )?usage limit (has been )?reached", "Rate limit(ed| reached| exceeded)"),
+            "This request would exceed .{0,40}rate limit",
+        ),
+    ),
+    _Known(
+        "outage",
+        (
+            *(r"408|5\d\d", "overloaded", "server_error", "server_?overloaded", "internal_?server_?error"),
+            *(r"\w+connection_?failed", "response_?stream_?disconnected", "retryable"),
+            r"provider\.(internal|connect|timeout|transport)",
+        ),
+        (
+            rf"{_STATUS}(408|5\d\d)\b",
+            "API Error: (Repeated 529|Overloaded|Server error|Connection |Unable to connect|Can.t reach)",
+            "API Error: (Your computer went to sleep|(Part of t|T)he response (st|never))",
+            *("(API Error: )?Request timed out", "Connection failed: error sending", "Cannot connect to API"),
+            *(
+                "stream disconnected before completion(?!: Incomplete response)",
+                "Selected model is at capacity",
+            ),
+            *("We.re currently experiencing high demand", "Policy-restricted capacity is unavailable"),
+            *("workspace routing discovery (failed|timed out)", r"Codex can.t reach chatgpt\.com"),
+        ),
+    ),
+)
+_PREFIX: Final = re.compile(r"\A((Internal error|ERROR|Error): )+")
+_ONE_MODEL: Final = re.compile(
+    r"You.ve (hit|reached) your ([A-Z][a-z]+( [\d.]+)? limit|usage limit for )|\S+ [\d.]+ requires usage"
+    r"|(rate limit exceeded: )?Rate limit reached for (?!requests)"
+)
+_ONE_MODEL_CODE: Final = "provider.model-budget-limit"
+_SUBSCRIPTION: Final = re.compile(
+    "You.ve hit your (usage limit|.{0,20}limit \u00b7 resets)|Claude (AI )?usage limit reached"
+)
+# The body of a response can spread Codex's error over several lines, and its count of tokens follows.
+_CODEX_ERROR: Final = re.compile(r"ERROR: [^\n]*(\n.*, url: http[^\n]*)?(?=(\ntokens used\n[^\n]+)?\Z)", re.S)
+
+
+class Signal(NamedTuple):
+    """What an agent program reports about an error, apart from its message."""
+
+    code: str = ""  # its name for the error, or the provider's HTTP status
+    resets_at: float | None = None  # of a limit, in seconds since the Unix epoch
+    is_for_model: bool = False  # the account's other models are not limited
+
+
+NO_SIGNAL: Final = Signal()
+
+
+class AccountError(NamedTuple):
+    """An error of an agent program's account or provider."""
+
+    kind: Kind
+    message: str
+    remedy: str  # empty if waiting helps; see `advice`
+    resets_at: float | None
+    is_for_model: bool
+
+    @property
+    def is_subscription_limit(self) -> bool:
+        """True if the message has the very words of a plan of Claude Code or Codex, and a reset time."""
+        return bool(_SUBSCRIPTION.match(self.message)) and usage_limits.names_reset(self.message)
+
+    def reset_us(self, now_us: int) -> int | None:
+        """Return when a limit ends, in microseconds since the epoch, if the program gave a plausible time."""
+        if self.kind != "limit":
+            return None
+        if self.resets_at and 0 < self.resets_at - now_us / SECOND_US <= usage_limits.LONGEST.total_seconds():
+            return round(self.resets_at * SECOND_US)
+        return usage_limits.reset_of(self.message, now_us)
+
+    def advice(self, program: str, starter: str = "the worker") -> str:
+        """Return the remedy and the program's message. `starter` is what passes on its environment."""
+        return f"{self.remedy.format(program=program, starter=starter)}\nIts error: {self.message}"
+
+
+class ProgramError(Exception):
+    """An agent program failed. `account_error` is set if its account or its provider is the cause."""
+
+    def __init__(self, message: str, account_error: AccountError | None = None) -> None:
+        super().__init__(message)
+        self.account_error = account_error
+
+
+def diagnose(message: str, signal: Signal = NO_SIGNAL) -> AccountError | None:
+    """Classify an agent program's error. Return None if the task may have caused it.
+
+    The code decides, unless the wording asks for a person: Codex and opencode have one code for both a usage
+    limit and an empty balance.
+    """
+    message = _PREFIX.sub("", strip_escapes(message).strip())[:MESSAGE_CHARS_MAX]
+    worded = next((each for each in _KNOWN if re.match("|".join(each.wordings), message, re.I)), None)
+    known = worded if worded and worded.remedy else _with_code(signal.code) or worded
+    if known is None:
+        return None
+    is_for_model = signal.is_for_model or signal.code == _ONE_MODEL_CODE or bool(_ONE_MODEL.match(message))
+    if known.kind == "credit" and usage_limits.names_reset(message):
+        return AccountError("limit", message, "", signal.resets_at, is_for_model)
+    return AccountError(known.kind, message, known.remedy, signal.resets_at, is_for_model)
+
+
+def diagnose_output(stdout: str, stderr: str, prompt: str = "") -> AccountError | None:
+    """Classify the error with which a failed command's output ends. A line of `prompt` is only an echo."""
+    _, marker, last = f"\n{stderr.strip()}".rpartition("\nERROR: ")
+    if codex := _CODEX_ERROR.match(marker.lstrip() + last):
+        endings = [codex[0]]
+    else:
+        endings = [text.strip().rpartition("\n")[2] for text in (stdout, stderr)]
+    echoes = {line.strip() for line in prompt.splitlines()}
+    return next(filter(None, (diagnose(each) for each in endings if each.strip() not in echoes)), None)
+
+
+def code_of(reported: object) -> str:
+    """Return a program's error code as text. Codex reports some as `{name: {"http_status_code": status}}`."""
+    for name, details in reported.items() if isinstance(reported, dict) else ():
+        statuses = details.values() if isinstance(details, dict) else ()
+        return str(next(filter(None, statuses), name))
+    return str(reported or "")
+
+
+def is_limit(code: object) -> bool:
+    """Return True if a program's error code or an HTTP status means a usage limit or a rate limit."""
+    known = _with_code(code_of(code))
+    return known is not None and known.kind == "limit"
+
+
+def is_outage(message: str) -> bool:
+    """Return True if an error of any origin is an agent program's report of a provider outage."""
+    error = diagnose(message)
+    return error is not None and error.kind == "outage"
+
+
+def _with_code(code: str) -> _Known | None:
+    return next((each for each in _KNOWN if code and re.fullmatch("|".join(each.codes), code, re.I)), None)
