@@ -126,6 +126,18 @@ def test_a_change_whose_branch_is_deleted_moves_with_tell(lead, team, project):
     assert project.files() == ["README", "a", "b"]
 
 
+def test_ignored_source_goes_back_to_its_author_once(lead, project):
+    project.commit("page.js", "")
+    project.commit(".gitignore", "lib/\nnotes.txt")
+    write = "sh mkdir lib; echo 1 > lib/stops.js; echo \"import './lib/stops'\" > page.js; echo 1 > notes.txt"
+    result = lead.result(lead.change(write, "report done", "stop Done.", "sh git add -f lib", "prompt"))
+
+    assert project.files() == [".gitignore", "README", "lib/stops.js", "page.js"]
+    assert re.search(r"Warnings.*\n.*are discarded: notes.txt\n", result + "\n")
+
+    assert "are discarded: lib/other.js" in lead.result(lead.change("write lib/other.js 1", "write a a"))
+
+
 def test_the_next_agent_hears_of_the_ignored_source_that_a_crash_has_lost(lead, project):
     project.commit(".gitignore", "lib/")
     write = 'sh [ "$TESSERA_ATTEMPT" != 1 ] || { mkdir lib; echo 1 | tee page.js > lib/stops.js; git add .; }'

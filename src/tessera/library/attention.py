@@ -229,8 +229,8 @@ def _blocked(questions: Iterable[models.Question]) -> Iterator[Finding]:
             f"tessera answer {first.question_id}",
             count=len(others) + 1,
             subject=kind,
-            # Only a failing target branch needs an answer. Other tasks resume once the problem is fixed.
-            question_id=first.question_id if kind is Kind.TARGET_FAILS else "",
+            # Only these can be overridden by an answer. Other tasks resume once the problem is fixed.
+            question_id=first.question_id if kind in (Kind.TARGET_FAILS, Kind.MISSING_WORK) else "",
         )
 
 

@@ -419,7 +419,7 @@ class TaskHandler(ABC):
 
     def _output(self, context: Context, saved: Checkpoint) -> Any:
         # This follows the saving of the result, after which `tessera tell` refuses new messages.
-        if Mailbox(context, saved).unread():
+        if saved.finished is None or Mailbox(context, saved).unread():
             return _reopen(context, saved)
         lease = context.lease
         if lease.kind != CALL_KIND:

@@ -59,7 +59,8 @@ def finish(
     """Commit a finished agent's changes, and copy the commit to a branch in the user's repository.
 
     The commit and the agent's final `answer` are recorded in `saved`, the task's checkpoint. If other
-    machines need it, the commit is also pushed.
+    machines need it, the commit is also pushed. If git ignores files that look like source, `saved.finished`
+    stays None, once, and `saved.request` asks the agent about them.
 
     Raise `Failed` if the changes are rejected. Raise `Blocked` for a problem on this
     machine, such as a full disk.
@@ -84,6 +85,11 @@ def finish(
         else:
             finishing.stage_work(repository, worktree, place)
             ignored = IgnoredFiles(worktree, place.base)
+            if not saved.request and (request := ignored.request()):
+                saved.request = fitted(request, room)
+                saved.answer = None
+                say(f"sent back to its agent: {title}: git ignores files that look like source")
+                return
             message = finishing.commit_work(repository, worktree, saved, context, message, run, warn)
         commit = worktree.head()
         is_settled = saved.includes or commit == place.base
