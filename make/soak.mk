@@ -3,6 +3,7 @@
 # The tests that `make soak-PART` runs in their long form. Each part takes less than 20 minutes on two cores.
 SOAK.agents := tests/system/agents/% tests/wake/%
 SOAK.api := tests/service/openapi/%
+SOAK.checkout := tests/swarm/test_checkout_histories.py
 SOAK.crash := tests/system/crash/test_crash.py
 SOAK.forges := tests/system/forges/%
 SOAK.histories := tests/swarm/test_forge_histories.py
@@ -20,7 +21,7 @@ SOAK.swarm := tests/swarm/%
 SOAK.teams := tests/swarm/test_team_histories.py tests/swarm/test_change_histories.py
 SOAK.workflows := tests/system/agents/test_workflows.py
 SOAK.year := tests/features/upkeep/test_year.py
-SOAK_PARTS := agents api crash forges histories kills landing machines model powercut production races replay simulation sizes swarm teams workflows year
+SOAK_PARTS := agents api checkout crash forges histories kills landing machines model powercut production races replay simulation sizes swarm teams workflows year
 # The files that have a long form: by their own code, through Hypothesis, or through their directory's helpers.
 HAS_LONG_FORM = $(sort $(shell grep -rlE --include 'test_*.py' 'TESSERA_LONG|long_runs|@given' tests) \
 	$(foreach suite,cases durable model race sizes,$(wildcard tests/system/$(suite)/test_*.py)))
@@ -36,7 +37,7 @@ soak: test-tools  ## the long tests outside the parts that `make soak-PART` runs
 		--numprocesses $(PROCESSES) --dist loadfile
 
 # These parts are mostly the seeds of a few tests, so the processes share files.
-$(addprefix soak-,api crash forges histories kills landing machines powercut production replay simulation teams): soak-%: test-tools
+$(addprefix soak-,api checkout crash forges histories kills landing machines powercut production replay simulation teams): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist load
 
 $(addprefix soak-,model races sizes workflows): soak-%: test-tools
@@ -46,7 +47,7 @@ soak-agents: test-tools
 	$(LONG_PYTEST) $(filter-out $(SOAK.workflows),$(call files_of,agents)) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-swarm: test-tools
-	$(LONG_PYTEST) $(filter-out $(call files_of,histories kills landing machines teams),$(call files_of,swarm)) --numprocesses $(PROCESSES) --dist loadfile
+	$(LONG_PYTEST) $(filter-out $(call files_of,checkout histories kills landing machines teams),$(call files_of,swarm)) --numprocesses $(PROCESSES) --dist loadfile
 
 soak-year: .venv/dev
 	$(LONG_PYTEST) $(SOAK.year) --capture=no

@@ -1,4 +1,4 @@
-"""Worktrees and the target branch when several agents work at once, and when git is killed."""
+"""Worktrees when several agents work at once, and when git is killed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import real_runtime
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.git.target_branch import TargetBranch
 from tests.swarm.project import Project
 
 pytestmark = pytest.mark.costly
@@ -63,35 +62,6 @@ def test_a_half_created_worktree_is_discarded(project: Project) -> None:
 
     assert (worktree.path / "z.txt").exists()
     assert (project.worktrees(), project.branches()) == (["task+2"], ["main"])
-
-
-def test_an_interrupted_fast_forward_is_undone(project: Project) -> None:
-    """Git's lock and the files that it wrote are removed. The user's edits, before or after, stay."""
-    for name in ("a.txt", "gone.txt", "m.txt", "z.txt"):
-        project.commit(name, "old")
-    project.git("switch", "--quiet", "--create", "work")
-    project.git("rm", "gone.txt")
-    project.git("commit", "--message", "Remove gone.txt", "--", "gone.txt")
-    for name in ("a.txt", "b.txt", "m.txt", "z.txt"):
-        project.commit(name, "new")
-    project.git("switch", "--quiet", "main")
-    project.write("README", "Mine.")
-    kill_git_before_writing(project, "z.txt")
-    repository = Repository(project.path, real_runtime())
-    target = TargetBranch(repository.checkout, repository.clone, "main")
-    commits = project.git("rev-parse", "main", "work").split()
-    with pytest.raises(GitKilled):
-        target.fast_forward(*commits)
-    assert (project.path / ".git/index.lock").exists()
-    project.write("m.txt", "Mine, since.")
-
-    target.recover()
-
-    assert project.status() == ["M README", "M m.txt"]
-    assert "commit or stash m.txt" in target.fast_forward(*commits)
-    project.git("checkout", "m.txt")
-    assert target.fast_forward(*commits) is None
-    assert (project.path / "z.txt").read_text() == "new\n"
 
 
 def test_only_abandoned_locks_of_tessera_are_removed(project: Project) -> None:

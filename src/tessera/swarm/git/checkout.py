@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.locations import git_layout, repository_store
 from tessera.core.runtime import Runtime
 from tessera.swarm.git import ref_files, stale_locks
 from tessera.swarm.git.command import Git, GitError
@@ -41,6 +42,7 @@ class Checkout:
         the repository has no commit and `create_first_commit` is false.
         """
         self.root, self.git_dir, self.common_dir = _locate(directory)
+        self.state = self.common_dir / repository_store.STATE
         git = Git(self.git_dir, self.root)
         self.initial_config = git.config()
         env = {**git.env, **_identity(git, dict(entry for *_, entry in self.initial_config))}
@@ -104,6 +106,12 @@ class Checkout:
             with suppress(FileNotFoundError):
                 found[file.parent] = Path(file.parent, file.read_text().strip()).resolve().parent
         return found
+
+    def worktrees(self) -> dict[Path, Path]:
+        """Map the git directory of each worktree that exists, including the main one, to its root."""
+        main = self.root if self.git_dir == self.common_dir else git_layout.home_of(self.common_dir)
+        found = {self.common_dir: main, **self.linked_worktrees(), self.git_dir: self.root}
+        return {git_dir: root for git_dir, root in found.items() if root != git_dir and root.is_dir()}
 
     def directories(self) -> list[Path]:
         """Return the directories in which a git process could be working on this repository."""

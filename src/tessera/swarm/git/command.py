@@ -71,7 +71,15 @@ _READ_ONLY: Final = frozenset(
     )
 )
 _COMMIT_REFS: Final = ("HEAD", "refs/heads/", "refs/remotes/", "refs/tessera/fetched/")  # these name no tags
-_NO_HOOKS: Final = f"core.hooksPath={os.devnull}"  # `--no-verify` skips only some hooks
+_HOOK_EVENTS: Final = (
+    *("pre-commit", "pre-merge-commit", "prepare-commit-msg", "commit-msg", "post-commit", "post-rewrite"),
+    *("post-checkout", "post-merge", "post-index-change", "pre-auto-gc", "pre-push", "reference-transaction"),
+)
+# `--no-verify` skips only some hooks. Newer versions of git also read hooks from their settings.
+_NO_HOOKS: Final = (
+    *(f"hook.{event}.enabled=false" for event in _HOOK_EVENTS),
+    f"core.hooksPath={os.devnull}",
+)
 Config = list[tuple[str, str, tuple[str, str]]]
 
 
@@ -136,7 +144,7 @@ class Git:
             GitError: The exit code is not in `exit_codes`, or the command ran longer than `timeout`.
             GitKilled: The command was killed.
         """
-        settings = (*_OVERRIDES, *self.settings, *(() if hooks else (_NO_HOOKS,)))
+        settings = (*_OVERRIDES, *self.settings, *(() if hooks else _NO_HOOKS))
         options = [word for setting in settings for word in ("-c", setting)]
         name = next(word for word in args if not word.startswith("-") and "=" not in word)
         for attempt in range(1, LOCK_TRIES + 1):
@@ -243,15 +251,12 @@ class Git:
 
     def changed_files(self, before: str, after: str) -> list[str]:
         """Return the paths that differ between two commits."""
-        return self.changed_and_added_files(before, after)[0]
+        return self.changed_entries(before, after)[1::2]
 
-    def changed_and_added_files(self, before: str, after: str) -> tuple[list[str], list[str]]:
-        """Return `(changed, added)`: the paths that differ between two commits, and the new paths."""
-        output = self._fact("diff-tree", "-r", "-z", "--name-status", "--no-renames", before, after)
-        fields = os.fsdecode(output).split("\0")[:-1]
-        statuses = fields[::2]
-        names = fields[1::2]
-        return names, [name for status, name in zip(statuses, names, strict=True) if status == "A"]
+    def changed_entries(self, before: str, after: str) -> list[str]:
+        """Return two fields for each path that differs: its line of `git diff --raw`, and the path."""
+        options = ("-r", "-z", "--no-renames", "--ignore-submodules=none")
+        return os.fsdecode(self._fact("diff-tree", *options, before, after)).split("\0")[:-1]
 
     def is_enabled(self, setting: str) -> bool:
         """Return True if a boolean git setting is true."""

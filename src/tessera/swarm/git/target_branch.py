@@ -1,171 +1,179 @@
-"""Fast-forward the target branch in the user's repository, and any checkout of that branch.
+"""Fast-forward the target branch in the user's repository, with the worktree that has it checked out.
 
-Why: docs/decisions/swarm.md#git-may-be-killed-too
+The files change first, then the index, and the branch last. An update has therefore finished exactly if the
+branch has moved, and is undone otherwise.
+
+Why: docs/decisions/swarm.md#one-routine-updates-the-checkout
 """
 
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Sequence
+from collections.abc import Callable, Collection
 from contextlib import suppress
-from pathlib import Path
+from dataclasses import dataclass, replace
+from functools import cache
 from typing import Final
 
 import msgspec
 
-from tessera.core.system.atomic_write import write_atomically
-from tessera.core.system.file_lock import locked
-from tessera.swarm.git import stale_locks
+from tessera.core.locations import checkout_update
+from tessera.core.locations.checkout_update import Update
+from tessera.core.runtime import Runtime
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.git import checkout_locks, checkout_obstacles, checkout_recovery
 from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.checkout_files import CheckoutFiles, Edited, Staging, changes_between
+from tessera.swarm.git.checkout_locks import Busy
 from tessera.swarm.git.clone import Clone
-from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError, GitKilled
+from tessera.swarm.git.command import DISK_FULL, NETWORK_SECONDS, GitError, GitKilled
 
-FILES_SHOWN_MAX: Final = 10
-_REFUSED: Final = re.compile(r"^Aborting$|\.lock'", re.MULTILINE)  # git has not written any file
-
-
-class Move(msgspec.Struct, frozen=True):
-    """A fast-forward in progress, saved to disk so that it can be undone after a crash."""
-
-    branch: str
-    directory: str | None = msgspec.field(name="folder")  # where the branch is checked out
-    before: str
-    after: str
+_REASON: Final = "tessera: fast-forward"  # in the reflogs
+_FREE_SPACE: Final = "\nThe disk of {} is full: free some space. Your files are unchanged."
 
 
+@dataclass(frozen=True)
 class TargetBranch:
     """The user's target branch. Tessera only fast-forwards it, and never overwrites local changes."""
 
-    def __init__(self, checkout: Checkout, clone: Clone, name: str) -> None:
-        self.name = name
-        self._checkout = checkout
-        self._clone = clone
+    checkout: Checkout
+    clone: Clone
+    name: str
+    runtime: Runtime
 
-    def obstacle(self, changed: Sequence[str], added: Sequence[str]) -> str | None:
-        """Return the reason why the target branch cannot be fast-forwarded, or None if it can.
+    def require_clear(self, before: str, after: str) -> None:
+        """Raise `Blocked` if the user's work is in the way from `before` to a commit of the private clone.
 
-        `changed` and `added` are the files that the fast-forward would touch.
+        This takes no lock, and only saves a useless check. `fast_forward` decides.
         """
-        if self._is_being_rewritten():
-            return f"a rebase or bisect of {self.name} is in progress: finish or abort it"
-        directory = self._checkout.checked_out_in(self.name)
-        if directory is None:
-            return None
-        if not directory.is_dir():
-            return f"{self.name} is checked out in {directory}, which is missing: restore that worktree"
-        status = (
-            "status",
-            "--porcelain",
-            "-z",
-            "--untracked-files=no",
-            "--no-renames",
-            "--ignore-submodules",
-        )
-        entries = self._checkout.git_in(directory).fields("--no-optional-locks", *status)
-        if edited := sorted({entry[3:] for entry in entries} & set(changed)):
-            return f"it would overwrite your changes: commit or stash {_listed(edited)}"
-        if existing := [name for name in added if Path(directory, name).is_file()]:
-            return f"it would overwrite {_listed(existing)}, which git does not track: move or delete that"
-        return None
+        try:
+            self._inspect(self._holder(), before, after)
+        except Blocked:
+            holder = self._holder()
+            is_current = self.checkout.git.resolve(HEADS + self.name) == before
+            if is_current and not checkout_locks.has_writer(self._guarded(holder)):
+                self._inspect(holder, before, after)  # the first look may have met a command halfway
 
-    def fast_forward(self, before: str, after: str) -> str | None:
-        """Fast-forward the user's target branch from the commit `before` to the commit `after`.
+    def fast_forward(self, before: str, after: str) -> bool:
+        """Move the branch from `before` to `after`, a commit of the private clone.
 
-        If that is not possible, change nothing and return the reason.
+        Return False if it is no longer at `before`, and raise `Blocked` if anything else prevents the move.
+        Nothing has changed then, unless the error says so.
         """
-        git = self._checkout.git
-        with locked(self._checkout.control_path("landing.lock")):
-            self._recover()
-            if obstacle := self.obstacle(*git.changed_and_added_files(before, after)):
-                return obstacle
-            if git.resolve(HEADS + self.name) != before:  # a merge would restore commits that were reset away
-                return f"{self.name} has moved"
-            directory = self._checkout.checked_out_in(self.name)
-            move = Move(self.name, str(directory) if directory else None, before, after)
-            write_atomically(self._journal, msgspec.json.encode(move))
-            try:
-                if directory is None:
-                    git.run("update-ref", "-m", "tessera: fast-forward", HEADS + self.name, after, before)
-                else:
-                    self._checkout.git_in(directory).run(
-                        *("-c", f"branch.{self.name}.mergeOptions=", "merge", "--quiet", "--ff-only"),
-                        *("--no-overwrite-ignore", after),
-                        hooks=not self._clone.is_sandboxed,  # a hook may run the files that land
-                        timeout=NETWORK_SECONDS,  # for a hook or a download that hangs
-                    )
-            except GitError as error:
-                obstacle = f"git cannot update {self.name}: {error}"
-                is_unfinished = git.resolve(HEADS + self.name) == before and not _REFUSED.search(str(error))
-                if directory is not None and is_unfinished:
-                    with suppress(GitError):  # git stops halfway if a filter fails or the disk is full
-                        _restore_files(self._checkout.git_in(directory), move)
-            self._journal.unlink()
-            return obstacle
+        changes = changes_between(self.clone.git, before, after)
+        staged = cache(lambda holder, *_settings: holder.stage(before, after, changes))
+        try:
+            with checkout_recovery.exclusive(self.checkout, self.runtime) as lock:
+                if self.checkout.git.resolve(HEADS + self.name) != before:
+                    return False
+                self.clone.export_commit(after)
+                update = Update(self.name, before, after, git_dir=None)
+                has_moved = checkout_locks.patiently(lambda: self._try(update, staged, lock), self.runtime)
+        except Busy as busy:
+            raise Blocked(Kind.CHECKOUT, str(busy)) from None
+        except Edited as edited:
+            raise Blocked(Kind.CHECKOUT, f"it would overwrite your changes: {edited}") from None
+        except (GitError, OSError) as error:
+            advice = _FREE_SPACE.format(self.checkout.root) if DISK_FULL.search(str(error)) else ""
+            raise Blocked(Kind.CHECKOUT, f"git cannot move {self.name}: {error}{advice}") from None
+        if has_moved and not self.clone.is_sandboxed:  # a hook may run the files that have landed
+            self._run_hook(before)
+        return has_moved
 
-    def recover(self) -> None:
-        """Undo an interrupted fast-forward. Raise `GitKilled` if its git process may still be running."""
-        if self._journal.exists():
-            with locked(self._checkout.control_path("landing.lock")):
-                self._recover()
+    def _try(self, update: Update, staged: Callable[..., Staging], lock: int) -> bool:
+        """Do the slow work, such as running filters, and then the update itself under git's locks."""
+        holder = self._holder()
+        staging = staged(holder, *holder.settings()) if holder else None
+        branch_locks = checkout_recovery.branch_locks(self.checkout, self.name)
+        with checkout_locks.held(self._guarded(holder), self.runtime, branch_locks):
+            if self._holder() != holder or (holder and staging and holder.settings() != staging.settings):
+                raise Busy("you keep switching branches: stay on one for a moment")
+            if self.checkout.git.resolve(HEADS + self.name) != update.before:
+                return False
+            if holder and staging:
+                self._update_worktree(holder, update, staging, lock)
+            else:
+                self._inspect(None, update.before, update.after)
+                checkout_update.save(self.checkout.state, update)
+                try:
+                    self._move_branch(None, update, lock)
+                finally:
+                    checkout_recovery.settle(self.checkout, update, None)
+        return True
 
-    @property
-    def _journal(self) -> Path:
-        return self._checkout.control_path("landing.move")
+    def _update_worktree(self, files: CheckoutFiles, update: Update, staging: Staging, lock: int) -> None:
+        changes = changes_between(self.clone.git, update.before, update.after)
+        stamps = {change.name: files.stamp(change.name) for change in changes}  # before they are inspected
+        kept, index = self._inspect(files, update.before, update.after)
+        skipped = {name for name in stamps if index[name].is_skipped or name in staging.sparse}
+        new_index = files.prepare_index(changes, skipped)
+        untouched = {*kept, *(name for name in skipped if not stamps[name])}
+        checkout_update.save(self.checkout.state, self._journal(files, update, untouched))
+        unplaced = set(stamps)
+        try:
+            for change in (change for change in changes if change.name not in untouched):
+                files.place(change, staging, stamps[change.name])
+                unplaced.remove(change.name)
+            files.finish_directories(changes, staging.sparse)
+            files.install_index(new_index)
+            self._move_branch(files, update, lock)
+        finally:
+            checkout_recovery.settle(self.checkout, self._journal(files, update, unplaced), files)
+        with suppress(GitError, GitKilled, OSError):  # this only saves the user's next command some reading
+            files.refresh_index()
 
-    def _recover(self) -> None:
-        if not self._journal.exists():
+    def _move_branch(self, holder: CheckoutFiles | None, update: Update, lock: int) -> None:
+        """Move the branch if it is still at `update.before`, while Tessera keeps its lock on HEAD.
+
+        Git would want that lock to extend HEAD's reflog, so it runs as if in another worktree.
+        """
+        git = holder.git if holder else self.checkout.git
+        arguments = ("update-ref", "-m", _REASON, HEADS + self.name, update.after, update.before)
+        if holder is None or (self.checkout.common_dir / "reftable").exists():  # which has no HEAD.lock
+            git.run(*arguments, pass_fds=[lock])
             return
-        checkout = self._checkout
-        move = msgspec.json.decode(self._journal.read_bytes(), type=Move)
-        locks = [checkout.common_dir / f"{HEADS}{move.branch}.lock"]
-        directory = checkout.checked_out_in(move.branch)
-        git = checkout.git_in(directory) if directory and str(directory) == move.directory else None
-        if git is not None and git.git_dir is not None:
-            locks += [git.git_dir / f"{name}.lock" for name in ("index", "HEAD", "ORIG_HEAD")]
-        if not stale_locks.remove(locks, checkout.directories()):
-            raise GitKilled(f"an earlier git process may still be updating {move.branch}: try again")
-        if git is not None and checkout.git.resolve(HEADS + move.branch) == move.before:
-            _restore_files(git, move)
-        self._journal.unlink()
+        git_dir = holder.scratch_directory()
+        (git_dir / "commondir").write_bytes(os.fsencode(self.checkout.common_dir))
+        (git_dir / "HEAD").write_bytes(os.fsencode(f"ref: {HEADS}{self.name}\n"))
+        replace(git, git_dir=git_dir).run(*arguments, pass_fds=[lock])  # recovery then waits for an orphan
+        with suppress(OSError), (holder.git_dir / "logs/HEAD").open("ab") as reflog:
+            reflog.write((git_dir / "logs/HEAD").read_bytes())
 
-    def _is_being_rewritten(self) -> bool:
-        """Return True if the user is rebasing or bisecting the target branch.
+    def _run_hook(self, before: str) -> None:
+        """Run the user's `post-merge` hook as `git merge` does, which ignores its result."""
+        with suppress(Blocked, GitError, GitKilled):
+            holder = self._holder()
+            hook = self.checkout.hooks_directory() / "post-merge"
+            if holder and os.access(hook, os.X_OK):
+                holder.git.run("update-ref", "ORIG_HEAD", before)
+                command = ("-c", 'alias.post-merge=!"$TESSERA_HOOK" 0', "post-merge")
+                holder.git.run(*command, env={"TESSERA_HOOK": str(hook)}, hooks=True, timeout=NETWORK_SECONDS)
 
-        Tessera must not merge into the branch then, because aborting the operation would undo the merge.
-        """
-        for git_dir in (self._checkout.common_dir, *self._checkout.linked_worktrees()):
-            for name in ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START"):
-                with suppress(FileNotFoundError):
-                    if (git_dir / name).read_text().strip().removeprefix(HEADS) == self.name:
-                        return True
-        return False
+    def _inspect(self, holder: CheckoutFiles | None, before: str, after: str) -> checkout_obstacles.Clearance:
+        git_dirs = (self.checkout.common_dir, *self.checkout.linked_worktrees())
+        checkout_obstacles.require_no_operation(self.name, git_dirs, holder)
+        if holder is None:
+            return checkout_obstacles.Clearance(set(), {})
+        return checkout_obstacles.require_no_edits(holder, self.clone.git, before, after)
 
+    def _journal(self, files: CheckoutFiles, update: Update, untouched: Collection[str]) -> Update:
+        git_dir = os.path.relpath(files.git_dir, self.checkout.common_dir)
+        return msgspec.structs.replace(update, git_dir=git_dir, untouched=tuple(map(os.fsencode, untouched)))
 
-def _restore_files(git: Git, move: Move) -> None:
-    """Undo the file changes of an interrupted fast-forward. Later edits by the user are kept."""
-    assert move.directory is not None
-    changes = git.fields("diff-tree", "-r", "-z", "--name-status", "--no-renames", move.before, move.after)
-    for status, name in zip(changes[::2], changes[1::2], strict=True):
-        file = Path(move.directory, name)
-        if os.path.lexists(file) and (status == "D" or not _is_prefix_of(git, file, f"{move.after}:{name}")):
-            continue
-        if status == "A":
-            git.run("update-index", "--force-remove", "--", name)
-            with suppress(FileNotFoundError, NotADirectoryError):
-                file.unlink()
-        else:
-            git.succeeds("checkout", "--quiet", move.before, "--", f":(literal){name}")  # fails if sparse
+    def _holder(self) -> CheckoutFiles | None:
+        """Return the worktree in which the branch is checked out, or None."""
+        root = self.checkout.checked_out_in(self.name)
+        if root is None:
+            return None
+        # Git misreports the main worktree's path if its git directory is elsewhere, as in a submodule.
+        linked = {path: git_dir for git_dir, path in self.checkout.linked_worktrees().items()}
+        git_dir = linked.get(root.resolve(), self.checkout.common_dir)
+        if path := self.checkout.worktrees().get(git_dir):
+            return CheckoutFiles(self.checkout.git, git_dir, path)
+        raise Blocked(
+            Kind.CHECKOUT, f"{self.name} is checked out in {root}, which is missing: restore that worktree"
+        )
 
-
-def _is_prefix_of(git: Git, file: Path, blob: str) -> bool:
-    """Return True if `file` is a complete or partly written copy of the git object `blob`."""
-    if file.is_dir() and not file.is_symlink():
-        return False
-    written = os.fsencode(file.readlink()) if file.is_symlink() else file.read_bytes()
-    return git.run("cat-file", "--filters", blob).startswith(written)
-
-
-def _listed(names: Sequence[str]) -> str:
-    more = len(names) - FILES_SHOWN_MAX
-    return ", ".join(names[:FILES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
+    def _guarded(self, holder: CheckoutFiles | None) -> checkout_locks.Worktrees:
+        """Return the worktrees to lock. While none has the branch checked out, each could switch to it."""
+        return {holder.git_dir: holder.root} if holder else self.checkout.worktrees()

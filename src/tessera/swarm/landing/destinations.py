@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Workspace
+from tessera.swarm.git import checkout_recovery
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.remote import PushRejected, Remote
 from tessera.swarm.git.repository import Repository
@@ -15,7 +16,7 @@ from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.history import History
 from tessera.swarm.lifecycle.work import Work
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.worker import Failed
+from tessera.worker import Context, Failed
 
 
 @dataclass(frozen=True)
@@ -33,7 +34,9 @@ class Destination:
 
     def __init__(self, repository: Repository, say: Callable[[str], object]) -> None:
         self._repository = repository
-        self._branch = TargetBranch(repository.checkout, repository.clone, repository.target)
+        self._branch = TargetBranch(
+            repository.checkout, repository.clone, repository.target, repository.runtime
+        )
         self._say = say
 
     def base(self) -> Base:
@@ -41,32 +44,38 @@ class Destination:
 
         `RemoteDestination` overrides this, and raises `Blocked` if, for example, the remote is unreachable.
         """
-        self._branch.recover()
+        self.recover()
         commit = self._repository.local_target()
         return Base(commit, commit)
 
+    def recover(self, context: Context | None = None) -> None:
+        """Undo an interrupted update of the user's checkout, or raise `Blocked` if it stays incomplete.
+
+        An answer to that problem on the landing `context` lets the user keep their files as they are.
+        """
+        questions = context.handover.questions if context else ()
+        answered = [each.question for each in questions if each.answered_at and not each.withdrawn_at]
+        checkout_recovery.recover(self._repository.checkout, self._repository.runtime, answered)
+
     def require_clear(self, before: str, after: str) -> None:
         """Raise `Blocked` if moving from `before` to `after` would overwrite the user's local changes."""
-        changes = self._repository.clone.git.changed_and_added_files(before, after)
-        if obstacle := self._branch.obstacle(*changes):
-            raise Blocked(Kind.CHECKOUT, obstacle)
+        self._branch.require_clear(before, after)
 
     def advance(self, base: Base, commit: str) -> bool:
         """Fast-forward the target branch from `base` to `commit`, which has passed the check.
 
         Return False if the branch has moved since `base`, or if the user has edited an affected file.
         """
-        self._repository.clone.export_commit(commit)
-        obstacle = self._branch.fast_forward(base.commit, commit)
-        if obstacle is None:
-            return True
         try:
-            self.require_clear(base.commit, commit)
-        except Blocked:  # the user edited a file during the check; merging again finds the affected branch
-            return False
-        if self._repository.local_target() == base.commit:
-            raise Blocked(Kind.CHECKOUT, obstacle)
-        return False
+            return self._branch.fast_forward(base.commit, commit)
+        except Blocked:
+            try:
+                self.require_clear(base.commit, commit)
+            except (
+                Blocked
+            ):  # the user edited a file during the check; merging again finds the affected branch
+                return False
+            raise
 
     def forget(self, works: Sequence[Work]) -> None:
         """Clean up on the remote after `works` are merged. Without a remote, this does nothing."""
@@ -98,7 +107,7 @@ class RemoteDestination(Destination):
         """
         repository = self._repository
         target = self._repository.target
-        self._branch.recover()
+        self.recover()
         local = repository.local_target()  # first, so that a concurrent landing cannot make it look ahead
         tip = self._fetch()
         git = repository.clone.git
@@ -182,7 +191,7 @@ class RemoteDestination(Destination):
         repository = self._repository
         target = self._repository.target
         remote = self._remote
-        self._branch.recover()
+        self.recover()
         local = repository.local_target()
         git = repository.checkout.git
         if git.is_ancestor(tip, local):
@@ -195,8 +204,11 @@ class RemoteDestination(Destination):
             if dropped := remote.last_dropped_commit(target, local, tip):
                 return remote.explain_dropped_commit(target, dropped)
             return "it has unpushed commits, which the next landing merges and pushes"
-        if obstacle := self._branch.fast_forward(local, tip):
-            return f"{obstacle}. Then run: git pull {remote.argument} {target}"
+        try:
+            if not self._branch.fast_forward(local, tip):
+                return f"it has moved. Run: git pull --rebase {remote.argument} {target}"
+        except Blocked as blocked:
+            return f"{blocked}. Then run: git pull {remote.argument} {target}"
         remote.track(target, tip)
         return None
 

@@ -49,6 +49,7 @@ class FetchWork:
         """
         work = candidate.work
         repository = self.repository
+        self.destination.recover(candidate.context)
         if repository.obtain(work.commit):
             return None
         if provenance.landed_as(
