@@ -85,7 +85,7 @@ def test_an_incomplete_update_replaces_the_advice_to_commit(team, project):
     lead.call("cancel", task_id=task_id)
     surfaces.until_all_say(sentence)  # even without a task
 
-    checkout_update.forget(state)
+    project.run("team", "--yes")
     surfaces.until_none_says("is incomplete")
 
 

@@ -143,9 +143,9 @@ def _agreed(earlier: Consent | None) -> config.Swarm | None:
 
 
 def _resume(records: Records, store: Tessera) -> None:
-    """Start the supervisor if a task is unfinished. An agent does not, as it may be in a sandbox."""
-    has_tasks = any(stalls.unfinished(records, store))
-    if has_tasks and not marker_in(os.environ) and (problem := restarts.start(records, os.environ)):
+    """Start the supervisor if work is unfinished. An agent does not, as it may be in a sandbox."""
+    has_work = stalls.Situation(records).checkout or any(stalls.unfinished(records, store))
+    if has_work and not marker_in(os.environ) and (problem := restarts.start(records, os.environ)):
         click.echo(f"warning: no agent continues the work. {problem}", err=True)
 
 

@@ -15,13 +15,16 @@ from msgspec.structs import replace
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import SECOND_US
+from tessera.core.locations import checkout_update
 from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.library import Tessera
 from tessera.library.user_tasks.rounds import UNFINISHED
+from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import Agents
 from tessera.swarm.dependencies.blocked import Monitor
+from tessera.swarm.git import checkout_recovery
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import other_clones
@@ -118,8 +121,8 @@ class OnDemand:
         return True
 
     def has_tasks(self) -> bool:
-        """Return True if a task of this repository is unfinished."""
-        return any(self._service.tasks(self._store, *UNFINISHED))
+        """Return True if a task of this repository, or an update of its checkout, is unfinished."""
+        return self._is_checkout_incomplete() or any(self._service.tasks(self._store, *UNFINISHED))
 
     def close(self) -> None:
         """Stop the workers, which return their tasks to the queue, and clean up."""
@@ -135,6 +138,9 @@ class OnDemand:
             self._reap_at_us = now_us + REAP_SECONDS * SECOND_US
             with suppress(Forbidden, ScopeDenied):  # a service does it by itself
                 store.reap()
+            if self._is_checkout_incomplete():  # its landing may have been cancelled
+                with suppress(Blocked):  # the journal says why
+                    checkout_recovery.recover(self._repository.checkout, self._runtime)
         self._monitor.resume_if_due(self._runtime)
         broken = {name: reason for name, (reason, _) in self._broken.items()}
         self._broken = {name: each for name, each in self._broken.items() if each[1] > now_us}
@@ -150,6 +156,9 @@ class OnDemand:
                 self._start(spec)
             elif not self._was_busy(spec.name, now_us) and (process := self._processes.get(spec.name)):
                 self._retire(process)
+
+    def _is_checkout_incomplete(self) -> bool:
+        return bool(checkout_update.incomplete(self._records.repository.state))
 
     def _was_busy(self, name: str, now_us: int) -> bool:
         return name in self._busy_at_us and now_us - self._busy_at_us[name] < IDLE_SECONDS * SECOND_US
