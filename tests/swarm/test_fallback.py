@@ -124,6 +124,24 @@ def test_a_usage_limit_switches_immediately(project: Project, tmp_path: Path) ->
     assert trailers(project, "afterwards") == ["Agent: first", "Model: small"]
 
 
+def test_one_models_limit_spares_the_accounts_other_models(project: Project) -> None:
+    limit = "You've hit your Opus limit \u00b7 resets in 5 days"
+    project.task("a", "log log", f"with large fail {limit}", "log log")
+    project.task("b", "log log")
+    messages: list[str] = []
+    with worker_for(
+        project, Agents(AGENT, model="large", fallback=(Fallback(model="small"),)), messages
+    ) as worker:
+        worker.run(drain=True)
+        project.task("c", "log log")
+        assert "done: c" in invoke(project, *WORK, "--agent", AGENT, "--model", "small")
+        invoke(project, *"".join(messages).partition("sooner, run: tessera ")[2].splitlines()[0].split())
+        project.task("d", "log log")
+        worker.run(drain=True)
+    models = [[model for model, _ in logged(project, name)] for name in "abcd"]
+    assert models == [["large", "small"], ["small"], ["small"], ["large"]]
+
+
 def test_an_empty_balance_stops_the_worker_unless_it_has_another_account(project: Project) -> None:
     project.task("a", "with small fail Credit balance is too low", "log log")
     messages: list[str] = []

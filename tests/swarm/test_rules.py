@@ -41,7 +41,7 @@ def test_a_fallback_inherits_settings_only_from_the_same_program() -> None:
 )
 def test_order_of_fallbacks(retries: int, paused: tuple[str, ...], index: int | None) -> None:
     """Each retry moves down the list, and entries whose account is paused are skipped."""
-    assert pick(CHOICES, retries, paused) == (None if index is None else CHOICES[index])
+    assert pick(CHOICES, retries, dict.fromkeys(paused, 60)) == (None if index is None else CHOICES[index])
 
 
 def test_backoff_after_repeated_failures(store: Tessera, world: World) -> None:

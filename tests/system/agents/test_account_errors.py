@@ -167,7 +167,10 @@ def test_an_error(home: Home, program: str, cause: str, refusal: Refuse | None, 
     assert ADVICE.get(cause, ADVICE.get(str(kind), "")) in printed
     if cause in ("five hours", "one model"):
         ((name, (until_us, reason)),) = pauses.items()
-        assert (name, until_us // 60_000_000) == (program, RESET // 60)
+        assert (name, until_us // 60_000_000) == (
+            f"{program}/default" if cause == "one model" else program,
+            RESET // 60,
+        )
         assert reason.endswith(f"tessera limits pause agent-limits 0 --resource account:{name}")
     elif cause == "milliseconds":
         ends_us = [instant_us(task.not_before or task.created_at), *(each for each, _ in pauses.values())]

@@ -86,7 +86,7 @@ class Reviewer:
 
         The reviewer must wait while its account is at a usage limit, or while the budget of `queue` is spent.
         """
-        if seconds := self._accounts.paused().get(self._choice.account):
+        if seconds := self._choice.wait_seconds(self._accounts.paused()):
             return min(seconds, PAUSE_WAIT_SECONDS_MAX)
         budget = self._budgets.get(queue)
         return (
@@ -214,7 +214,7 @@ class Reviewer:
                 cause, self._choice.name, context.lease.queue, is_sandboxed=is_sandboxed
             )
             raise Blocked(Kind.PROGRAM, f"the reviewer cannot start: {advice}") from error
-        if self._accounts.pause_after(cause, context.lease.task_id, self._choice.account, "the reviewer"):
+        if self._accounts.pause_after(cause, context.lease.task_id, self._choice, "the reviewer"):
             raise Limited from error
 
 

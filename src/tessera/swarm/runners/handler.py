@@ -383,10 +383,11 @@ class TaskHandler(ABC):
             Blocked: A person must log in or pay. A worker without a supervisor raises `Unfit` instead.
             Failed: The error counts against the task.
         """
-        assert saved.account is not None
-        accounts = self._settings.limits.accounts
+        limits = self._settings.limits
+        choice = self._chooser.choice_of(saved)
+        assert choice is not None
         cause = error.account_error
-        has_fallback = self._settings.limits.has_other_account(saved.account)
+        has_fallback = cause is not None and limits.has_fallback(choice.scope_of(cause))
         if cause and cause.remedy and not (cause.kind == "credit" and has_fallback):
             is_sandboxed = self._workspaces.sandbox is not None
             advice = missing_login.advice(
@@ -397,10 +398,10 @@ class TaskHandler(ABC):
                 raise Blocked(Kind.PROGRAM, advice)
             raise Unfit(advice) from InvalidRequest(advice)
         missing_login.resolve(context)
-        seconds = accounts.pause_after(cause, context.lease.task_id, saved.account, saved.program)
+        seconds = limits.accounts.pause_after(cause, context.lease.task_id, choice, saved.program)
         if not seconds:
             raise Failed(recording.current().redact(str(error)))
-        wait_seconds = min(RELEASE_SECONDS_MAX, self._chooser.seconds_until_available(saved.account, seconds))
+        wait_seconds = 0 if has_fallback else min(RELEASE_SECONDS_MAX, seconds)
         if wait_seconds < seconds:
             saved.awaits_fallback = True
             saved.save(context)

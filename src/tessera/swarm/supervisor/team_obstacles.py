@@ -55,7 +55,9 @@ class Obstacles:
         """Describe a usage limit or an outage, unless the agents have another account."""
         if route.block is None:
             return ""
-        end_us, reason = min(self._pauses.get(each.account, (0, "")) for each in choices_of(route.block))
+        end_us, reason = min(
+            max(self._pauses.get(scope, (0, "")) for scope in each.scopes) for each in choices_of(route.block)
+        )
         if end_us <= self._now_us:
             return ""
         return (

@@ -17,6 +17,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.library import Tessera
 from tessera.swarm.runners.agent_limits.approvals import QUEUE
+from tessera.swarm.runners.launching.choices import Choice
 from tessera.swarm.runners.turns import outages
 from tessera.swarm.transcript import recording
 
@@ -44,8 +45,8 @@ class Accounts:
             account: (end_us - now_us) / SECOND_US for account, end_us in pauses.items() if end_us > now_us
         }
 
-    def pause_after(self, error: AccountError | None, task_id: str, account: str, agent: str) -> float:
-        """Pause an account after `agent` has failed, and tell the user.
+    def pause_after(self, error: AccountError | None, task_id: str, choice: Choice, agent: str) -> float:
+        """Pause the account of `choice` after `agent` has failed, or only its model, and tell the user.
 
         Return the pause in seconds. It is 0 if the failure counts against the task: `error` is None, or the
         task has met outages for hours.
@@ -62,8 +63,11 @@ class Accounts:
             reason = f"{outages.REASON}: {reason}"
         elif reset_us := error.reset_us(now_us):
             seconds = (reset_us - now_us) / SECOND_US
-        reason += f"\nTo end the pause sooner, run: {end_command(account)}"
-        if seconds and self.pause(account, seconds, reason):
+        scope = choice.scope_of(error)
+        if error.is_for_model:
+            reason += "\nAgents with other models continue."
+        reason += f"\nTo end the pause sooner, run: {end_command(scope)}"
+        if seconds and self.pause(scope, seconds, reason):
             until = rfc3339(now_us + round(seconds * SECOND_US))[:16]
             self._say(
                 f"{agent} {state}: {reason}\n"

@@ -60,10 +60,10 @@ class AgentLimits:
         self._generation += 1
         self._valid_until_us = 0
 
-    def has_other_account(self, account: str) -> bool:
-        """Return True if a fallback could take over from `account` now."""
-        unusable = {account, *self.accounts.paused()}
-        return any(choice.account not in unusable for choice in self.choices)
+    def has_fallback(self, scope: str) -> bool:
+        """Return True if another choice could take over now from the account or model `scope`."""
+        paused = self.accounts.paused()
+        return any(scope not in each.scopes and not each.wait_seconds(paused) for each in self.choices)
 
     def failed(self, task_id: str, error: str) -> None:
         """Record a failed attempt."""
@@ -75,6 +75,6 @@ class AgentLimits:
 
     def _poll(self) -> list[str]:
         paused = self.accounts.paused()
-        if all(choice.account in paused for choice in self.choices) or self._failures.blocks_claims():
+        if all(choice.wait_seconds(paused) for choice in self.choices) or self._failures.blocks_claims():
             return []
         return [queue for queue, budget in self._budgets.items() if self._approvals.may_spend(queue, budget)]

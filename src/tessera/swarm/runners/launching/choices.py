@@ -5,14 +5,16 @@ from __future__ import annotations
 import hashlib
 import re
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from tessera.core.failures.account_errors import AccountError
 from tessera.swarm.config import Agents
 
+_MODEL_CHARS_MAX: Final = 90  # fits in the name of a resource, with any account
 _ASSIGNMENT: Final = re.compile(r"\w+=")
 
 
@@ -32,6 +34,21 @@ class Choice(msgspec.Struct, frozen=True):
         It is a hash, because the id is stored and the configured command may contain secrets.
         """
         return hashlib.sha256(msgspec.json.encode(self)).hexdigest()[:12]
+
+    @property
+    def scopes(self) -> tuple[str, str]:
+        """The names of the pauses that apply: that of the whole account, and that of the model alone."""
+        model = re.sub(r"[^\w./:-]+", "-", self.model or "default")[-_MODEL_CHARS_MAX:]
+        return self.account, f"{self.account}/{model}"
+
+    def scope_of(self, error: AccountError) -> str:
+        """Return the name of the pause that follows an error of this choice."""
+        account, model = self.scopes
+        return model if error.is_for_model else account
+
+    def wait_seconds(self, paused: Mapping[str, float]) -> float:
+        """Return the seconds until this choice can run, given the seconds that each pause has left."""
+        return max(paused.get(scope, 0) for scope in self.scopes)
 
     def __str__(self) -> str:
         details = [self.model, self.account != self.name and f"account {self.account}"]
@@ -60,18 +77,18 @@ def choices_of(block: Agents, argv: Sequence[str] = ()) -> list[Choice]:
     return choices
 
 
-def pick(choices: Sequence[Choice], retries: int, paused_accounts: Collection[str]) -> Choice | None:
+def pick(choices: Sequence[Choice], retries: int, paused: Mapping[str, float]) -> Choice | None:
     """Pick the agent program and model from `choices` for a task's next attempt.
 
     The first attempt gets `choices[0]`, the first retry gets `choices[1]`, and so on. Once the list runs out,
     every retry gets the last entry.
 
-    If the selected entry's LLM provider account is paused, the later entries are tried, then the earlier
-    ones. Return None if every account is paused.
+    If the selected entry's account or model is paused, the later entries are tried, then the earlier
+    ones. Return None if every entry is paused.
     """
     start = min(retries, len(choices) - 1)
     in_order = (*choices[start:], *choices[:start])
-    return next((choice for choice in in_order if choice.account not in paused_accounts), None)
+    return next((choice for choice in in_order if not choice.wait_seconds(paused)), None)
 
 
 def _name_of(command: str) -> str:

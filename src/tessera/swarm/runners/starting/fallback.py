@@ -52,12 +52,12 @@ class Chooser:
         """
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
-        if resumed is not None and current is not None and current.account not in paused:
+        if resumed is not None and current is not None and not current.wait_seconds(paused):
             resumed.use(current)
             return current
         retries = self._retries(context)
         chosen = pick(self._own, retries, paused)
-        planned = pick(self._own, retries, ())
+        planned = pick(self._own, retries, {})
         if chosen is None or planned is None:
             return None
         first = self._own[0]
@@ -74,21 +74,9 @@ class Chooser:
             self._say(f"falling back to {chosen}: {title} ({reason})")
         elif self._has_left_first_choice:
             self._say(f"switching back to {first}: {title} (the usage limit has reset)")
-        if chosen == first or first.account in paused:
+        if chosen == first or first.wait_seconds(paused):
             self._has_left_first_choice = chosen != first
         return chosen
-
-    def seconds_until_available(self, account: str, pause_seconds: float) -> float:
-        """Return how many seconds a task must wait after an LLM provider account hits its usage limit.
-
-        `account` is paused for `pause_seconds`. The wait is shorter if a fallback account is available
-        sooner.
-        """
-        paused = self._accounts.paused()
-        if account not in paused:  # the pause was not recorded, so the next lease would not switch
-            return pause_seconds
-        others = (paused.get(choice.account, 0) for choice in self._own if choice.account != account)
-        return min([pause_seconds, *others])
 
     def _retries(self, context: Context) -> int:
         """Count how often a task has failed, plus how often the merge queue has rejected its work.
