@@ -152,6 +152,18 @@ def test_untracking_a_file_is_a_deletion_without_a_warning(lead, project):
 
     assert project.files() == [".gitignore", "README"]
     assert "Warnings" not in result
+    assert (project.path / "local.ini").read_text() == "text\n"
+
+
+@pytest.mark.parametrize(("command", "stays"), [("git rm -q --cached", True), ("git rm -q", False)])
+def test_a_file_that_was_ignored_already_is_deleted_only_if_the_agent_deleted_it(
+    lead, project, command, stays
+):
+    project.commit("lib/old.js", "text")
+    project.commit(".gitignore", "lib/")
+    lead.result(lead.change(f"sh {command} lib/old.js"))
+
+    assert (project.files(), (project.path / "lib/old.js").exists()) == ([".gitignore", "README"], stays)
 
 
 def test_the_result_names_changed_dependencies_and_work_left_elsewhere(lead, project):

@@ -13,6 +13,9 @@ from msgspec import Struct
 from tessera.features.user_tasks.reviews.verdicts import Review
 
 BRANCH_PREFIX: Final = "tessera-pr/"
+REMOVES_FILES: Final = (
+    "removes_files"  # in the output of an agent's task: no deleted file was merely untracked
+)
 WARNINGS: Final = "warnings"  # in the output of an agent's task: a list of texts for the user
 NOT_INSTALLED: Final = (
     "Tessera installs nothing in the user's checkout, so run the project's install command."

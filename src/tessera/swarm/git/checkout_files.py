@@ -166,8 +166,7 @@ class CheckoutFiles:
         git = _with_index(git, self.scratch_directory() / "index", *_PLAIN_INDEX, *filters)
         git.run("read-tree", before)
         git.run("read-tree", "-m", "-u", before, after, timeout=NETWORK_SECONDS)  # a download may hang
-        for name in added:
-            _sync(directory / name)
+        flush(directory / name for name in added)
         entries = git.fields("ls-files", "-z", "-t") if "core.sparsecheckout" in config else ()
         return Staging(directory, {entry[2:] for entry in entries if entry.startswith("S")}, settings)
 
@@ -182,7 +181,7 @@ class CheckoutFiles:
         _set_entries(git, changes)
         if names := [change.name for change in changes if change.new and change.name in skipped]:
             git.run("update-index", "--skip-worktree", "-z", "--stdin", stdin=joined(names))
-        _sync(index)
+        flush([index])
         return index
 
     def refresh_index(self) -> None:
@@ -191,7 +190,7 @@ class CheckoutFiles:
         _with_index(self.git, index).run(
             "update-index", "-q", "--unmerged", "--ignore-submodules", "--refresh"
         )
-        _sync(index)
+        flush([index])
         self.install_index(index)
 
     def install_index(self, index: Path) -> None:
@@ -222,7 +221,7 @@ class CheckoutFiles:
             if error.errno != errno.EXDEV:
                 raise
             copy = Path(shutil.copy(staged, path.with_name(_COPY), follow_symlinks=False))
-            _sync(copy)
+            flush([copy])
             self._require_unedited(change.name, expected)
             copy.replace(path)
 
@@ -240,8 +239,7 @@ class CheckoutFiles:
             if change.new.startswith(_SUBMODULE) and change.name not in skipped:
                 with suppress(FileExistsError, NotADirectoryError):
                     (self.root / change.name).mkdir(parents=True)
-        for directory in directories:
-            _sync(directory)
+        flush(directories)
 
     def scratch_directory(self) -> Path:
         """Create a directory until `clean_up`. Its name is new, as a killed update's git may still write."""
@@ -275,11 +273,12 @@ def _set_entries(git: Git, changes: Iterable[PathChange]) -> None:
     git.run("update-index", "-z", "--index-info", stdin=joined(lines))
 
 
-def _sync(path: Path) -> None:
-    """Flush a file or directory, if it exists. `install_index` then flushes the drive's cache once."""
-    if path.exists() and not path.is_symlink():
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+def flush(paths: Iterable[Path]) -> None:
+    """Write the files and directories that exist to disk. `sync_directory` also flushes the drive's cache."""
+    for path in paths:
+        if path.exists() and not path.is_symlink():
+            descriptor = os.open(path, os.O_RDONLY)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)

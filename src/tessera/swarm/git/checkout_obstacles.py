@@ -50,11 +50,13 @@ def require_no_operation(branch: str, git_dirs: Iterable[Path], holder: Checkout
             raise Blocked(Kind.CHECKOUT, f"{operation} is in progress on {branch}: finish or abort it")
 
 
-def require_no_edits(files: CheckoutFiles, objects: Git, before: str, after: str) -> Clearance:
+def require_no_edits(
+    files: CheckoutFiles, objects: Git, before: str, after: str, removed: Collection[str]
+) -> Clearance:
     """Raise `Blocked` if the user's work is in the way between two commits of the repository `objects`."""
     changes = changes_between(objects, before, after)
     needed = {name for change in changes if change.new for name in files.in_the_way(change)}
-    kept = _untracked_and_ignored(files, objects, changes, after) - needed
+    kept = _untracked_and_ignored(files, objects, changes, after).difference(needed, removed)
     index = files.indexed([change.name for change in changes])
     written = [change for change in changes if change.name not in kept]
 

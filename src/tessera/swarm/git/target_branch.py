@@ -23,7 +23,7 @@ from tessera.core.runtime import Runtime
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import checkout_locks, checkout_obstacles, checkout_recovery
 from tessera.swarm.git.checkout import HEADS, Checkout
-from tessera.swarm.git.checkout_files import CheckoutFiles, Edited, Staging, changes_between
+from tessera.swarm.git.checkout_files import CheckoutFiles, Edited, Staging, changes_between, flush
 from tessera.swarm.git.checkout_locks import Busy
 from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import DISK_FULL, NETWORK_SECONDS, GitError, GitKilled
@@ -41,24 +41,25 @@ class TargetBranch:
     name: str
     runtime: Runtime
 
-    def require_clear(self, before: str, after: str) -> None:
+    def require_clear(self, before: str, after: str, removed: Collection[str] = ()) -> None:
         """Raise `Blocked` if the user's work is in the way from `before` to a commit of the private clone.
 
         This takes no lock, and only saves a useless check. `fast_forward` decides.
         """
         try:
-            self._inspect(self._holder(), before, after)
+            self._inspect(self._holder(), before, after, removed)
         except Blocked:
             holder = self._holder()
             is_current = self.checkout.git.resolve(HEADS + self.name) == before
             if is_current and not checkout_locks.has_writer(self._guarded(holder)):
-                self._inspect(holder, before, after)  # the first look may have met a command halfway
+                self._inspect(holder, before, after, removed)  # the first look may have met a command
 
-    def fast_forward(self, before: str, after: str) -> bool:
+    def fast_forward(self, before: str, after: str, removed: Collection[str] = ()) -> bool:
         """Move the branch from `before` to `after`, a commit of the private clone.
 
         Return False if it is no longer at `before`, and raise `Blocked` if anything else prevents the move.
-        Nothing has changed then, unless the error says so.
+        Nothing has changed then, unless the error says so. A deleted file that git ignores stays in the
+        worktree, unless it is among `removed`.
         """
         changes = changes_between(self.clone.git, before, after)
         staged = cache(lambda holder, *_settings: holder.stage(before, after, changes))
@@ -68,7 +69,9 @@ class TargetBranch:
                     return False
                 self.clone.export_commit(after)
                 update = Update(self.name, before, after, git_dir=None)
-                has_moved = checkout_locks.patiently(lambda: self._try(update, staged, lock), self.runtime)
+                has_moved = checkout_locks.patiently(
+                    lambda: self._try(update, removed, staged, lock), self.runtime
+                )
         except Busy as busy:
             raise Blocked(Kind.CHECKOUT, str(busy)) from None
         except Edited as edited:
@@ -80,7 +83,9 @@ class TargetBranch:
             self._run_hook(before)
         return has_moved
 
-    def _try(self, update: Update, staged: Callable[..., Staging], lock: int) -> bool:
+    def _try(
+        self, update: Update, removed: Collection[str], staged: Callable[..., Staging], lock: int
+    ) -> bool:
         """Do the slow work, such as running filters, and then the update itself under git's locks."""
         holder = self._holder()
         staging = staged(holder, *holder.settings()) if holder else None
@@ -91,9 +96,9 @@ class TargetBranch:
             if self.checkout.git.resolve(HEADS + self.name) != update.before:
                 return False
             if holder and staging:
-                self._update_worktree(holder, update, staging, lock)
+                self._update_worktree(holder, update, removed, staging, lock)
             else:
-                self._inspect(None, update.before, update.after)
+                self._inspect(None, update.before, update.after, removed)
                 checkout_update.save(self.checkout.state, update)
                 try:
                     self._move_branch(None, update, lock)
@@ -101,10 +106,12 @@ class TargetBranch:
                     checkout_recovery.settle(self.checkout, update, None)
         return True
 
-    def _update_worktree(self, files: CheckoutFiles, update: Update, staging: Staging, lock: int) -> None:
+    def _update_worktree(
+        self, files: CheckoutFiles, update: Update, removed: Collection[str], staging: Staging, lock: int
+    ) -> None:
         changes = changes_between(self.clone.git, update.before, update.after)
         stamps = {change.name: files.stamp(change.name) for change in changes}  # before they are inspected
-        kept, index = self._inspect(files, update.before, update.after)
+        kept, index = self._inspect(files, update.before, update.after, removed)
         skipped = {name for name in stamps if index[name].is_skipped or name in staging.sparse}
         new_index = files.prepare_index(changes, skipped)
         untouched = {*kept, *(name for name in skipped if not stamps[name])}
@@ -130,14 +137,16 @@ class TargetBranch:
         git = holder.git if holder else self.checkout.git
         arguments = ("update-ref", "-m", _REASON, HEADS + self.name, update.after, update.before)
         if holder is None or (self.checkout.common_dir / "reftable").exists():  # which has no HEAD.lock
-            git.run(*arguments, pass_fds=[lock])
-            return
-        git_dir = holder.scratch_directory()
-        (git_dir / "commondir").write_bytes(os.fsencode(self.checkout.common_dir))
-        (git_dir / "HEAD").write_bytes(os.fsencode(f"ref: {HEADS}{self.name}\n"))
-        replace(git, git_dir=git_dir).run(*arguments, pass_fds=[lock])  # recovery then waits for an orphan
-        with suppress(OSError), (holder.git_dir / "logs/HEAD").open("ab") as reflog:
-            reflog.write((git_dir / "logs/HEAD").read_bytes())
+            git.run(*arguments, pass_fds=[lock])  # after a kill, recovery waits for this process
+        else:
+            git_dir = holder.scratch_directory()
+            (git_dir / "commondir").write_bytes(os.fsencode(self.checkout.common_dir))
+            (git_dir / "HEAD").write_bytes(os.fsencode(f"ref: {HEADS}{self.name}\n"))
+            replace(git, git_dir=git_dir).run(*arguments, pass_fds=[lock])
+            with suppress(OSError), (holder.git_dir / "logs/HEAD").open("ab") as reflog:
+                reflog.write((git_dir / "logs/HEAD").read_bytes())
+        file = self.checkout.common_dir / HEADS / self.name
+        flush([file, file.parent])  # git never flushes the directory, and the file only since version 2.36
 
     def _run_hook(self, before: str) -> None:
         """Run the user's `post-merge` hook as `git merge` does, which ignores its result."""
@@ -149,12 +158,14 @@ class TargetBranch:
                 command = ("-c", 'alias.post-merge=!"$TESSERA_HOOK" 0', "post-merge")
                 holder.git.run(*command, env={"TESSERA_HOOK": str(hook)}, hooks=True, timeout=NETWORK_SECONDS)
 
-    def _inspect(self, holder: CheckoutFiles | None, before: str, after: str) -> checkout_obstacles.Clearance:
+    def _inspect(
+        self, holder: CheckoutFiles | None, before: str, after: str, removed: Collection[str]
+    ) -> checkout_obstacles.Clearance:
         git_dirs = (self.checkout.common_dir, *self.checkout.linked_worktrees())
         checkout_obstacles.require_no_operation(self.name, git_dirs, holder)
         if holder is None:
             return checkout_obstacles.Clearance(set(), {})
-        return checkout_obstacles.require_no_edits(holder, self.clone.git, before, after)
+        return checkout_obstacles.require_no_edits(holder, self.clone.git, before, after, removed)
 
     def _journal(self, files: CheckoutFiles, update: Update, untouched: Collection[str]) -> Update:
         git_dir = os.path.relpath(files.git_dir, self.checkout.common_dir)

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from tessera.core.purposes import Subject
 from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.stored import REMOVES_FILES
 from tessera.swarm.dependencies import own_change
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import delivery, tasks
@@ -56,6 +57,10 @@ class Candidate:
         if returned is None:
             return ()
         return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
+
+    def removed_files(self, repository: Repository, before: str, after: str) -> list[str]:
+        """Return the paths that its merge changes, if the agent has deleted files and untracked none."""
+        return repository.clone.git.changed_files(before, after) if self.output.get(REMOVES_FILES) else []
 
     def excluded_commits(self, repository: Repository, tip: str) -> list[str]:
         """Return the branch's commits whose changes must not be applied to the target's `tip`."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 from tessera.swarm.blockers import Blocked, Kind
@@ -57,20 +57,21 @@ class Destination:
         answered = [each.question for each in questions if each.answered_at and not each.withdrawn_at]
         checkout_recovery.recover(self._repository.checkout, self._repository.runtime, answered)
 
-    def require_clear(self, before: str, after: str) -> None:
+    def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
         """Raise `Blocked` if moving from `before` to `after` would overwrite the user's local changes."""
-        self._branch.require_clear(before, after)
+        self._branch.require_clear(before, after, removed)
 
-    def advance(self, base: Base, commit: str) -> bool:
+    def advance(self, base: Base, commit: str, removed: Collection[str]) -> bool:
         """Fast-forward the target branch from `base` to `commit`, which has passed the check.
 
         Return False if the branch has moved since `base`, or if the user has edited an affected file.
+        `removed` are the files that agents have deleted, and not merely stopped tracking.
         """
         try:
-            return self._branch.fast_forward(base.commit, commit)
+            return self._branch.fast_forward(base.commit, commit, removed)
         except Blocked:
             try:
-                self.require_clear(base.commit, commit)
+                self.require_clear(base.commit, commit, removed)
             except (
                 Blocked
             ):  # the user edited a file during the check; merging again finds the affected branch
@@ -119,10 +120,10 @@ class RemoteDestination(Destination):
             return Base(tip, tip)
         return Base(local if git.is_ancestor(tip, local) else self._merge(tip, local), tip)
 
-    def require_clear(self, before: str, after: str) -> None:
+    def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
         """Skip the base class's check for uncommitted changes, because a push cannot overwrite them."""
 
-    def advance(self, base: Base, commit: str) -> bool:
+    def advance(self, base: Base, commit: str, removed: Collection[str]) -> bool:
         """Push `commit`, which has passed the check command, to the remote's target branch.
 
         Return False if the target branch has changed since `base`, so the merge must be redone. Raise
@@ -152,7 +153,7 @@ class RemoteDestination(Destination):
                 raise Blocked(Kind.REMOTE, f"cannot push to {self._name}: {error}") from error
             if tip is None or not self._repository.clone.git.is_ancestor(commit, tip):
                 return False
-        self._follow(commit)
+        self._follow(commit, removed)
         return True
 
     def forget(self, works: Sequence[Work]) -> None:
@@ -173,20 +174,20 @@ class RemoteDestination(Destination):
         except GitError as error:
             raise Blocked(Kind.REMOTE, f"cannot fetch {self._name}: {error}") from error
 
-    def _follow(self, tip: str) -> None:
+    def _follow(self, tip: str, removed: Collection[str] = ()) -> None:
         """Fast-forward the user's branch to `tip`, or print a warning if that is not possible.
 
         The same warning is not printed twice in a row.
         """
         try:
-            warning = self._fast_forward(tip)
+            warning = self._fast_forward(tip, removed)
         except (Blocked, GitError, GitKilled) as error:  # the work has landed nevertheless
             warning = str(error)
         if warning is not None and warning != self._last_warning:
             self._say(f"your {self._repository.target} was not updated: {warning}")
         self._last_warning = warning or ""
 
-    def _fast_forward(self, tip: str) -> str | None:
+    def _fast_forward(self, tip: str, removed: Collection[str]) -> str | None:
         """Fast-forward the user's branch, or return why that is not possible and what the user can do."""
         repository = self._repository
         target = self._repository.target
@@ -205,7 +206,7 @@ class RemoteDestination(Destination):
                 return remote.explain_dropped_commit(target, dropped)
             return "it has unpushed commits, which the next landing merges and pushes"
         try:
-            if not self._branch.fast_forward(local, tip):
+            if not self._branch.fast_forward(local, tip, removed):
                 return f"it has moved. Run: git pull --rebase {remote.argument} {target}"
         except Blocked as blocked:
             return f"{blocked}. Then run: git pull {remote.argument} {target}"

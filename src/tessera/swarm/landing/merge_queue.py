@@ -57,6 +57,7 @@ class _Batch:
     additions: dict[Candidate, judging.Trial] = field(
         default_factory=dict
     )  # needed only if the old tests fail
+    removed: frozenset[str] = frozenset()  # see `Candidate.removed_files`
     has_passed: bool = False
 
     @property
@@ -236,7 +237,9 @@ class MergeQueue:
                 added = tip if candidate in self._unticked else self._add(batch, tip, candidate)
                 if isinstance(added, str):
                     added = self._ticks.add(tip, added, candidate)
-                    self._destination.require_clear(base.commit, added)
+                    removed = batch.removed.union(candidate.removed_files(self._repository, tip, added))
+                    self._destination.require_clear(base.commit, added, removed)
+                    batch.removed = removed
                     batch.tips[candidate] = tip = added
                 elif isinstance(added, judging.Trial):
                     batch.on_trial.append(candidate)
@@ -378,7 +381,7 @@ class MergeQueue:
         """Move the target branch to the batch's tip. Return False if it has changed meanwhile."""
         contexts = [candidate.context for candidate in batch.tips]
         try:
-            has_moved = self._destination.advance(batch.base, batch.tip)
+            has_moved = self._destination.advance(batch.base, batch.tip, batch.removed)
         except (Blocked, Failed) as error:
             is_unknown = isinstance(error, Blocked) and error.kind is Kind.REMOTE  # the push may have arrived
             if not is_unknown:

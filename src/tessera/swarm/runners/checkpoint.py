@@ -62,6 +62,7 @@ class Checkpoint(msgspec.Struct):
     justification: str = ""  # from the agent's latest report
     request: str = ""  # what Tessera has asked of the agent before it commits the work; see `Mailbox`
     warnings: list[str] = []  # for the task's result
+    removes_files: bool = False  # see `ignored_files.removes_files`
 
     def take_answers(self, lease: Lease, questions: Sequence[Question]) -> list[str]:
         """Return the new answers to the task's questions, as sentences for the agent's next prompt.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 from pathlib import PurePath
@@ -18,6 +18,7 @@ from typing import Final
 from tessera.core.grouping import group_by
 from tessera.core.text.safe_text import visible
 from tessera.swarm import untrusted_files
+from tessera.swarm.git.checkout_files import PathChange
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.command import GitError, joined
 from tessera.swarm.git.worktree import Worktree
@@ -26,6 +27,7 @@ from tessera.swarm.lifecycle.manifests import is_manifest
 NAMES_SHOWN_MAX: Final = 20
 SNIFFED_BYTES: Final = 8_000  # as git does, to tell text from binary content
 _RECORD: Final = "tessera-ignored-at-start"  # in a worktree's git directory; its time is the attempt's start
+_START: Final = "tessera-head-at-start"  # there too
 _LEFT_OUT: Final = "Left out, because git ignores them: "
 _CACHE: Final = re.compile(
     r"""node_modules | __pycache__ | .*\.(egg-info|py[co]|tsbuildinfo) | \.[\w.-]*cache | nohup\.out
@@ -55,6 +57,20 @@ _ENTRY_POINTS: Final = ("index", "__init__", "mod")  # code refers to these by t
 def record(worktree: Worktree) -> None:
     """Record which ignored files exist after setup, to tell them apart from the agent's files."""
     (worktree.git_dir / _RECORD).write_bytes(joined(worktree.ignored_files()))
+    (worktree.git_dir / _START).write_text(worktree.head())
+
+
+def removes_files(worktree: Worktree, changes: Sequence[PathChange]) -> bool:
+    """Return True if `changes` delete files, and this attempt is known to have removed all from the disk.
+
+    A commit cannot tell `git rm` from `git rm --cached`, after which the user expects to keep their copy.
+    """
+    deleted = {change.name for change in changes if not change.new}
+    start = content_of(worktree.git_dir / _START).decode()
+    if not (deleted and start) or any(PurePath(change.name).name == ".gitignore" for change in changes):
+        return False
+    is_on_disk = any(untrusted_files.status(worktree.path, name) for name in deleted)
+    return not is_on_disk and deleted <= {*worktree.git.changed_files(start, "HEAD")}
 
 
 def noted_in(message: str, worktree: Worktree) -> str:

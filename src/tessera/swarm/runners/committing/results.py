@@ -10,11 +10,12 @@ import msgspec
 
 from tessera.core.limits import CHECKPOINT_BYTES_MAX
 from tessera.features.user_tasks.calls import call_in
-from tessera.features.user_tasks.stored import WARNINGS
+from tessera.features.user_tasks.stored import REMOVES_FILES, WARNINGS
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.checkout_files import changes_between
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
@@ -34,9 +35,8 @@ from tessera.swarm.lifecycle.work import (
 )
 from tessera.swarm.plans.identity import source_in
 from tessera.swarm.runners.checkpoint import Checkpoint, Finished
-from tessera.swarm.runners.committing import authorship, commit_check, finishing
+from tessera.swarm.runners.committing import authorship, commit_check, finishing, ignored_files
 from tessera.swarm.runners.committing.commit_hooks import Rejected, RunCommand
-from tessera.swarm.runners.committing.ignored_files import IgnoredFiles
 from tessera.swarm.transcript import recording
 from tessera.worker import Context
 
@@ -84,7 +84,7 @@ def finish(
             worktree.git.run("clean", "--quiet", "-ffd")
         else:
             finishing.stage_work(repository, worktree, place)
-            ignored = IgnoredFiles(worktree, place.base)
+            ignored = ignored_files.IgnoredFiles(worktree, place.base)
             if not saved.request and (request := ignored.request()):
                 saved.request = fitted(request, room)
                 saved.answer = None
@@ -99,6 +99,8 @@ def finish(
             saved.worktree = msgspec.structs.replace(
                 place, branch=repository.branches.publish(place.branch, commit)
             )
+            changes = changes_between(repository.clone.git, place.base, commit)
+            saved.removes_files = ignored_files.removes_files(worktree, changes)
     except Rejected:
         if ignored and (warning := ignored.warning(has_commit=True)):  # the next attempt gets a new worktree
             warn(warning, is_routine=ignored.is_only_output)
@@ -172,6 +174,7 @@ def output(repository: Repository, context: Context, saved: Checkpoint, *, lands
             git, work, finished.answer, recording.of(context).redact if repository.landing.gates else str
         )
         | ({"justification": saved.justification} if saved.justification else {})
+        | ({REMOVES_FILES: True} if saved.removes_files else {})
         | warnings
     )
 
