@@ -231,6 +231,18 @@ def test_a_lower_limit_applies_beside_an_edit_that_does_not(run):
     assert (swarm.budgets["team-agents"].day_usd, swarm.landing.check) == (1.0, "make test")
 
 
+def test_lower_limits_outlast_their_file_and_follow_their_block(run):
+    first, second = (f'[[agents]]\nprogram = "claude"\nmodel = "{name}"\ncount = 3\n' for name in "ab")
+    file = Path("swarm.toml")
+    file.write_text(first + second)
+    run("team", "--yes")
+    file.write_text(second.replace("3", "1") + first + first.replace('"a"', '"c"'))
+
+    for edit in (lambda: None, lambda: file.write_text("<<<<<<< ours"), file.unlink):
+        edit()
+        assert [(block.model, block.count) for block in approved().swarm.agents] == [("a", 3), ("b", 1)]
+
+
 def test_the_agreed_settings_outlast_their_file(run):
     Path("swarm.toml").write_text(SETTINGS)
     run("team", "--yes")

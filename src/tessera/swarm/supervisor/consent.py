@@ -6,14 +6,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
+from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest
+from tessera.core.grouping import group_by
 from tessera.core.locations.repository_store import repository_of
+from tessera.core.system.atomic_write import write_atomically
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm import config
 from tessera.swarm.config import FILE, Budget, Swarm
@@ -105,11 +109,16 @@ def approved(records: Records) -> Approved:
     if (problem := records.missing_consent()) or consent is None:
         raise InvalidRequest(problem)
     root = Path(consent.root)
-    swarm = agreed(consent)
+    last = lenient.read(records.limits, Swarm) or agreed(consent)
     try:
-        current = read(root) if (root / FILE).exists() else swarm
+        current = read(root) if (root / FILE).exists() else None
     except (InvalidRequest, OSError):
-        return Approved(consent, swarm, _notice("cannot be read", "see why"))
+        return Approved(consent, _tightened(consent, last), _notice("cannot be read", "see why"))
+    if current is None:
+        return Approved(consent, _tightened(consent, last), "")
+    if current != last:  # so that a stash or a typo does not raise a limit again
+        with suppress(OSError):
+            write_atomically(records.limits, msgspec.json.encode(current))
     names = ", ".join(changes(consent, current)[:NAMES_SHOWN_MAX])
     notice = names and _notice(f"has changed ({names})", "apply the change")
     return Approved(consent, _tightened(consent, current), notice)
@@ -130,10 +139,18 @@ def _tightened(consent: Consent, current: Swarm) -> Swarm:
 def _with_lower_limits(agreed: Any, current: Any, name: str = "") -> Any:
     if isinstance(agreed, dict) and isinstance(current, dict):
         return {key: _with_lower_limits(value, current.get(key), key) for key, value in agreed.items()}
-    if name == "agents" and isinstance(agreed, list | tuple) and len(agreed) == len(current):
-        return [_with_lower_limits(*pair) for pair in zip(agreed, current, strict=True)]
+    if name == "agents" and isinstance(agreed, list | tuple):
+        edited = {key: iter(blocks) for key, blocks in group_by(current, _identity).items()}
+        return [
+            _with_lower_limits(each, next(edited.get(_identity(each), iter(())), each)) for each in agreed
+        ]
     is_lower = name in _LIMITS and isinstance(current, int | float) and (agreed is None or current <= agreed)
     return current if is_lower else agreed
+
+
+def _identity(block: dict[str, Any]) -> tuple[str | None, ...]:
+    """Return what tells an `[[agents]]` block from the others, even if they are reordered."""
+    return tuple(map(block.get, ("name", "program", "command", "model")))
 
 
 def _differences(agreed: Any, current: Any, path: tuple[str, ...] = ()) -> Iterator[str]:

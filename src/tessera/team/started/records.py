@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -24,6 +25,7 @@ ANY: Final = "*"  # in place of a name, in the address of every agent
 Worktree = Literal["read", "change"]
 TEAM_COMMAND: Final = "tessera team"
 _TEAM_ID_CHARS: Final = 6
+_NANOSECONDS_PER_US: Final = 1_000
 _NOT_ALLOWED: Final = (
     "No consent is stored for starting agents in this repository. To give it, run `tessera team`."
 )
@@ -74,12 +76,14 @@ class Supervisor(msgspec.Struct, frozen=True):
     questions: dict[str, str] = {}  # by address, the id of the question that is its obstacle
     directories: list[str] = []  # in which the agents need disk space
     notice: str = ""  # which edits of `swarm.toml` are not in effect
+    is_resting: bool = False  # every task waits, so another process may take over
 
 
 class Start(msgspec.Struct, frozen=True):
     """A request to start the supervisor, unless it runs."""
 
     worktree: Worktree | None = None  # also describe the lead's checkout for such a task
+    renews: bool = False  # replace one that is resting, because the caller's environment may have a new key
 
 
 class Started(msgspec.Struct, frozen=True):
@@ -98,7 +102,9 @@ class Records:
         self.lock = repository.state / "team.lock"
         self.log = repository.state / "team.log"
         self.stopped = repository.state / "team.stopped"  # exists after `tessera down`
+        self.limits = repository.state / "team-limits.json"  # the settings that `swarm.toml` last had
         self._consent = repository.state / TEAM_CONSENT
+        self._exit = repository.state / "team.exited"
         self._supervisor = repository.state / "team-supervisor.json"
 
     def consent(self) -> Consent | None:
@@ -130,6 +136,11 @@ class Records:
         report = self.supervisor()
         return report if report and report.process.is_running() else None
 
+    def needs_start(self, *, renews: bool) -> bool:
+        """Return True if no supervisor runs, or if it is resting and the caller `renews` such a one."""
+        report = self.running()
+        return report is None or (renews and report.is_resting)
+
     def save(self, record: Consent | Supervisor) -> None:
         """Replace the consent or the supervisor's report."""
         is_consent = isinstance(record, Consent)
@@ -141,9 +152,26 @@ class Records:
         """Delete the report of a supervisor that exits."""
         self._supervisor.unlink(missing_ok=True)
 
+    def note_deliberate_exit(self) -> None:
+        """Record that the supervisor was told to exit. The tasks that it has released are no decision."""
+        with suppress(OSError):
+            self._exit.touch()
+
+    def deliberate_exit_us(self) -> int:
+        """Return the time of the last `note_deliberate_exit`, or 0."""
+        return self._exit.stat().st_mtime_ns // _NANOSECONDS_PER_US if self._exit.exists() else 0
+
     def remove(self) -> None:
         """Withdraw the consent, and delete the other files."""
-        for path in (self._consent, self._supervisor, self.stopped, self.log, self.lock):
+        for path in (
+            self._consent,
+            self._supervisor,
+            self._exit,
+            self.limits,
+            self.stopped,
+            self.log,
+            self.lock,
+        ):
             path.unlink(missing_ok=True)
 
 
