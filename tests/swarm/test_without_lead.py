@@ -7,9 +7,11 @@ import pytest
 
 import tessera
 from tessera.core.locations.repository_store import recorded, repository_of
+from tessera.core.runtime import real_runtime
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.supervisor import processes
 from tessera.team.started.records import Records
+from tessera.team.started.restarts import Restarts
 from tests.support.waiting import until
 from tests.swarm import mcp_client
 from tests.swarm.started_team import SCRIPTED
@@ -60,6 +62,40 @@ def test_a_step_waits_without_a_worker_for_an_approval_of_its_need(team, project
     project.store.answer(asked.question_id, verdict)  # the library starts no supervisor
 
     until(lambda: project.holds("main:b"))
+
+
+@pytest.mark.parametrize("starter", ["lead", "team"])
+def test_a_corrected_key_reaches_the_agents(team, project, starter):
+    team.shorten_waits(retry_seconds=1)
+    command = 'test "$KEY" = good || { echo "Not logged in \u00b7 Please run /login"; exit 1; }; touch a'
+    team.set_up({"command": command}, landing=LANDING)
+    lead = team.lead()
+    lead.until(lead.change(), "is not logged in")
+    lead.kill()
+    until(lambda: team.records.supervisor().is_resting)
+
+    project.env["KEY"] = "good"
+    if starter == "lead":
+        team.lead().change(title="Another")
+    else:
+        project.run("team")
+
+    until(lambda: project.holds("main:a"))
+
+
+def test_a_watching_command_does_not_restart_what_the_user_has_stopped(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    task_id = lead.change("sh sleep 600")
+    until(lambda: project.store.task(task_id).state == "leased")
+    lead.kill()
+    runtime = real_runtime()
+    watch = Restarts(team.records, lambda: project.env, runtime, runtime.elapsed_us())
+
+    team.end_supervisor()
+
+    assert project.store.task(task_id).state == "ready"
+    assert (watch.poll(lambda: project.store), team.supervisor()) == ("", None)
 
 
 def by_http(team, question_id, store):

@@ -145,7 +145,12 @@ def _agreed(earlier: Consent | None) -> config.Swarm | None:
 def _resume(records: Records, store: Tessera) -> None:
     """Start the supervisor if work is unfinished. An agent does not, as it may be in a sandbox."""
     has_work = stalls.Situation(records).checkout or any(stalls.unfinished(records, store))
-    if has_work and not marker_in(os.environ) and (problem := restarts.start(records, os.environ)):
+    consents.approved(records)  # which remembers the file's lower limits
+    if (
+        has_work
+        and not marker_in(os.environ)
+        and (problem := restarts.start(records, os.environ, renews=True))
+    ):
         click.echo(f"warning: no agent continues the work. {problem}", err=True)
 
 

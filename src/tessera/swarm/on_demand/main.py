@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 import traceback
 from collections.abc import Callable
@@ -50,6 +51,8 @@ def main() -> None:
         signals = None
         try:
             response = _prepare(request, records, runtime)
+            if records.running() and records.needs_start(renews=request.renews):
+                processes.end(records.lock, signal.SIGTERM)
             if not records.running():
                 _leave_lead(records)
                 signals = _take_over(records, stack, runtime)
@@ -164,6 +167,8 @@ def _run(
                 signals.stop.wait(POLL_SECONDS)
         finally:
             run.close()
+            if signals.any_arrived():
+                records.note_deliberate_exit()
         records.forget_supervisor()  # first, so that whoever adds a task after the last look starts another
         return not signals.any_arrived() and run.has_tasks()
 

@@ -156,6 +156,7 @@ class OnDemand:
                 self._start(spec)
             elif not self._was_busy(spec.name, now_us) and (process := self._processes.get(spec.name)):
                 self._retire(process)
+        self._service.publish(is_resting=not any(self._was_busy(name, now_us) for name in self._busy_at_us))
 
     def _is_checkout_incomplete(self) -> bool:
         return bool(checkout_update.incomplete(self._records.repository.state))

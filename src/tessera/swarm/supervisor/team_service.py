@@ -198,7 +198,10 @@ def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[TeamSer
     with locked(records.lock):
         records.stopped.unlink(missing_ok=True)
         records.save(Supervisor(this_process(), is_on_demand=False))
-        yield TeamService(records, consent, runtime, is_on_demand=False)
+        try:
+            yield TeamService(records, consent, runtime, is_on_demand=False)
+        finally:
+            records.note_deliberate_exit()
 
 
 def stop(directory: Path, number: signal.Signals) -> bool:

@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 
-def start(records: Records, environ: Mapping[str, str]) -> str:
-    """Start the supervisor, unless it runs. Return why it cannot run, or ""."""
+def start(records: Records, environ: Mapping[str, str], *, renews: bool = False) -> str:
+    """Start the supervisor, unless it runs. Return why it cannot run, or "". See `Start` for `renews`."""
     consent = records.consent()
-    if (refusal := records.refusal()) or consent is None or records.running():
+    if (refusal := records.refusal()) or consent is None or not records.needs_start(renews=renews):
         return refusal
-    problem = launch(Start(), Path(consent.root), environ).problem
+    problem = launch(Start(renews=renews), Path(consent.root), environ).problem
     if problem and not records.running():
         with suppress(OSError):  # a full disk is a reason of its own
             records.save(Supervisor(Process(0, ""), is_on_demand=True, problem=problem))
@@ -59,7 +59,8 @@ class Restarts:
         if not any(queues[name].ready or queues[name].leased for name in queues.keys() & TEAM_QUEUES):
             return ""
         now_us = self._runtime.elapsed_us()
-        since_us = instant_us(counts.as_of) - (now_us - self._since_us)  # by the store's clock
+        age_us = min(now_us - self._since_us, self._runtime.now_us() - self._records.deliberate_exit_us())
+        since_us = instant_us(counts.as_of) - age_us  # by the store's clock
         newest = (
             task
             for name in queues.keys() & {*TEAM_QUEUES, LIMITS_QUEUE}

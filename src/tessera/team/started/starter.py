@@ -18,10 +18,10 @@ from tessera.team.started import restarts
 from tessera.team.started.launching import launch
 from tessera.team.started.records import ANY, Consent, Records, Start, Startable, Worktree
 from tessera.team.started.stalls import Situation
-from tessera.wake.reporting.presence import store_id
+from tessera.wake.reporting.presence import Process, store_id
 
 RESTART_SECONDS: Final = 3  # between two starts of the supervisor
-RETRY_SECONDS: Final = 60  # the same, after it has failed
+RETRY_SECONDS: Final = 60  # the same, after it has failed, or to replace another lead's
 _NOT_SET_UP: Final = "the user has not allowed you to start agents in this repository"
 _SET_UP: Final = "Ask the user to run `tessera team` in a terminal of their own. Do not run it yourself."
 _FOR_USER: Final = "Tell the user, and call again once they have fixed it. Do not run that command yourself."
@@ -44,6 +44,7 @@ class Starter:
             self._records, environ, runtime, runtime.elapsed_us()
         )
         self._started_us = self._polled_us = runtime.elapsed_us() - RETRY_SECONDS * SECOND_US
+        self._own: Process | None = None  # the supervisor that has this lead's environment
         self.notice = ""  # the edits of `swarm.toml` that were not in effect at the last `prepare`
 
     @property
@@ -97,7 +98,9 @@ class Starter:
                 f"worktree: your directory {self._directory} no longer exists, so it has no files to give",
                 next="Ask the user to restart you in a checkout of the repository.",
             )
-        started = launch(Start(worktree), self._directory, self._environ())
+        before = self._supervisor()
+        started = launch(Start(worktree, renews=before != self._own), self._directory, self._environ())
+        self._note_start(before)
         self.notice = started.notice
         if started.call is None:
             raise InvalidState(f"no agent was started: {started.problem}", next=_FOR_USER)
@@ -106,12 +109,17 @@ class Starter:
     def keep_running(self, store: Callable[[], Tessera], *, has_work: bool) -> None:
         """Start the supervisor for this lead's runnable tasks, or else after a decision about any others."""
         now_us = self._runtime.elapsed_us()
-        if not (self._records and self.is_set_up) or self._records.running() or not self._uses_team_store():
+        if not (self._records and self.is_set_up):
+            return
+        before = self._supervisor()
+        renews = has_work and before != self._own
+        if not (self._records.needs_start(renews=renews) and self._uses_team_store()):
             return
         report = self._records.supervisor()
-        seconds = RETRY_SECONDS if report and report.problem else RESTART_SECONDS
+        seconds = RETRY_SECONDS if before or (report and report.problem) else RESTART_SECONDS
         if has_work and now_us >= self._started_us + seconds * SECOND_US:
-            restarts.start(self._records, self._environ())
+            restarts.start(self._records, self._environ(), renews=renews)
+            self._note_start(before)
             self._started_us = self._runtime.elapsed_us()
         elif self._restarts and now_us >= self._polled_us + RESTART_SECONDS * SECOND_US:
             self._polled_us = now_us
@@ -120,6 +128,14 @@ class Starter:
     def situation(self) -> Situation | None:
         """Return the team's current state, or None outside a repository."""
         return Situation(self._records) if self._records else None
+
+    def _supervisor(self) -> Process | None:
+        report = self._records and self._records.running()
+        return report.process if report else None
+
+    def _note_start(self, before: Process | None) -> None:
+        if (current := self._supervisor()) != before:
+            self._own = current
 
     def _uses_team_store(self) -> bool:
         location = self._records and repository_store.recorded(self._records.repository)
