@@ -174,8 +174,13 @@ def test_the_task_budget_covers_all_entries(project: Project) -> None:
 
 @pytest.mark.parametrize(
     ("error", "expected"),
-    [("Out of memory", ["large"]), (LIMIT, ["small", "large"])],
-    ids=["failure", "limit"],
+    [
+        ("Out of memory", ["large"]),
+        ("Error: Failed to authenticate: the test database refused the password", ["large"]),
+        ("Request timed out", ["large"]),
+        (LIMIT, ["small", "large"]),
+    ],
+    ids=["failure", "its own login", "its own request", "limit"],
 )
 def test_fallback_of_a_command(project: Project, error: str, expected: list[str]) -> None:
     """A command gets its model in TESSERA_MODEL. Its files are kept after a limit, not after a failure."""

@@ -78,7 +78,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
             the task's subtasks, so that an agent cannot get more by creating subtasks.
         task_tokens: The budget per task in tokens, for programs such as Codex that report no dollars.
         account: A name for the provider account that the agents use. When one agent hits a usage limit, all
-            agents with the same account pause. Default: the program's name.
+            agents with the same account pause, or only those with its model if that alone is limited.
+            Default: the program's name.
         model: The model to use, for opencode as `provider/model`. A `command` gets it as `TESSERA_MODEL`.
             Default: the program's choice.
         fallback: Other programs or models to try. Each retry of a task uses the next entry. Once the list

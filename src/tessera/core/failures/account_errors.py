@@ -124,6 +124,11 @@ _ONE_MODEL_CODE: Final = "provider.model-budget-limit"
 _SUBSCRIPTION: Final = re.compile(
     "You.ve hit your (usage limit|.{0,20}limit \u00b7 resets)|Claude (AI )?usage limit reached"
 )
+_AMBIGUOUS: Final = re.compile(
+    r"Failed to authenticate(?![.:] (API Error|OAuth))|Request timed out|Cannot connect to API"
+    r"|Incorrect API key|Missing environment variable|(API Error: |unexpected status )40[1-3]",
+    re.I,
+)
 # The body of a response can spread Codex's error over several lines, and its count of tokens follows.
 _CODEX_ERROR: Final = re.compile(r"ERROR: [^\n]*(\n.*, url: http[^\n]*)?(?=(\ntokens used\n[^\n]+)?\Z)", re.S)
 
@@ -152,6 +157,11 @@ class AccountError(NamedTuple):
     def is_subscription_limit(self) -> bool:
         """True if the message has the very words of a plan of Claude Code or Codex, and a reset time."""
         return bool(_SUBSCRIPTION.match(self.message)) and usage_limits.names_reset(self.message)
+
+    @property
+    def is_ambiguous(self) -> bool:
+        """True if any program could have printed the message, about any service."""
+        return bool(_AMBIGUOUS.match(self.message))
 
     def reset_us(self, now_us: int) -> int | None:
         """Return when a limit ends, in microseconds since the epoch, if the program gave a plausible time."""

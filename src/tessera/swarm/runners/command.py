@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO, cast
 
+from tessera.agent_programs import PROGRAMS
 from tessera.core.failures.account_errors import AccountError, ProgramError
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
@@ -81,7 +82,7 @@ class ShellCommandHandler(TaskHandler):
                 redact=recorder.redact,
             )
             handler.after_success = ending.await_jobs
-            handler.on_account_error = _raise
+            handler.on_account_error = partial(_raise, saved.program)
             try:
                 start = partial(self._start, worktree, tools.access + granted.access + named)
                 answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
@@ -126,8 +127,10 @@ class ShellCommandHandler(TaskHandler):
         return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)
 
 
-def _raise(error: AccountError) -> None:
-    raise ProgramError(error.message, error)
+def _raise(program: str, error: AccountError) -> None:
+    """Blame the account, unless a script's error may be about a login or a request of its own."""
+    if program in PROGRAMS or not error.is_ambiguous:
+        raise ProgramError(error.message, error)
 
 
 @contextmanager
