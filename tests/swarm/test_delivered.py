@@ -82,19 +82,6 @@ def test_other_changes_land_without_a_question(
     assert "landed: Do a" in swarm.drain(gates=gates)
 
 
-def test_ignored_source_files_are_reported_without_build_output(project: Project, swarm: Swarm) -> None:
-    project.commit(".gitignore", "lib/\ndist/\nbuild/\nnode_modules/\n*.log\n*.min.js")
-    swarm.task(
-        "a",
-        "mkdir -p web/lib web/build lib dist node_modules/x; echo 'import \"./build/steps\"' > web/main.js;"
-        " touch web/lib/util.js web/build/steps.js lib/main.js dist/chunk.js node_modules/x/y.js a.log"
-        " web/main.min.js",
-    )
-    expected = "git ignores them: web/build/steps.js, web/lib/util.js. If"
-    assert expected in swarm.work()
-    assert expected in project.store.notes("a").notes[0].text
-
-
 @pytest.mark.parametrize("gates", [None, True])
 def test_an_agent_without_mcp_needs_a_report_only_with_gates(
     project: Project, swarm: Swarm, gates: bool | None

@@ -61,6 +61,7 @@ class Checkpoint(msgspec.Struct):
     exit_decides: bool = False  # the agent cannot report and the gates are off, so no person is asked
     justification: str = ""  # from the agent's latest report
     request: str = ""  # what Tessera has asked of the agent before it commits the work; see `Mailbox`
+    claimed: str = ""  # its final message before that request
     warnings: list[str] = []  # for the task's result
     removes_files: bool = False  # see `ignored_files.removes_files`
 

@@ -355,8 +355,9 @@ class TaskHandler(ABC):
             saved.given_up = list(filter(None, {*saved.given_up, changes}))
             saved.save(context)
             raise Failed(reply.message or "the agent gave up without a reason")
-        saved.outcome = reply.outcome
-        return self._finish(context, saved, worktree, reply.message)
+        if not saved.request or reply.outcome == "done":  # a reply to the request does not undo its claim
+            saved.outcome = reply.outcome
+        return self._finish(context, saved, worktree, reply.message or saved.claimed)
 
     def _ask(self, context: Context, saved: Checkpoint, request: Request) -> Park:
         """Park the task (make it wait for input) until a person allows or refuses `request`."""

@@ -117,7 +117,7 @@ class IgnoredFiles:
             "# Ignored files\n\nGit ignores these files, so they would be discarded with your worktree:"
             f" {sources}. If they are part of your work, correct the ignore rule or run"
             " `git add --force` on them, and on any other ignored file that the work needs. Otherwise delete"
-            " them. Never add a secret. Then finish again."
+            " them. Never add a secret. Then finish again, with a summary of the whole task."
             if sources
             else ""
         )

@@ -86,7 +86,8 @@ def finish(
             finishing.stage_work(repository, worktree, place)
             ignored = ignored_files.IgnoredFiles(worktree, place.base)
             if not saved.request and (request := ignored.request()):
-                saved.request = fitted(request, room)
+                saved.request = fitted(request, room // 2)
+                saved.claimed = fitted(answer, room // 2)
                 saved.answer = None
                 say(f"sent back to its agent: {title}: git ignores files that look like source")
                 return
