@@ -48,6 +48,22 @@ def test_a_step_waits_while_its_earlier_change_is_reset_away(lead, project):
     assert project.files() == ["README", "a", "b", "c"]
 
 
+def test_status_judges_a_change_by_its_own_branch(lead, project):
+    project.git("branch", "other")
+    lead.result(lead.change("write a a", title="Add a"))
+    lost = lead.change("write b b", title="Add b")
+    lead.result(lost)
+    project.git("reset", "--quiet", "--keep", "HEAD^")
+    project.git("switch", "--quiet", "other")
+
+    status = project.run("status")
+    assert re.search(r"Landed in main \(1\)\n.*Add a\n\nNot in main \(1\)\n  Add b", status), status
+
+    project.run("retry", lost, "-m", "Again.\n> write b b")
+    until(lambda: "Landed in main (2)" in project.run("status"))
+    assert "not in branch" not in project.run("status")
+
+
 def test_the_web_ui_shows_where_landed_work_is(lead, team, project, tmp_path, monkeypatch):
     monkeypatch.chdir(project.path)
     task_id = lead.change("write requirements.txt tide")

@@ -14,6 +14,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line, shortened
+from tessera.features.user_tasks.problems import description_in
 from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
 from tessera.features.workflows.jobs import UNFINISHED
 from tessera.library.git_history import jobs
@@ -75,7 +76,7 @@ def _row(task: TeamTask) -> Row:
     question = task.question
     is_review = bool(question and question.purpose == "review")
     commits = (commit[:COMMIT_CHARS_SHOWN] for commit in task.commits)
-    note = redact(question.question) if question and not is_review else task.note
+    note = redact(description_in(question.question)[1]) if question and not is_review else task.note
     cells = (
         _stage(task.stage),
         branch + one_line(task.title),

@@ -37,7 +37,6 @@ def checked(job: TeamJob, git: Reader | None) -> TeamJob:
 
 def _checked(task: TeamTask, verdicts: list[landed.Verdict]) -> TeamTask:
     task = replace(task, commits=[verdict.commit for verdict in verdicts if verdict.commit])
-    gone = [verdict for verdict in verdicts if not verdict.commit]
-    if gone and task.stage == "landed":
-        return replace(task, stage=MISSING, note=f"It {gone[-1].detail}")
+    if verdicts and not verdicts[-1].commit and task.stage == "landed":  # a retry replaces an earlier commit
+        return replace(task, stage=MISSING, note=f"It {verdicts[-1].detail}")
     return task

@@ -13,6 +13,7 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.features.user_tasks.stored import Excerpt
 from tessera.library import Tessera
 from tessera.swarm.dependencies.task_status import UNFINISHED, Status, UserTask
@@ -38,6 +39,7 @@ class Row(Struct, frozen=True):
         cost_usd: The cost of all its rounds and reviews, without the `unpriced` ones.
         detail: Its error, its question, or what git shows in place of its work.
         commands: What the user can do next, by purpose.
+        branch: The branch in which a lead's change has landed. Other work lands in the report's target.
     """
 
     task_id: str
@@ -52,6 +54,7 @@ class Row(Struct, frozen=True):
     needs_you: bool = False
     detail: str = ""
     commands: dict[str, str] = {}
+    branch: str = ""
 
 
 class Run(Struct, frozen=True):
@@ -131,9 +134,19 @@ def read(
 
 
 def verdicts_of(tasks: Iterable[UserTask], target: Target) -> dict[str, Verdict]:
-    """Look for the work of the landed `tasks` in `target`. Return the results by the original task's id."""
-    landings = {tuple(task.task_ids): task.landed for task in tasks if task.status is Status.LANDED}
-    return {task_ids[0]: verdict for task_ids, verdict in target.check(landings).items()}
+    """Look for the work of the landed `tasks`. Return the results by the original task's id.
+
+    A lead's change belongs in its own branch, and all other work in `target`.
+    """
+    landings = {tuple(task.task_ids): task for task in tasks if task.status is Status.LANDED}
+    changes = {ids: task.landed for ids, task in landings.items() if task.landed and _own_branch(task)}
+    verdicts = target.check({ids: task.landed for ids, task in landings.items() if ids not in changes})
+    verdicts |= target.check_own_branches(changes)
+    return {task_ids[0]: verdict for task_ids, verdict in verdicts.items()}
+
+
+def _own_branch(task: UserTask) -> str:
+    return task.landed.into if task.landed and task.first.queue == TEAM_QUEUE else ""
 
 
 def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, advice: Advice) -> list[Row]:
@@ -161,6 +174,7 @@ def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, ad
             needs_you=step.needs_you,
             detail=redact(verdict.detail or step.detail),
             commands=step.commands,
+            branch=verdict.moved_to or _own_branch(task),
         )
         if verdict.detail:
             row = structs.replace(row, status=verdict.status, commands={RUN_AGAIN: next_steps.redo(task)})

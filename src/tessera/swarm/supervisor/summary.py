@@ -7,6 +7,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TextIO
 
+from tessera.core.grouping import group_by
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import shortened, visible
 from tessera.swarm.dependencies.task_status import Status, tally_of
@@ -45,16 +46,22 @@ def lines(report: Report, advice: Advice, width: int = _PIPE_WIDTH) -> Iterator[
     target = report.target
     layout = _Layout(advice, width)
     landed = [row for row in rows if row.status is Status.LANDED]
-    heading = f"Landed in {target}" if target else "Landed, but not checked against git"
-    yield from layout.landed(heading, [row for row in landed if not row.worth_reading])
+    plain = [row for row in landed if not row.worth_reading]
+    for branch, own in group_by(plain, lambda row: target and (row.branch or target)).items():
+        yield from layout.landed(
+            f"Landed in {branch}" if branch else "Landed, but not checked against git", own
+        )
     yield from layout.landed("Landed, worth reading", [row for row in landed if row.worth_reading])
     yield from layout.landed(
         "Finished without changes", [row for row in rows if row.status is Status.UNCHANGED]
     )
-    headings = {Status.MISSING: f"Not in {target}", Status.UNKNOWN: "Outcome unknown"}
-    for status, heading in headings.items():
-        yield from layout.held_up(heading, [row for row in rows if row.status is status], MISSING_ROWS_MAX)
-    others = [row for row in rows if row.detail and not row.needs_you and row.status not in headings]
+    missing = [row for row in rows if row.status is Status.MISSING]
+    for branch, own in group_by(missing, lambda row: row.branch or target).items():
+        yield from layout.held_up(f"Not in {branch}", own, MISSING_ROWS_MAX)
+    unknown = [row for row in rows if row.status is Status.UNKNOWN]
+    yield from layout.held_up("Outcome unknown", unknown, MISSING_ROWS_MAX)
+    shown = (Status.MISSING, Status.UNKNOWN)
+    others = [row for row in rows if row.detail and not row.needs_you and row.status not in shown]
     stopped = {Status.FAILED: "Failed", Status.CANCELLED: "Cancelled"}
     yield from layout.held_up("In pull requests", [row for row in others if row.status not in stopped])
     for status, heading in stopped.items():

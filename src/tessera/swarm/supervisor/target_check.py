@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from tessera.features.user_tasks.stored import Landed
 from tessera.library.git_history import landed
 from tessera.library.git_history.landed import COMMIT_CHARS as COMMIT_CHARS
 from tessera.library.git_history.landed import TaskIds as TaskIds
 from tessera.library.git_history.landed import Verdict as Verdict
+from tessera.library.git_history.reader import Reader
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
@@ -33,3 +36,7 @@ class Target:
     def check(self, landings: landed.Landings) -> dict[TaskIds, Verdict]:
         """Look for the work of each task."""
         return landed.in_branch(self.checkout.git_dir, self.branch, landings, self.remote) if landings else {}
+
+    def check_own_branches(self, landings: Mapping[TaskIds, Landed]) -> dict[TaskIds, Verdict]:
+        """Look for the work of each task in the branch in which it has landed."""
+        return landed.in_own_branches(Reader(self.checkout.git_dir), landings, is_their_repository=True)
