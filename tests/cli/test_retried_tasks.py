@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 
 import pytest
@@ -46,7 +47,7 @@ def test_the_first_id_leads_to_the_answer(cli, latest, view) -> None:
     shown = cli(*view.split(), "first").output
 
     assert "It worked." in shown
-    assert not [word for word in ("tessera retry", "requeue", "dead", "brief") if word in shown]
+    assert not re.findall(r"tessera retry|requeue|\bdead\b|brief", shown)  # an id may contain "dead"
 
 
 def test_programs_still_get_the_named_try(cli, latest) -> None:

@@ -71,7 +71,9 @@ def test_kills(project: Project, seed: int) -> None:
     assert project.worktrees() == []
     assert [path.name for path in (project.state / "git" / "worktrees").iterdir()] == ["landing"]
     locks = [*(project.path / ".git").rglob("*.lock"), *(project.state / "git").rglob("*.lock")]
-    assert locks == [project.path / ".git" / "tessera" / "state.lock"]  # an flock, which cannot go stale
+    assert {lock.parent for lock in locks} == {
+        project.path / ".git" / "tessera"
+    }  # flocks, which cannot go stale
     assert [one.info["cmdline"] for one in psutil.process_iter(["cmdline"]) if _belongs(one, project)] == []
     assert project.store.verify().findings == []
 

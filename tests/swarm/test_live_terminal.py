@@ -35,7 +35,7 @@ echo "ready ${#GIVEN} ${WITHHELD:-alone}"
 while :; do sleep 0.05; done
 """
 REPORT = {
-    **dict.fromkeys(["conversation", "final_message", "error", "last_tool", "model"], ""),
+    **dict.fromkeys(["conversation", "final_message", "error", "error_code", "last_tool", "model"], ""),
     **{"status": "idle", "wakes": [], "tokens": {"output_tokens": 5}, "usd": None},
 }
 

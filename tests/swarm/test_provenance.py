@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
 import tessera
+from tessera.core.locations import checkout_update
 from tessera.core.runtime import real_runtime
 from tessera.swarm.attestation import archive, attester, dsse, keys
 from tessera.swarm.attestation.verification import verify
@@ -203,7 +204,7 @@ def test_batch_and_crash(
         raise GitKilled("killed")
 
     def crash_after_signing(path: Path, missing_ok: bool = False) -> None:
-        if path.suffix == ".json":
+        if path.suffix == ".json" and path.name != checkout_update.JOURNAL:
             monkeypatch.setattr(Path, "unlink", unlink)
             raise OSError("killed")
         unlink(path, missing_ok)
