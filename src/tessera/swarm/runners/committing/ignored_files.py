@@ -135,16 +135,20 @@ class IgnoredFiles:
         return all(self._is_in_output(path) for paths in self._written.values() for path in paths)
 
     def _walk(self, entry: str) -> Iterator[tuple[PurePath, int]]:
-        """Yield each file at or below `entry` with the time of its last change, except for caches."""
+        """Yield each file at or below `entry` with the time at which it was written, except for caches.
+
+        Moving a file changes its ctime, but so does a hard link. Only a move also changes its directory.
+        """
         root = self._worktree.path
-        pending = [] if any(map(_CACHE.fullmatch, PurePath(entry).parts)) else [PurePath(entry)]
+        pending = [] if any(map(_CACHE.fullmatch, PurePath(entry).parts)) else [(PurePath(entry), 0)]
         while pending:
-            path = pending.pop()
-            if names := untrusted_files.names(root, path):
-                if not any(marker in names for marker in _CACHE_MARKERS):
-                    pending += [path / name for name in names if not _CACHE.fullmatch(name)]
-            elif (status := untrusted_files.status(root, path)) and not stat.S_ISDIR(status.st_mode):
-                yield path, status.st_ctime_ns
+            path, directory_ns = pending.pop()
+            if (status := untrusted_files.status(root, path)) is None:
+                continue
+            if not stat.S_ISDIR(status.st_mode):
+                yield path, max(status.st_mtime_ns, min(status.st_ctime_ns, directory_ns))
+            elif {*(names := untrusted_files.names(root, path))}.isdisjoint(_CACHE_MARKERS):
+                pending += [(path / name, status.st_mtime_ns) for name in names if not _CACHE.fullmatch(name)]
 
     def _is_source(self, path: PurePath) -> bool:
         """Return True if the change refers to a file, or if the file resembles the project's own."""
