@@ -20,12 +20,13 @@ KEYCHAIN_ADVICE: Final = (
     "Claude Code keeps its login in the macOS Keychain, which is not shared with the sandbox. Run"
     " `claude setup-token`, and export the token as CLAUDE_CODE_OAUTH_TOKEN before you start Tessera"
 )
+STATE_FILE: Final = ".claude.json"  # the account, MCP servers and answers to dialogs
 TOKENS: Final = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "CLAUDE_CODE_OAUTH_TOKEN")
 _ANTHROPIC: Final = Provider(
     (*TOKENS, "ANTHROPIC_BASE_URL"),
     ("${ANTHROPIC_BASE_URL:-https://api.anthropic.com}", "https://platform.claude.com"),
 )
-_CLOUDS: Final = {  # by the variable that selects them
+CLOUDS: Final = {  # by the variable that selects them
     "CLAUDE_CODE_USE_BEDROCK": Provider(
         ("AWS_BEARER_TOKEN_BEDROCK", "AWS_REGION", "AWS_DEFAULT_REGION", "ANTHROPIC_BEDROCK_*"),
         (
@@ -50,7 +51,7 @@ _CLOUDS: Final = {  # by the variable that selects them
 
 
 def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> list[Provider]:
-    return [cloud for variable, cloud in _CLOUDS.items() if is_on(environ.get(variable))] or [_ANTHROPIC]
+    return [cloud for variable, cloud in CLOUDS.items() if is_on(environ.get(variable))] or [_ANTHROPIC]
 
 
 def needs_keychain(settings: Settings, environ: Mapping[str, str]) -> bool:

@@ -20,7 +20,7 @@ _INSTALLED: Final = {
     "package-lock.json": '{"packages": {"": {"dependencies": {"@opencode-ai/plugin": "*"}}}}',
 }
 COMMAND_SECONDS_MAX: Final = 60
-_DATA: Final = Directory(".local/share/opencode", "XDG_DATA_HOME", "opencode", logins=("auth.json",))
+DATA: Final = Directory(".local/share/opencode", "XDG_DATA_HOME", "opencode", logins=("auth.json",))
 _ZEN: Final = Provider(("OPENCODE_API_KEY",), ("https://opencode.ai",))
 _BUILT_IN: Final = {
     "amazon-bedrock": Provider(
@@ -78,7 +78,7 @@ def _output(command: list[str], environ: Mapping[str, str]) -> str:
 
 def stored_logins(environ: Mapping[str, str]) -> dict[str, Settings]:
     """Return the logins of version 2 by provider. It keeps them in its database, beside the conversations."""
-    if not (is_version_2() and any(_DATA.path(environ).glob("*.db"))):
+    if not (is_version_2() and any(DATA.path(environ).glob("*.db"))):
         return {}
     logins = json.loads(_output(["opencode", "auth", "export", "--standalone"], environ) or "[]")
     return {each["integrationID"]: each["value"] for each in logins if each["active"]}
@@ -131,7 +131,7 @@ OPENCODE: Final = AgentProgram(
     refresh=_refresh,
     tested_version="1.19.5 and 2.2.5",
     other_directories=(
-        _DATA,
+        DATA,
         Directory(".local/state/opencode", "XDG_STATE_HOME", "opencode", copied=("model.json",)),
         Directory(
             ".cache/opencode", "XDG_CACHE_HOME", "opencode", linked=("models.json", "bin/*", "packages/*")

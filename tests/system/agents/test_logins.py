@@ -69,3 +69,28 @@ def test_tasks_outlive_an_access_token(program: str) -> None:
                 assert "refresh-" not in seen
         assert server.redeemed == [0, 1]
         assert "refresh-2" in (home.path / FILES[program]).read_text()
+
+
+@pytest.mark.parametrize("is_sandboxed", [True, False])
+def test_a_declined_key_is_not_billed(is_sandboxed: bool) -> None:
+    """The user has a subscription, and exports a key for another application."""
+    declined = "sk-ant-api03-for-another-application"
+
+    def script() -> Steps:
+        yield shell("claude", "echo key=$ANTHROPIC_API_KEY > seen")
+        yield Call("report", {"outcome": "done", "message": "Finished."})
+        yield Say("Finished.")
+
+    with closing(Model(script)) as model, closing(Home(model)) as home:
+        server = TokenServer(home, "claude")
+        server.expire_in(3_600)
+        home.env["ANTHROPIC_API_KEY"] = declined
+        home.configure(".claude.json", customApiKeyResponses={"rejected": [declined[-20:]]})
+        home.write(".gitconfig", "[user]\nname = User\nemail = user@example.org\n")
+        home.run("git", "commit", "--allow-empty", "-m", "Start")
+        home.run("tessera", "enqueue", "tasks", "Work", "--id", "a")
+        flags = ("--sandbox",) if is_sandboxed else ("--no-sandbox", "--allow", "all")
+        home.run("tessera", "work", "tasks", "--agent", "claude", "--once", *flags)
+        assert home.run("git", "show", "tessera/a/1:seen").strip() == "key="
+        assert server.credentials
+        assert all("access-0" in each for each in server.credentials)

@@ -31,10 +31,12 @@ class TokenServer:
 
     Attributes:
         redeemed: The number of each refresh token that was presented.
+        credentials: The API key or access token of each request to the model.
     """
 
     def __init__(self, home: Home, program: str) -> None:
         self.redeemed: list[int] = []
+        self.credentials: list[str] = []
         self._home = home
         self._program = program
         self._number = 0
@@ -111,6 +113,7 @@ class TokenServer:
                 saved = (server._home.path / FILES[server._program]).read_text()
                 is_stale = access and f"access-{int(access[1]) + 1}" in saved
                 if not is_stale and not self.path.endswith("/oauth/token"):
+                    server.credentials.append(self.headers.get("x-api-key") or self.headers["authorization"])
                     super().do_POST()
                     return
                 body = self.rfile.read(int(self.headers.get("content-length") or 0))

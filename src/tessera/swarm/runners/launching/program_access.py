@@ -14,7 +14,7 @@ from tessera.agent_programs.record import AgentProgram
 from tessera.swarm import hosts, untrusted_files
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import environment, program_settings
-from tessera.swarm.runners.launching import program_logins, program_state
+from tessera.swarm.runners.launching import login_kinds, program_logins, program_state
 from tessera.swarm.sandbox import toolchains
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
@@ -42,9 +42,9 @@ def program_access(
 ) -> Iterator[Granted]:
     """Context manager that sets up an agent program's settings, login and access in a sandbox.
 
-    Run the agent program inside the `with` block, during which it has the user's current access
-    tokens. Without a sandbox there is nothing to set up. A program that Tessera does not know gets only the
-    access that `[sandbox]` lists.
+    Run the agent program inside the `with` block, during which it has the user's current access tokens.
+    Without a sandbox, this only withholds a key that the user has declined. A program that Tessera does not
+    know gets only the access that `[sandbox]` lists.
 
     Args:
         workspaces: Provides the repository and the sandbox.
@@ -60,8 +60,9 @@ def program_access(
     program = PROGRAMS.get(name)
     launcher = workspaces.launcher(worktree)
     environ = user_environment(workspaces)
+    blanked = login_kinds.withheld(name, environ)
     if program is None or not isinstance(launcher, SandboxLauncher):
-        yield Granted(NO_ACCESS, {}, program.config_directory(environ) if program else None)
+        yield Granted(NO_ACCESS, blanked, program.config_directory(environ) if program else None)
         return
     root = program_state.directory(workspaces.repository, conversation or worktree.name, name)
     readable = program_state.seed(root, program, environ, worktree.path)
@@ -70,7 +71,7 @@ def program_access(
     for path in filter(None, map(shutil.which, (name, *executables))):
         readable += toolchains.of_program(Path(path).absolute(), Path.home())
     access = Access(read=tuple(readable), write=(root,)) + _model_access(program, environ, model)
-    env = {**program.sandbox_env, **_redirect(program, root, launcher.create_home(), environ)}
+    env = {**program.sandbox_env, **blanked, **_redirect(program, root, launcher.create_home(), environ)}
     with program_logins.shared(program, root, environ, workspaces.repository.runtime):
         yield Granted(access, env, root / program.config.default)
     program_state.remove_expired(workspaces.repository, workspaces.repository.runtime.now_us())

@@ -16,18 +16,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.agent_programs.claude import CLAUDE
-from tessera.agent_programs.record import AgentProgram, Directory, table
+from tessera.agent_programs.claude import CLAUDE, STATE_FILE
+from tessera.agent_programs.record import AgentProgram, Directory
 from tessera.core.limits import SECOND_US
 from tessera.swarm import untrusted_files
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.processes import program_settings
+from tessera.swarm.runners.launching import login_kinds
 
 RETENTION_SECONDS: Final = 30 * 24 * 3600  # after the program's last start
 _CONVERSATIONS: Final = "conversations"
-_CLAUDE_STATE: Final = ".claude.json"
 _ABOUT_OTHER_PROJECTS: Final = ("projects", "githubRepoPaths")
 
 
@@ -98,15 +98,11 @@ def _seed_claude(root: Path, environ: Mapping[str, str], worktree: Path) -> None
 
     This also turns off Claude Code's start-up dialogs and its built-in sandbox.
     """
-    config = CLAUDE.config_directory(environ)
     private = Path(CLAUDE.config.default)
-    state = {}
-    with suppress(OSError, ValueError):
-        file = (config if environ.get(CLAUDE.config_variable) else config.parent) / _CLAUDE_STATE
-        state = table(json.loads(file.read_bytes()))
+    state = login_kinds.claude_state(environ)
     state = {key: value for key, value in state.items() if key not in _ABOUT_OTHER_PROJECTS}
     state["projects"] = {str(worktree): {"hasTrustDialogAccepted": True}}
     settings = program_settings.read(CLAUDE, environ)
     settings |= {"skipDangerousModePermissionPrompt": True, **CLAUDE.sandbox_settings}
-    for name, document in ((_CLAUDE_STATE, state), (CLAUDE.settings_files[0], settings)):
+    for name, document in ((STATE_FILE, state), (CLAUDE.settings_files[0], settings)):
         untrusted_files.write(root, private / name, json.dumps(document).encode())
