@@ -22,7 +22,7 @@ from tessera.core.locations import checkout_update
 from tessera.core.runtime import real_runtime
 from tessera.core.system.file_lock import locked
 from tessera.swarm import blockers
-from tessera.swarm.config import Landing
+from tessera.swarm.config import Landing, Sandbox
 from tessera.swarm.git import checkout_locks
 from tessera.swarm.git.target_branch import TargetBranch
 from tessera.swarm.lander import create_worker
@@ -63,8 +63,10 @@ def run_lander(path, env, seed, is_updating):
 
     TargetBranch.fast_forward = announced
     sys.addaudithook(disturb)
-    landing = Landing(into="main", strategy=rng.choice(["merge", "squash", "rebase"]))
-    spec = WorkerSpec("lander", path, (QUEUE,), landing=landing, poll_seconds=0.05)
+    landing = Landing(into="main", strategy=rng.choice(["merge", "squash", "rebase"]), gates=False)
+    spec = WorkerSpec(
+        "lander", path, (QUEUE,), landing=landing, poll_seconds=0.05, sandbox=Sandbox(enabled=False)
+    )
     with tessera.open(env["TESSERA_STORE"]) as store:
         create_worker(spec, store, lambda _: None, real_runtime()).run()
 

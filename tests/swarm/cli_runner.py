@@ -29,7 +29,7 @@ class InProcess:
             for name, value in self._project.env.items():
                 patch.setenv(name, value)
             with pytest.raises(SystemExit) as exit_info:
-                main(args, prog_name="tessera")
+                main(self._project.unconfined(args), prog_name="tessera")
         output = "".join(self._capfd.readouterr())
         assert exit_info.value.code == code, output
         return output

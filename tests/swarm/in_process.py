@@ -12,17 +12,17 @@ from click.testing import CliRunner
 from tessera.cli.main import main
 from tessera.cli.workers.reporter import TerminalReporter
 from tessera.core.runtime import real_runtime
-from tessera.swarm.config import Agents
+from tessera.swarm.config import Agents, Landing, Sandbox
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker import Worker
-from tests.swarm.project import Project
+from tests.swarm.project import LANDING, NO_SANDBOX, Project
 
 
 def invoke(project: Project, *args: str, code: int = 0) -> str:
     """Run a `tessera` command in the checkout, assert its exit code, and return its output."""
     with chdir(project.path):
-        result = CliRunner().invoke(main, args, env=project.env, catch_exceptions=False)
+        result = CliRunner().invoke(main, project.unconfined(args), env=project.env, catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result.output
 
@@ -31,6 +31,7 @@ def invoke(project: Project, *args: str, code: int = 0) -> str:
 def worker_for(project: Project, agents: Agents, messages: list[str], **settings: Any) -> Iterator[Worker]:
     """Yield a worker for the queue `fixes` that appends its messages to a list. `settings` go to the spec."""
     settings = {"queues": ("fixes",), "lands": False, "poll_seconds": 0.05, **settings}
+    settings = {"sandbox": Sandbox(**NO_SANDBOX), "landing": Landing(**LANDING), **settings}
     breaker = settings.pop("breaker", None)
     spec = WorkerSpec("w", str(project.path), agents=agents, **settings)
     env = {"TESSERA_STORE": project.env["TESSERA_STORE"]}

@@ -16,11 +16,11 @@ from unittest import mock
 from tessera.core.runtime import real_runtime
 from tessera.swarm import blockers
 from tessera.swarm.attestation import archive
-from tessera.swarm.config import Landing, Provenance, Workspace
+from tessera.swarm.config import Landing, Provenance, Sandbox, Workspace
 from tessera.swarm.lander import create_worker
 from tessera.swarm.landing import turns
 from tessera.swarm.spec import WorkerSpec
-from tests.swarm.project import Project
+from tests.swarm.project import LANDING, NO_SANDBOX, Project
 from tests.system.agents.waiting import until
 
 QUEUE = "fixes"
@@ -73,7 +73,7 @@ def lander(
 ) -> Iterator[list[str]]:
     """Run a lander with these `[landing]` settings in a thread. Yield the list of its messages."""
     messages: list[str] = []
-    landing = Landing(**{"into": "main", "batch": 8} | settings)
+    landing = Landing(**LANDING | {"into": "main", "batch": 8} | settings)
     spec = WorkerSpec(
         "lander",
         str(project.path),
@@ -81,6 +81,7 @@ def lander(
         landing=landing,
         workspace=workspace or Workspace(),
         poll_seconds=0.05,
+        sandbox=Sandbox(**NO_SANDBOX),
         provenance=Provenance(publish),
     )
 

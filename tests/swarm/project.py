@@ -30,6 +30,8 @@ IDENTITY = {
     "GIT_CONFIG_GLOBAL": "/dev/null",
     "GIT_CONFIG_SYSTEM": "/dev/null",
 }
+NO_SANDBOX = {"enabled": False}  # `make test` needs none, and the scripted agent uses the test's files
+LANDING: dict[str, Any] = {"gates": False}
 _READ_ONLY = frozenset(
     {
         "cat-file",
@@ -126,15 +128,17 @@ class Project:
         names = self._git("for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads").splitlines()
         return [name for name in names if name not in user_state.BRANCHES]
 
-    def write_config(self, *agents: Mapping[str, object], **settings: object) -> None:
+    def write_config(self, *agents: Mapping[str, object], **settings: Any) -> None:
         """Write `swarm.toml`. Each mapping is an `[[agents]]` block, and each keyword a section or setting.
 
-        The default is one scripted agent. The queue of a block defaults to `fixes`.
+        The default is one scripted agent. The queue of a block defaults to `fixes`. The sandbox and the gates
+        are off unless the test turns them on.
         """
         blocks = [
             block if "queues" in block else {"queue": "fixes", **block}
             for block in agents or [{"program": AGENT}]
         ]
+        settings = {"sandbox": NO_SANDBOX, **settings, "landing": LANDING | settings.get("landing", {})}
         lines = (f"{key} = {_toml(value)}" for key, value in {"agents": blocks, **settings}.items())
         self.write("swarm.toml", "\n".join(lines))
 
@@ -145,11 +149,17 @@ class Project:
             queue=queue, kind="code", brief=brief, task_id=task_id, title=f"Do {task_id}", alone=list(alone)
         )
 
+    def unconfined(self, args: Sequence[str]) -> list[str]:
+        """Add `--no-sandbox` to a worker's arguments, unless a flag or a file decides about the sandbox."""
+        uses_worktrees = args[0] == "land" or (args[0] == "work" and {"--agent", "--worktree"} & set(args))
+        is_decided = {"--sandbox", "--config"} & set(args) or (self.path / "swarm.toml").exists()
+        return [args[0], "--no-sandbox", *args[1:]] if uses_worktrees and not is_decided else list(args)
+
     @contextmanager
     def start(self, *args: str, stdout: int = subprocess.PIPE) -> Iterator[subprocess.Popen[str]]:
         """Start a `tessera` command, and kill it if it is still running when the block ends."""
         with subprocess.Popen(
-            [*TESSERA, *args],
+            [*TESSERA, *self.unconfined(args)],
             cwd=self.path,
             env=self.env,
             text=True,

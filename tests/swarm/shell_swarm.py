@@ -18,7 +18,7 @@ from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker import Worker
 from tessera.worker.attempt import Handler
 from tessera.worker.reports import Log, Report
-from tests.swarm.project import Project
+from tests.swarm.project import LANDING, NO_SANDBOX, Project
 
 QUEUE = "fixes"
 QUEUES = (QUEUE, "fixes.landing")
@@ -38,14 +38,14 @@ class Swarm:
     Attributes:
         checkout: The checkout in which the swarm runs.
         workspace: The settings of the `[workspace]` section.
-        sandbox: The settings of the `[sandbox]` section, or None to leave it out.
+        sandbox: The settings of the `[sandbox]` section.
         sections: Other fields of the workers' spec, such as `review`.
     """
 
     def __init__(self, project: Project) -> None:
         self.checkout = project.path
         self.workspace: dict[str, Any] = {}
-        self.sandbox: dict[str, Any] | None = None
+        self.sandbox: dict[str, Any] = NO_SANDBOX
         self.sections: dict[str, Any] = {}
         self._project = project
         self._store = project.store
@@ -156,7 +156,8 @@ class Swarm:
         fields = {"name": "worker", "repository": str(self.checkout), "queues": [QUEUE]}
         fields |= {"sandbox": self.sandbox, **self.sections}
         return msgspec.convert(
-            {**fields, "agents": agents, "landing": landing, "workspace": self.workspace}, WorkerSpec
+            {**fields, "agents": agents, "landing": LANDING | landing, "workspace": self.workspace},
+            WorkerSpec,
         )
 
     def _run(self, worker: Worker, queue: str) -> None:

@@ -11,12 +11,10 @@ import pytest
 
 from tessera.core.errors import NotFound
 from tessera.core.runtime import real_runtime
-from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.open_session import open_session, root_of
 from tessera.swarm.runners.checkpoint import Checkpoint
-from tessera.swarm.sandbox import choice
 from tessera.swarm.workspace import agent_settings
 from tests.swarm.project import Project
 
@@ -137,9 +135,9 @@ def test_open_finds_a_worktree_by_its_name(
     for directory in (old_location, worktree.path.parent):
         assert open_from(directory).startswith(f"{worktree.path.parent}/opened.{os.getpid()} unfinished")
     assert repository.worktrees.all() == []
-    choice.remember(repository.clone.state, config.Sandbox())
+    repository.clone.set_sandboxed(True)
     with pytest.raises(NotFound, match="was not found in the sandbox"):
         open_from(old_location)
-    choice.remember(repository.clone.state, config.Sandbox(enabled=False))
+    repository.clone.set_sandboxed(False)
     with pytest.raises(NotFound, match="in another repository"):
         open_from(tmp_path / "elsewhere")

@@ -289,3 +289,30 @@ def test_a_branch_cannot_choose_the_lfs_server(project: Project) -> None:
             worktree.reset(worktree.head())
 
         assert select.select([server], [], [], 0)[0] == []
+
+
+@pytest.mark.parametrize("is_packed", [False, True])
+def test_agents_cannot_read_stashed_or_unstaged_files(project: Project, is_packed: bool) -> None:
+    """This also holds for a clone that an earlier release has created."""
+
+    def objects_of_an_agent(task: str) -> bytes:
+        repository = Repository(project.path, real_runtime())
+        worktree = repository.worktrees.begin(task, 1, repository.local_target())[0]
+        command = ["git", "cat-file", "--batch-all-objects", "--batch"]
+        return subprocess.check_output(command, cwd=worktree.path, env=project.env)
+
+    project.write("notes", "private notes")
+    project.git("add", "notes")
+    blob = project.git("rev-parse", ":notes")
+    project.git("rm", "--quiet", "--cached", "notes")
+    if is_packed:
+        project.git("repack", "-adq", "--keep-unreachable")
+        next(project.path.glob(".git/objects/pack/*.pack")).with_suffix(".keep").touch()
+    assert project.holds(blob)
+    objects = objects_of_an_agent("a")
+    assert (b"A project." in objects, b"private notes" in objects) == (True, False)
+
+    clone = project.state / "git"
+    project.git("--git-dir", str(clone), "hash-object", "-w", "notes")
+    (clone / "tessera-pruned").unlink()
+    assert b"private notes" not in objects_of_an_agent("b")

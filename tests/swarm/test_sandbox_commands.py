@@ -39,11 +39,8 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
         project.write_config(COMMAND, landing=landing, **sections)
         return cli.run("up", "--drain", code=1)
 
-    output = report()
-    assert (output.count(choice.NOTICE), "outside" in output) == (1, True)
-    assert output.count("gates: off") == 1
-    assert "add a [sandbox] section" in cli.run("doctor")
-    assert choice.TURNED_OFF in report(sandbox={"enabled": False})
+    output = report(sandbox={"enabled": False})
+    assert (choice.TURNED_OFF in output, "outside" in output) == (True, True)
 
     output = report(sandbox=BUBBLEWRAP)
     assert "sandbox: bubblewrap\n  Files: only the workspace" in output
@@ -141,20 +138,35 @@ def test_the_key_file_is_hidden_in_a_readable_directory(
 
 
 @pytest.mark.external
-def test_the_sandbox_stays_on_until_it_is_turned_off(
-    project: Project, cli: InProcess, tmp_path: Path
+@pytest.mark.parametrize("file", [None, '[[agents]]\ncommand = "true"'])
+def test_the_sandbox_and_the_gates_are_on_unless_they_are_turned_off(
+    project: Project, cli: InProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str | None
 ) -> None:
-    """A lander without settings confines the check of a sandboxed agent's branch."""
+    monkeypatch.setattr(project, "unconfined", list)
     marker = tmp_path / "marker"
     touch = f"touch {marker}; echo $TESSERA_TASK_ID >> file"
-    for name, work, land in (("a", ["--sandbox"], []), ("b", [], ["--no-sandbox"])):
+    settings = ["--config", str(project.write(config.FILE, file))] if file else []
+    for name, land in (("a", []), ("b", ["--no-sandbox"])):
         project.task(name)
-        cli.run(*WORK, *work, "--land", "--worktree", "--", "sh", "-c", touch)
+        cli.run(*WORK, *settings, "--land", "--worktree", "--", "sh", "-c", touch)
         assert not marker.exists()
-        output = cli.run(*LAND, *land, "--check", touch)
-        assert (choice.STAYS_ON in output, marker.exists()) == (not land, bool(land))
+        cli.run(*LAND, *settings, *land, "--check", touch)
+        assert marker.exists() == bool(land)
     assert project.git("show", "main:file").split() == ["a", "b"]
-    assert choice.last_used(Repository(project.path, real_runtime()).clone.state) is None
+
+    project.task("c")
+    cli.run(*WORK, *settings, "--land", "--worktree", "--", "sh", "-c", f"echo ghp_{'aB3x' * 9} > token")
+    cli.run(*LAND, *settings, "--check", "true")
+    assert "token" not in project.files()
+
+
+def test_a_worker_without_a_file_follows_the_repositorys_sandbox_section(
+    project: Project, cli: InProcess, tmp_path: Path
+) -> None:
+    project.write_config(COMMAND, sandbox={"enabled": False})
+    project.task("a")
+    cli.run(*WORK, "--worktree", "--", "touch", "file", str(tmp_path / "marker"))
+    assert (tmp_path / "marker").exists()
 
 
 @pytest.mark.external

@@ -92,7 +92,7 @@ class Checkout:
         """Return what an agent's script prints. Set `omitted` to what the lead and the agent were told."""
         before = users_files(self.swarm.checkout), users_files(self.path)
         with mock.patch.dict(os.environ, self.project.env, clear=True):
-            repository = Repository(self.swarm.checkout, real_runtime(), Landing(**self.landing), prunes=True)
+            repository = Repository(self.swarm.checkout, real_runtime(), Landing(**self.landing))
             call = snapshots.take(repository, self.path, [], "")
         output = self.project.path.with_name("sessions") / "output"
         self.swarm.scripts("look", f"({script}) > {output}; echo Seen.")

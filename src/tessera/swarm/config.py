@@ -1,7 +1,6 @@
 """The schema of `swarm.toml`: which agents work on a repository, and how their work is merged.
 
-Defaults are backward compatible, so that an older file behaves as before when a setting is added. `tessera
-init` writes the values that are recommended for new projects.
+A setting that is absent has its safe value.
 """
 
 from __future__ import annotations
@@ -216,8 +215,7 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[sandbox]` section: how agents, setup commands, hooks and the check are confined.
 
     Attributes:
-        enabled: Whether to use the sandbox. Once a swarm has run with the sandbox, only `enabled = false`
-            turns it off. Removing the section is not enough.
+        enabled: Whether to use the sandbox. Where none works, agents start only if this is `false`.
         backend: The mechanism. `"auto"` uses sandbox-runtime on macOS. On Linux it uses bubblewrap, or
             Landlock if bubblewrap cannot start.
         network: The hosts that commands can reach, as in `["pypi.org", "*.pythonhosted.org",
@@ -261,12 +259,10 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
             for a check that it detected.
         sign: Whether to sign commits. A failure to sign is only a warning, unless you set `sign = true`.
             Default: git's `commit.gpgsign`.
-        hooks: Whether to run `pre-commit` and `commit-msg`. If unset, they run, and a hook whose program is
-            missing is only a warning. `tessera init` writes `true`.
+        hooks: Whether to run `pre-commit` and `commit-msg`.
         max_file_mb: Reject files that grow beyond this many megabytes. `tessera init` writes 10.
         tick: Tick a merged task's checkbox in its Markdown plan. This cannot be combined with pull requests.
         gates: Hold back changes that weaken the check, or that add secrets or dependency directories.
-            `tessera init` writes `true`. If unset, the gates are off and `tessera up` prints a notice.
     """
 
     check: str | None = None
@@ -278,10 +274,10 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
     batch: Annotated[int, Meta(ge=1, le=100)] = 32
     preflight: Literal["require", "warn", "skip"] = "warn"
     sign: bool | None = None
-    hooks: bool | None = None
+    hooks: bool = True
     max_file_mb: PositiveFloat = 25
     tick: bool = False
-    gates: bool | None = None
+    gates: bool = True
 
     def __post_init__(self) -> None:
         if self.force and self.push is None:
@@ -444,7 +440,7 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     agents: Annotated[tuple[Agents, ...], Meta(min_length=1)]
     workspace: Workspace = Workspace()
     landing: Landing = Landing()
-    sandbox: Sandbox | None = None
+    sandbox: Sandbox = Sandbox()
     review: Review = Review()
     forge: Forge | None = None
     provenance: Provenance = Provenance(publish=False)

@@ -110,17 +110,15 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
     may have written settings, such as hooks, that would otherwise run unconfined.
     """
     from tessera.swarm.runners.launching import program_state
-    from tessera.swarm.sandbox import choice
     from tessera.swarm.sandbox.sandbox import Sandbox
     from tessera.swarm.workspace.workspaces import Workspaces
 
     file = repository.root / config.FILE
     ran_inside = program_state.directory(repository, Path(saved.worktree.path).name, saved.program).is_dir()
-    last_used = choice.last_used(repository.clone.state)
-    if not ran_inside and last_used is None:
+    if not ran_inside and not repository.clone.is_sandboxed:
         return None
     swarm = config.read(file) if file.exists() else None
-    settings = (swarm and swarm.sandbox) or last_used or config.Sandbox()
+    settings = swarm.sandbox if swarm else config.Sandbox()
     if not ran_inside:
         if not settings.enabled:
             return None

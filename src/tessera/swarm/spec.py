@@ -22,7 +22,7 @@ class WorkerSpec(Struct, frozen=True):
     landing: Landing = Landing()  # `landing.into` is also the branch from which tasks start
     is_supervised: bool = False  # `tessera up` would restart the worker, so it reports problems instead
     poll_seconds: float = 2
-    sandbox: Sandbox | None = None
+    sandbox: Sandbox = Sandbox()
     review: Review = Review()
     forge: Forge | None = None
     provenance: Provenance = Provenance(publish=False)

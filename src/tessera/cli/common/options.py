@@ -600,7 +600,7 @@ swarm_config = click.option(
 sandbox = click.option(
     "--sandbox/--no-sandbox",
     default=None,
-    help="Confine agents.  [default: as last configured]",
+    help="Confine agents.  [default: as in swarm.toml, or on]",
 )
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."

@@ -16,7 +16,6 @@ from tessera.core.locations.store_urls import DEFAULT_STORE
 from tessera.features.upkeep.models import Advice, Diagnosis
 from tessera.swarm import blockers, config
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.lifecycle.tasks import queue_for
@@ -67,21 +66,14 @@ def _of_blocked_tasks(url: str, queues: list[str]) -> list[Advice]:
     return [problems[says] for says in sorted(problems)]
 
 
-def _of_sandbox(checkout: Checkout, settings: config.Sandbox | None) -> list[Advice]:
-    """Return `tessera doctor` findings that describe how agents in `checkout` would be sandboxed.
-
-    If `settings` is None, use the sandbox settings that the repository last ran with.
-    """
+def _of_sandbox(checkout: Checkout, settings: config.Sandbox) -> list[Advice]:
+    """Return `tessera doctor` findings that describe how agents in `checkout` would be sandboxed."""
     try:
-        if settings is None and (state := state_directory.find(checkout)):
-            settings = choice.last_used(state)
         sandbox = Sandbox.open(settings, lambda _: None)
     except SandboxUnavailable as error:
         return [_advice("act", f"not available: {'; '.join(error.problems)}", TURN_OFF)]
     except (InvalidRequest, GitError, OSError) as error:
         return [_advice("note", f"not checked: {error}")]
-    if settings is None:
-        return [_advice("note", choice.NOTICE)]
     if sandbox is None:
         return [_advice("fine", "turned off, so agents run with all of your permissions")]
     return [

@@ -186,7 +186,7 @@ def _require_agents(swarm: config.Swarm, programs: list[str]) -> None:
 
 def _prepare(checkout: Checkout, swarm: config.Swarm, runtime: Runtime) -> None:
     """Create the private clone and install the adapters now, so that the first task need not wait."""
-    git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge, prunes=True)
+    git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge)
     try:
         for block in filter(None, (*swarm.agents, swarm.review.agent)):
             validation.require_program(block, swarm, lambda text: click.echo(text, err=True))

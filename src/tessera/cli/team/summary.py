@@ -16,10 +16,8 @@ from tessera.core.text.safe_text import one_line
 from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.library import Tessera
 from tessera.swarm.config import FILE, Agents, Swarm
-from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.runners.costs.task_costs import spent_on
-from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.team.started.records import Records
 
@@ -46,7 +44,7 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
         "budget": f"{daily}; beyond that, you are asked",
         "setup": swarm.workspace.setup or "",
         "check": _check(swarm),
-        "sandbox": _sandbox(swarm, checkout),
+        "sandbox": _sandbox(swarm),
         "also": "" if is_own else "; ".join(_further(swarm, blocks)),
     }
 
@@ -93,9 +91,8 @@ def _check(swarm: Swarm) -> str:
     return f"none, so changes are not tested{advice}"
 
 
-def _sandbox(swarm: Swarm, checkout: Checkout) -> str:
-    state = state_directory.find(checkout)
-    sandbox = Sandbox.open(swarm.sandbox or (choice.last_used(state) if state else None), lambda _: None)
+def _sandbox(swarm: Swarm) -> str:
+    sandbox = Sandbox.open(swarm.sandbox, lambda _: None)
     if sandbox is None:
         return "none, so agents run with your permissions"
     network = sandbox.settings.network
@@ -115,10 +112,10 @@ def _further(swarm: Swarm, blocks: list[Agents]) -> Iterator[str]:
         "teardown": [swarm.workspace.teardown] if swarm.workspace.teardown else [],
         "token_command": [swarm.forge.token_command] if swarm.forge and swarm.forge.token_command else [],
         "copy": swarm.workspace.copy,
-        "env": [*swarm.workspace.env, *(sandbox.env if sandbox else ())],
-        "read": sandbox.read if sandbox else (),
-        "write": sandbox.write if sandbox else (),
-        "wrapper": [shlex.join(sandbox.wrapper)] if sandbox and sandbox.wrapper else [],
+        "env": [*swarm.workspace.env, *sandbox.env],
+        "read": sandbox.read,
+        "write": sandbox.write,
+        "wrapper": [shlex.join(sandbox.wrapper)] if sandbox.wrapper else [],
     }
     return (f"{name} {', '.join(dict.fromkeys(values))}" for name, values in found.items() if values)
 

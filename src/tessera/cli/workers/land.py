@@ -72,7 +72,9 @@ def land(
     from tessera.swarm.spec import WorkerSpec
 
     try:
-        sections = worker_spec.sections(config, sandbox, check=check, into=into, push=push, force=force)
+        sections = worker_spec.sections(
+            repository, config, sandbox, check=check, into=into, push=push, force=force
+        )
     except ValueError:
         raise click.UsageError("--force needs a remote: name the remote with --push") from None
     spec = WorkerSpec(worker, str(repository.absolute()), (queue,), poll_seconds=1, drains=drain, **sections)

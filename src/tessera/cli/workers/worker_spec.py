@@ -11,6 +11,7 @@ from typing import Any, TypedDict
 import msgspec
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.locations.repository_store import repository_of
 from tessera.swarm import config
 from tessera.swarm.config import (
     ANSWER_WAIT_SECONDS,
@@ -102,7 +103,7 @@ def for_agents(
         addresses=addresses,
         budgets=_budgets(flags, queues),
         poll_seconds=poll_seconds,
-        **sections(flags.config, flags.sandbox, into=flags.base),
+        **sections(flags.repository, flags.config, flags.sandbox, into=flags.base),
     )
 
 
@@ -114,23 +115,25 @@ class Sections(TypedDict):
 
     workspace: Workspace
     landing: Landing
-    sandbox: Sandbox | None
+    sandbox: Sandbox
     review: Review
     forge: Forge | None
     provenance: config.Provenance
 
 
-def sections(file: str | None, use_sandbox: bool | None, **landing_flags: str | bool | None) -> Sections:
+def sections(
+    repository: Path, file: str | None, use_sandbox: bool | None, **landing_flags: str | bool | None
+) -> Sections:
     """Read the repository-wide settings from the `swarm.toml` at `file`, or use defaults if it is None.
 
-    `use_sandbox` overrides `enabled` under `[sandbox]`. Each of `landing_flags` that is set overrides the
-    `[landing]` setting of the same name.
+    Without a `file`, `[sandbox]` still comes from the repository's `swarm.toml`. `use_sandbox` overrides its
+    `enabled`. Each of `landing_flags` that is set overrides the `[landing]` setting of the same name.
     """
     swarm = None if file is None else config.read(Path(file))
     workspace, landing = (swarm.workspace, swarm.landing) if swarm else (Workspace(), Landing())
-    sandbox = swarm.sandbox if swarm else None
+    sandbox = swarm.sandbox if swarm else _sandbox_of(repository)
     if use_sandbox is not None:
-        sandbox = msgspec.structs.replace(sandbox or Sandbox(), enabled=use_sandbox)
+        sandbox = msgspec.structs.replace(sandbox, enabled=use_sandbox)
     overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}
     landing = Landing(**msgspec.structs.asdict(landing) | overrides)
     review, forge = (swarm.review, swarm.forge) if swarm else (Review(), None)
@@ -143,6 +146,12 @@ def sections(file: str | None, use_sandbox: bool | None, **landing_flags: str | 
         forge=forge,
         provenance=provenance,
     )
+
+
+def _sandbox_of(directory: Path) -> Sandbox:
+    repository = repository_of(directory.absolute())
+    file = repository and repository.root / config.FILE
+    return config.read(file).sandbox if file and file.exists() else Sandbox()
 
 
 def _budgets(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:

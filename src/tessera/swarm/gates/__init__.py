@@ -2,7 +2,6 @@
 
 from typing import Final
 
-NOTICE: Final = "gates: off. Set `gates = true` under [landing] to hold back weakened tests and secrets"
 RULES: Final = (
     "Unless the task asks for it, do not delete, skip or weaken tests, and do not change what the check runs"
     " (its scripts, test configuration or CI workflows). If a test fails, fix the code. Leave no secrets,"

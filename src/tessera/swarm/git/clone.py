@@ -32,6 +32,7 @@ EARLIER_CONFIG: Final = "tessera-earlier-config"  # in the git directory of an e
 _INHERITED_CONFIG: Final = "inherited.config"
 _PUBLIC_CONFIG: Final = "public.config"  # the inherited settings without credentials
 _OWN_CONFIG: Final = "tessera.config"  # overrides the inherited settings for Tessera's commands
+_PRUNED: Final = "tessera-pruned"
 FORMAT: Final = re.compile(
     r"core\.(repositoryformatversion|filemode|ignorecase|symlinks|precomposeunicode)|extensions\.objectformat"
 )
@@ -66,12 +67,10 @@ class Clone:
         say: Callable[[str], object],
         *,
         hides_credentials: bool = False,
-        prunes: bool = False,
     ) -> None:
         """Open the clone, creating it if necessary.
 
         With `hides_credentials`, the git config that agents inherit from the user excludes credentials.
-        With `prunes`, a new clone drops the objects that no branch or tag has, such as stashed files.
         """
         self.checkout = checkout
         self.runtime = runtime
@@ -85,13 +84,23 @@ class Clone:
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():
                 say(Detail(f"agents work in a private clone of this repository, in {self.areas[0]}"))
-                self._create(lock, prunes=prunes)
+                self._create(lock)
+            if not (self.git_dir / _PRUNED).exists():
+                self._prune(lock)
             self._copy_settings(checkout.initial_config)
 
     @property
     def is_sandboxed(self) -> bool:
         """True if the sandbox is enabled. Code that agents wrote must then never run outside it."""
         return (self.state / state_directory.SANDBOX_FILE).exists()
+
+    def set_sandboxed(self, is_on: bool) -> None:
+        """Record whether the sandbox is enabled, for all of the repository's processes."""
+        marker = self.state / state_directory.SANDBOX_FILE
+        if not is_on:
+            marker.unlink(missing_ok=True)
+        elif not marker.exists():
+            write_atomically(marker, b"{}")
 
     def refresh(self) -> None:
         """Copy the user's current git config, branches and tags into the clone, for agents to see.
@@ -183,7 +192,7 @@ class Clone:
         locks = [lock for pattern in patterns for lock in stale_locks.find(self.git_dir, pattern)]
         stale_locks.remove(locks, self.areas)
 
-    def _create(self, lock: int, *, prunes: bool) -> None:
+    def _create(self, lock: int) -> None:
         partial = self.state / "git.partial"
         state_directory.remove_tree(partial)
         env = {**self.git.env, "GIT_DEFAULT_REF_FORMAT": "files"}
@@ -192,14 +201,19 @@ class Clone:
             *("--bare", "--no-hardlinks", "--template=", "--", str(self.checkout.git_dir), str(partial)),
             pass_fds=[lock],
         )
-        if prunes:
-            copy = Git(partial, None, env, settings=["remote.origin.promisor=true"])  # for a partial clone
-            with suppress(GitError):  # a damaged history does not keep agents from working
-                copy.run("repack", "-adlq", "--window=0", "--no-write-bitmap-index", pass_fds=[lock])
-                copy.run("prune", "--expire=now", pass_fds=[lock])
         # `_write_config` drops the remote, and `core.bare`, which would apply to every worktree.
         write_atomically(partial / "config.worktree", settings.formatted([("core.bare", "true")]))
         partial.rename(self.git_dir)
+
+    def _prune(self, lock: int) -> None:
+        """Drop the objects that no ref has, such as the user's stashed files. Agents can read them."""
+        git = Git(self.git_dir, None, self.git.env, settings=["remote.origin.promisor=true"])  # if partial
+        for keep in self.git_dir.glob("objects/pack/*.keep"):
+            keep.unlink()
+        with suppress(GitError):  # a damaged history does not keep agents from working
+            git.run("repack", "-adlq", "--window=0", "--no-write-bitmap-index", pass_fds=[lock])
+            git.run("prune", "--expire=now", pass_fds=[lock])
+            (self.git_dir / _PRUNED).touch()
 
     def _copy_settings(self, config: Config) -> None:
         """Copy the user's git config, ignore rules and attributes into the clone."""

@@ -40,13 +40,11 @@ class Repository:
         landing: Landing | None = None,
         say: Callable[[str], object] = lambda _: None,
         forge: Forge | None = None,
-        *,
-        prunes: bool = False,
     ) -> None:
         """Open a checkout, or the one that contains a path, and create its private clone if necessary.
 
         `say` receives messages for the user. `forge` is the hosting service, whose credentials are hidden
-        from agents. By default it is read from `swarm.toml`. `prunes` is passed to `Clone`.
+        from agents. By default it is read from `swarm.toml`.
 
         Raise `InvalidRequest` if the checkout is unusable.
         """
@@ -60,9 +58,7 @@ class Repository:
             credentials.require_command_outside(self._forge, self.root)
         self.signs = checkout.signs(self.landing.sign)
         try:
-            self.clone = clone = Clone(
-                checkout, runtime, say, hides_credentials=self._forge is not None, prunes=prunes
-            )
+            self.clone = clone = Clone(checkout, runtime, say, hides_credentials=self._forge is not None)
             self.branches = Branches(checkout, clone)
             self.worktrees = Worktrees(clone, self.branches, say, self.signs)
             legacy_worktrees.adopt(checkout, clone, self.worktrees)

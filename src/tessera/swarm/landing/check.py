@@ -21,7 +21,6 @@ from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.landing import passed_trees
 from tessera.swarm.levels import step
 from tessera.swarm.sandbox import choice
-from tessera.swarm.sandbox.sandbox import SandboxUnavailable
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
 from tessera.worker import Failed
 from tessera.worker.program import CANNOT_RUN
@@ -111,13 +110,9 @@ class Checker:
 
         Raises:
             Stopped: `should_stop` returned True.
-            Blocked: The worktree cannot be created, or the sandbox is not available.
+            Blocked: The worktree cannot be created.
             Failed: The check was killed before it gave a result, perhaps for lack of memory.
         """
-        try:
-            self._workspaces.adopt_sandbox()
-        except SandboxUnavailable as error:
-            raise Blocked(Kind.SETUP, str(error)) from error
         with self.worktree(commit) as worktree:
             on_start()
             failure = self._run_in(worktree, commit, should_stop, label)

@@ -74,7 +74,7 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
         return Started()
     if request.worktree == "change":
         return Started(call=changes.describe(Path.cwd(), swarm.landing, consent.created), notice=notice)
-    repository = Repository(root, runtime, swarm.landing, forge=swarm.forge, prunes=True)
+    repository = Repository(root, runtime, swarm.landing, forge=swarm.forge)
     secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
     return Started(call=snapshots.take(repository, Path.cwd(), secrets, consent.created), notice=notice)
 

@@ -131,7 +131,6 @@ class Reviewer:
         git = self._workspaces.repository.clone.git
         worktree = preview.worktree
         onto = preview.review.onto
-        self._workspaces.adopt_sandbox()
         worktree.reset(preview.merged)
         worktree.configure(is_sandboxed=self._workspaces.sandbox is not None)
         isolation.isolate(worktree, git, onto, preview.merged, self._block.runs)

@@ -14,7 +14,8 @@ from tessera.swarm import config
 from tessera.swarm.sandbox.backend import Backend
 
 TURN_OFF: Final = (
-    "To run agents with all of your own permissions instead, set `enabled = false` under [sandbox]."
+    "To run agents with all of your own permissions instead, set `enabled = false` under [sandbox], or pass"
+    " --no-sandbox to `team`, `work` or `land`."
 )
 
 
@@ -46,12 +47,12 @@ class Sandbox:
         self.hide(map(Path, key_files.in_use()))
 
     @classmethod
-    def open(cls, settings: config.Sandbox | None, say: Callable[[str], object]) -> Sandbox | None:
+    def open(cls, settings: config.Sandbox, say: Callable[[str], object]) -> Sandbox | None:
         """Return the sandbox that the settings request, or None if they request none.
 
         Raise `SandboxUnavailable` if this machine cannot enforce them.
         """
-        if settings is None or not settings.enabled:
+        if not settings.enabled:
             return None
         problems = []
         for kind in _candidates(settings):

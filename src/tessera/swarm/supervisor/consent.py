@@ -90,7 +90,7 @@ def original_of(consent: Consent, root: Path) -> Records | None:
 def agreed(consent: Consent) -> Swarm:
     """Return the settings of a consent, with the defaults of any that a later version has added."""
     try:
-        return msgspec.convert(consent.settings, Swarm)
+        return msgspec.convert(_without_nulls(consent.settings), Swarm)
     except msgspec.ValidationError:
         raise InvalidRequest(_OTHER_VERSION) from None
 
@@ -122,6 +122,13 @@ def approved(records: Records) -> Approved:
     names = ", ".join(changes(consent, current)[:NAMES_SHOWN_MAX])
     notice = names and _notice(f"has changed ({names})", "apply the change")
     return Approved(consent, _tightened(consent, current), notice)
+
+
+def _without_nulls(settings: Any) -> Any:
+    """A setting that was absent is stored as null, even if it has since been given a default."""
+    if not isinstance(settings, dict):
+        return settings
+    return {name: _without_nulls(value) for name, value in settings.items() if value is not None}
 
 
 def _notice(what: str, purpose: str) -> str:

@@ -16,7 +16,6 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.supervised_process import SupervisedProcess
 from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX, TEAM_LANDINGS
 from tessera.library import Tessera
-from tessera.swarm import gates
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE, Swarm
 from tessera.swarm.dependencies.task_status import is_success
@@ -105,8 +104,7 @@ class RunningSwarm:
         landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
         self._repository = repository
         self._workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, say)
-        sandbox = self._workspaces.sandbox_settings or swarm.sandbox
-        self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing, sandbox=sandbox)
+        self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing)
         self._store = store
         self._store_url = env["TESSERA_STORE"]
         self._advice = advice
@@ -162,11 +160,9 @@ class RunningSwarm:
             for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
                 self._say(f"warning: {warning}")
         else:
-            self._say(choice.NOTICE if self._swarm.sandbox is None else choice.TURNED_OFF)
+            self._say(choice.TURNED_OFF)
             if self._swarm.forge is not None and self._swarm.forge.is_polled:
                 self._say(choice.FORGE_WARNING)
-        if self._swarm.landing.gates is None:
-            self._say(gates.NOTICE)
         self._clean_up_after_all()  # an earlier swarm may have been killed
         if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
             self._say("stopped before any agent started")

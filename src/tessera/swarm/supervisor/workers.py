@@ -111,7 +111,7 @@ def agent_worker(
         has_lander=spec.is_supervised or pull_requests,
         lands=spec.lands,
         pull_requests=pull_requests,
-        gates=bool(spec.landing.gates),
+        gates=spec.landing.gates,
     )
     monitor = blocked.Monitor(store, spec.queues)
     with _handler(settings, store, breaker) as (handler, may_claim):

@@ -32,6 +32,7 @@ from tessera.swarm.workspace import agent_settings
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
+_NO_SANDBOX: Final = config.Sandbox(enabled=False)
 _PREPARATION: Final = "tessera-preparation"  # exists from the start of setup until teardown has run
 # Teardown gets these variables as setup did. Others may hold secrets, so they are not written to disk.
 _RECORDED: Final = ("TESSERA_TASK_ID", "TESSERA_QUEUE", "TESSERA_KIND", "TESSERA_WORKER", "TESSERA_ATTEMPT")
@@ -72,39 +73,22 @@ class Workspaces:
         self.repository = repository
         self._say = say
         self._digest = hashlib.sha256(msgspec.json.encode(settings)).hexdigest()
-        self._follows_repository = False
 
     @classmethod
     def open(
         cls,
         repository: Repository,
         settings: Workspace,
-        sandbox: config.Sandbox | None,
+        sandbox: config.Sandbox,
         say: Callable[[str], object],
     ) -> Workspaces:
         """Return a `Workspaces` whose commands run in the sandbox that `sandbox` configures.
 
-        If `sandbox` is None, reuse the repository's last sandbox configuration, if any. Raise
-        `SandboxUnavailable` if this machine cannot enforce the sandbox.
+        Raise `SandboxUnavailable` if this machine cannot enforce the sandbox.
         """
         workspaces = cls(repository, settings, say, Sandbox.open(sandbox, say))
-        if sandbox is None:
-            workspaces._follows_repository = True
-            workspaces.adopt_sandbox()
-        else:
-            choice.remember(repository.clone.state, sandbox)
+        repository.clone.set_sandboxed(sandbox.enabled)
         return workspaces
-
-    def adopt_sandbox(self) -> None:
-        """Turn the sandbox on if the repository's saved settings now require it.
-
-        Another Tessera process may have enabled the sandbox since this object was created. This does nothing
-        if the object was created with explicit sandbox settings.
-        """
-        if self._follows_repository and self.sandbox is None:
-            self.sandbox = Sandbox.open(choice.last_used(self.repository.clone.state), self._say)
-            if self.sandbox is not None:
-                self._say(choice.STAYS_ON)
 
     @property
     def sandbox_settings(self) -> config.Sandbox | None:
@@ -246,7 +230,7 @@ class Workspaces:
         warning.
         """
         try:
-            sandbox = self.sandbox or Sandbox.open(preparation.sandbox, self._say)
+            sandbox = self.sandbox or Sandbox.open(preparation.sandbox or _NO_SANDBOX, self._say)
         except SandboxUnavailable as error:
             cause = "; ".join(error.problems)
             self._say(f"skipped the teardown of {worktree.name}, whose sandbox is not available ({cause})")

@@ -49,13 +49,11 @@ class CommitHooks:
         worktree: Worktree,
         place: TaskBranch,
         run: RunCommand,
-        warn: Callable[[str], object],
     ) -> None:
         self._repository = repository
         self._worktree = worktree
         self._place = place
         self._run = run
-        self._warn = warn
         self._directory = repository.checkout.hooks_directory()
         if not self.has_any():
             self._directory = _installed_hooks(repository, worktree) or self._directory
@@ -69,7 +67,7 @@ class CommitHooks:
     def runs(self, hook: str) -> bool:
         """Return True if hooks are enabled and the repository has a hook named `hook`."""
         path = self._directory / hook
-        return self._repository.landing.hooks is not False and path.is_file() and os.access(path, os.X_OK)
+        return self._repository.landing.hooks and path.is_file() and os.access(path, os.X_OK)
 
     def run(self, message: str, subjects: Iterable[str]) -> str:
         """Run the hooks on the task's change. Return the commit message, which they may have edited.
@@ -128,13 +126,11 @@ class CommitHooks:
         output = failure.output[-OUTPUT_CHARS_MAX:]
         if not is_broken:
             raise Rejected(f"the {hook} hook rejected the commit ({how}):\n{output}\n{hint}".strip())
-        problem = (
+        raise Blocked(
+            Kind.SETUP,
             f"the {hook} hook fails even without the task's change ({how}):\n{output}\n"
-            "Install its tools with `setup` under [workspace], or set `hooks = false` under [landing]."
+            "Install its tools with `setup` under [workspace], or set `hooks = false` under [landing].",
         )
-        if self._repository.landing.hooks or failure.code not in CANNOT_RUN:
-            raise Blocked(Kind.SETUP, problem)
-        self._warn(f"skipped a hook, because {problem}")
 
 
 def _installed_hooks(repository: Repository, worktree: Worktree) -> Path | None:

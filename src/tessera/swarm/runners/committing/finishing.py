@@ -68,7 +68,7 @@ def commit_work(
                 " The agent must not switch branches or use `git stash`"
             )
         warn(f"the result does not include the work that the agent left {where}")
-    hooks = CommitHooks(repository, worktree, place, run, warn)
+    hooks = CommitHooks(repository, worktree, place, run)
     subjects = _other_subjects(worktree, saved, context) if hooks.runs("commit-msg") else []
     has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
     if worktree.head() == place.base:

@@ -27,7 +27,7 @@ def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
     They are not passed in automatically, because they give access to more than the model.
     """
     sandbox = swarm.sandbox
-    if sandbox is None or not sandbox.enabled:
+    if not sandbox.enabled:
         return
     if sys.platform == "darwin" and _needs_keychain(swarm, {**environ, **swarm.workspace.env}):
         yield claude.KEYCHAIN_ADVICE
