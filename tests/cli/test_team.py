@@ -204,7 +204,7 @@ def test_an_agent_cannot_consent(run, home, monkeypatch, variable):
         ("make test", "make other", "landing.check"),
         ("[landing]", '[workspace]\nenv.count = "1"\n[landing]', "workspace.env.count"),
         ("[landing]", '[[agents]]\ncommand = "x"\n[landing]', "agents"),
-        ("[sandbox]\nenabled = false", "", "sandbox"),
+        ("[sandbox]\nenabled = false", "", "sandbox.enabled"),
     ],
 )
 def test_only_tighter_limits_need_no_new_consent(run, old, new, changed):

@@ -30,13 +30,13 @@ PROBE = f"env | grep -q ^KEPT=yes && ! (env; git config --list; git remote -v) |
 @pytest.mark.parametrize(
     "sandbox",
     [
-        None,
+        {"enabled": False},
         pytest.param({"env": ["*_TOKEN", "COPY", "KEPT"]}, marks=pytest.mark.external),
         {"wrapper": ["env"], "env": ["*"]},
     ],
 )
 def test_no_setting_passes_the_token_to_a_worktree(
-    project: Project, swarm: Swarm, sandbox: dict[str, object] | None
+    project: Project, swarm: Swarm, sandbox: dict[str, object]
 ) -> None:
     project.write_config(forge=FORGE)
     project.env |= {"OWN_TOKEN": SECRET, "GH_TOKEN": "short", "COPY": f"Bearer {SECRET}", "KEPT": "yes"}
