@@ -94,6 +94,14 @@ def test_a_non_loopback_address_needs_protection(tmp_path: Path) -> None:
     assert "TESSERA_METRICS_PORT" in allowed
 
 
+@pytest.mark.parametrize("host", ["localhost.example.com", "127.example.com", "::1:2", "0:0:0:0:0:0:0:1"])
+def test_an_address_is_judged_by_its_value(tmp_path: Path, host: str) -> None:
+    """The port conflict stops the service before it resolves the host."""
+    error = startup_error(tmp_path, "--host", host, "--port", "9464", TESSERA_METRICS_PORT="9464")
+
+    assert ("--insecure" in error) == (host != "0:0:0:0:0:0:0:1")
+
+
 def test_a_port_in_use_is_reported(tmp_path: Path, service: RunningService) -> None:
     """A port in use gives a one-line error and creates no store."""
     error = startup_error(tmp_path, "--port", str(service.port))

@@ -22,6 +22,7 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.locations import service_address
 from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
+from tessera.core.network.proxies import is_loopback
 from tessera.core.settings import Settings
 from tessera.features.access import sign_in_links
 from tessera.features.access.grants import OWNER
@@ -36,7 +37,6 @@ from tessera.service.telemetry.tracing import create_spans
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.service")
-LOOPBACK: Final = ("localhost", "127.", "::1")
 LOOPBACK_ADDRESS: Final = "127.0.0.1"
 SWEEP_SECONDS: Final = 1.0
 CERTIFICATE_POLL_SECONDS: Final = 2.0
@@ -76,8 +76,7 @@ def serve(
 
 
 def _check_protection(settings: Settings, tls: tuple[str, str] | None, insecure: bool) -> None:
-    local = settings.host.startswith(LOOPBACK)
-    if not (local or tls is not None or settings.edge_secret or insecure):
+    if not (is_loopback(settings.host) or tls is not None or settings.edge_secret or insecure):
         raise InvalidRequest(
             f"refusing to serve without TLS, because {settings.host} is reachable from other machines; "
             "either pass --tls-cert and --tls-key, or set TESSERA_EDGE_SECRET if a reverse proxy "

@@ -19,6 +19,7 @@ import msgspec
 from tessera.core.errors import Forbidden, Unauthorized
 from tessera.core.limits import DAY_SECONDS, SECOND_US, SESSION_SECONDS, SIGN_IN_LINK_SECONDS
 from tessera.core.names import EFFECT_CLASSES
+from tessera.core.network.proxies import is_loopback
 from tessera.core.runtime import Runtime
 from tessera.core.system.user_name import user_name
 from tessera.features.access import grants, key_lookup
@@ -63,7 +64,7 @@ def current_user(url: str, *, any_user: bool = False) -> Recipient:
 
     If the service at `url` is local, only that user can use the link, unless `any_user` is set.
     """
-    is_local = (urlsplit(url).hostname or "").startswith(("localhost", "127.", "::1"))
+    is_local = is_loopback(urlsplit(url).hostname or "")
     return Recipient(user_name(), os.getuid() if is_local and not any_user else None)
 
 

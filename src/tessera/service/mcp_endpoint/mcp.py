@@ -13,6 +13,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 
 from tessera.core.errors import Forbidden, InvalidRequest, MethodNotAllowed, NotFound, TesseraError
+from tessera.core.network.proxies import is_loopback
 from tessera.core.settings import Settings
 from tessera.features.access.grants import Caller
 from tessera.mcp import protocol, tool_server
@@ -43,7 +44,7 @@ class HostPolicy:
 
     def __init__(self, settings: Settings) -> None:
         self._bound = settings.host
-        self._is_local = settings.host in _LOOPBACK or settings.host.startswith("127.")
+        self._is_local = is_loopback(settings.host)
         self._names = frozenset({*_LOOPBACK, settings.host, *settings.mcp_hosts})
         self._origins = frozenset(settings.cors_origins)
         self._has_edge = settings.edge_secret is not None
