@@ -145,7 +145,7 @@ Some prose.
 """
     plan = markdown.read(text, "plan.md")
     assert list(waits(plan).items()) == [("F-4", ""), ("F-6", ""), ("F-2", ""), ("F-3", "F-2 F-4")]
-    assert (warnings(plan), plan.items[1].alone) == ([6], ["path:src"])
+    assert (warnings(plan), plan.items[1].alone) == ([11, 13], ["path:src"])
     assert [doubt.place.line for doubt in plan.doubts] == [13]
     done, todo = markdown.read("| | Task |\n|-|-|\n| [x] | A |\n| [ ] | B |\n", "plan.md").items
     assert (done.skipped, todo.skipped, todo.box) == ("done", None, 3)

@@ -10,7 +10,7 @@ from typing import Final
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.text.safe_text import shortened, visible
-from tessera.swarm.plans import reading
+from tessera.swarm.plans import reading, unclear
 from tessera.swarm.plans.model import WHOLE, Item, Plan
 
 Choose = Callable[[str, int], int]  # shows a text with that many numbered readings, and returns one number
@@ -22,7 +22,14 @@ def settled(plan: Plan, choose: Choose | None = None, stored: Callable[[], set[I
 
     Without `choose`, raise `InvalidRequest` with the causes and the flag for each reading. `stored` returns
     the items that were stored without a question. They are not doubted, so that a plan can be resumed.
+    Also raise `InvalidRequest` if the reading has an unclear line.
     """
+    chosen = _chosen(plan, choose, stored)
+    unclear.require_none(chosen, stored if chosen is plan else set)
+    return chosen
+
+
+def _chosen(plan: Plan, choose: Choose | None, stored: Callable[[], set[Item]]) -> Plan:
     doubts = [doubt for doubt in plan.doubts if not (doubt.is_about_order and plan.is_sequential)]
     known = stored() if any(doubt.items for doubt in doubts) else set()
     doubts = [doubt for doubt in doubts if known.isdisjoint(doubt.items)]

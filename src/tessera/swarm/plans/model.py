@@ -75,6 +75,7 @@ class Remark(NamedTuple):
     place: Place
     text: str
     is_warning: bool = False  # a possible misreading, which is shown even without --dry-run
+    is_unclear: bool = False  # a task might run, or start early, against the user's intention; see `unclear`
 
 
 class Doubt(NamedTuple):

@@ -13,6 +13,7 @@ _SETTING: Final = re.compile(r"(?:alone|effect|after|id)=[^`]+|report=true")
 # `id=` and `after=` are common in code and URLs, so they count only as words of their own.
 _MISPLACED: Final = re.compile(r"(?:(?<![\w-])(?:alone|effect)|(?<![^\s(`])(?<!\w\()after)=[^\s`\"'{]{1,80}")
 _RESOURCE_SEPARATOR: Final = re.compile(r",(?=\w+:)")
+WHERE: Final = "Put settings at the end of the item's first line, without backticks."
 _PATH: Final = "path:"
 
 
@@ -46,11 +47,13 @@ def take(item: Item) -> list[Remark]:
         for name in item.alone
         if "," in name
     ]
-    warnings += (
-        f"'{text}' has no effect. Put settings at the end of the item's first line, without backticks."
-        for text in dict.fromkeys(_MISPLACED.findall(f"{item.title}\n{item.body}"))
-    )
+    warnings += (f"'{text}' has no effect. {WHERE}" for text in misplaced(item))
     return [Remark(item.place, text, is_warning=True) for text in warnings]
+
+
+def misplaced(item: Item) -> list[str]:
+    """Return the words that look like settings, and that `take` has left in an item's text."""
+    return list(dict.fromkeys(_MISPLACED.findall(f"{item.title}\n{item.body}")))
 
 
 def _normalized(name: str) -> str:

@@ -104,6 +104,12 @@ def split_tag(title: str) -> tuple[str, str | None]:
     return title, None
 
 
+def tags(title: str) -> list[str]:
+    """Return the parts of a title that may be a status, such as "parked" in "Add export (parked: no API)"."""
+    found = filter(None, (pattern.search(title) for pattern in _TAGS))
+    return [_TAG_NOTE.split(each["tag"], 1)[0] for each in found]
+
+
 def priority_of(name: str) -> int | None:
     """Return the task priority for a word such as "High". Medium is 0. Return None if it is unknown."""
     return _PRIORITIES.get(_words(name))

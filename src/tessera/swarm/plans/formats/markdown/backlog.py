@@ -90,8 +90,7 @@ def _task(name: str, lines: list[str], remarks: list[Remark]) -> tuple[Item, dic
     directory = next(filter(None, map(_DIRECTORIES.get, PurePath(name).parts[-3:-1])), None)
     item.skipped = marks.of_status(status) or directory or ("draft" if status.lower() == "draft" else None)
     if not item.skipped and not marks.is_known(status):
-        text = f"The status '{status}' is unknown, so this task will run. Set it to Done to skip it."
-        remarks.append(Remark(item.place, text, is_warning=True))
+        remarks.append(Remark(item.place, marks.unknown_status(status), is_warning=True, is_unclear=True))
     remarks += settings.take(item)
     return item, fields
 

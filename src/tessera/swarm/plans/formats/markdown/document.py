@@ -132,6 +132,10 @@ class Document:
         """Record a note for the user about something on `line` that was ignored or guessed."""
         self.remarks.append(Remark(self.place(line), text, is_warning))
 
+    def stop(self, line: int, text: str) -> None:
+        """Mark a line as unclear, which stops the plan. `text` must include the correction."""
+        self.remarks.append(Remark(self.place(line), text, is_warning=True, is_unclear=True))
+
     def warn(self, line: int, text: str) -> None:
         """Record a possible misreading of `line`, which is shown even without `--dry-run`."""
         self.remark(line, text, is_warning=True)

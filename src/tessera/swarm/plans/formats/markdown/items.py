@@ -145,7 +145,7 @@ def finish(document: Document, items: dict[Entry, Item]) -> list[Item]:
             item.skipped = item.skipped or DROPPED
         document.remarks += settings.take(item)
         if item.is_group and (item.alone or item.effect_class):
-            document.warn(
+            document.stop(
                 item.place.line - 1,
                 "alone= and effect= have no effect on a group. Put them on each of its items.",
             )

@@ -91,6 +91,13 @@ def is_known(status: str) -> bool:
     return _state(status) is not None
 
 
+def unknown_status(status: str) -> str:
+    """Return the message about a status that is not recognized."""
+    return (
+        f"The status {status[:40]!r} is unknown. Write Todo to run this task, or Deferred or Done to skip it."
+    )
+
+
 def priority(text: str) -> int:
     """Return the priority that a text such as "High priority" or "P1" states. The default is 0."""
     return next(

@@ -32,6 +32,8 @@ _SEPARATOR: Final = (
 _NOTHING: Final = re.compile(
     r"\W*+(?:$|(?:none|nothing|no|n/a|keine?|aucune?|rien|ningun[ao]|nada|нет)\b|无|なし)", re.I
 )
+_ENDS_CLAUSE: Final = re.compile(r"[-(\[,;:.\u2013\u2014\uff08][ *_]*\Z")
+_STARTS_NOTE: Final = re.compile(r"\n *(?:[-*+] +[(\[]?|[(\[])[*_]*\Z")  # a bullet or an aside
 _NAME_END: Final = re.compile(r"[)\]\n\uff09]")
 _DIGITS: Final = re.compile(r"\d+")
 _RANGE_MAX: Final = 300
@@ -103,9 +105,9 @@ def stated(text: str, index: Index) -> Iterator[Item | str]:
 def link(document: Document, items: Sequence[Item]) -> None:
     """Add the dependencies written in each item's text, such as "depends on T002".
 
-    An unknown name is ignored with a warning if it may refer to something outside the plan. It is a doubt if
-    it resembles the file's ids, or is in a field such as "Depends on:". In a title, an id of that kind is
-    probably a typo, and validation later rejects the plan.
+    An unknown name is a doubt if it resembles the file's ids, or is in a field such as "Depends on:". In a
+    title, an id of that kind is probably a typo, and validation later rejects the plan. Any other name stops
+    the plan, unless the phrase is part of a sentence, as in "Remove code that depends on jQuery".
     """
     index = Index(items)
     for item in items:
@@ -123,12 +125,23 @@ def link(document: Document, items: Sequence[Item]) -> None:
                     f"{item.label} depends on {', '.join(unknown)!r}, but no single item has this id or title"
                 )
                 document.doubts.append(Doubt(item.place, cause, is_about_order=True))
+            elif unknown and _is_set_off(text[: phrase.start()], is_in_title=is_in_title):
+                document.stop(
+                    item.place.line - 1,
+                    f"{item.label} depends on {', '.join(unknown)!r}, which matches no single item."
+                    " Give that item id=NAME and write after=NAME here, or remove the remark.",
+                )
             elif unknown and (is_in_title or _RANGE.fullmatch(unknown[0])):
                 document.warn(
                     item.place.line - 1,
                     f"The dependency on '{', '.join(unknown)}' is ignored: no single item has this id. "
                     "To wait for an item, give it id=NAME and add after=NAME here.",
                 )
+
+
+def _is_set_off(before: str, *, is_in_title: bool) -> bool:
+    """Return True if the phrase that follows the text `before` is a remark, and not part of a sentence."""
+    return bool((_ENDS_CLAUSE if is_in_title else _STARTS_NOTE).search(before[-40:]))
 
 
 def _named(text: str, phrase: re.Match[str], index: Index) -> list[Item | str]:

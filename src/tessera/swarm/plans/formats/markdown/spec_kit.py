@@ -185,9 +185,9 @@ def _order_tasks(document: Document, members: list[Item]) -> list[Item]:
         ]:
             if other.place.line > item.place.line and item.parent not in list(ancestors(other)):
                 item.after.remove(other)
-                document.warn(
+                document.stop(
                     item.place.line - 1,
-                    f"The dependency on {other.key} is ignored: it is in a later phase. Move this task.",
+                    f"The dependency on {other.key} cannot be met: it is in a later phase. Move this task.",
                 )
             elif other.place.line > item.place.line or other in postponed:
                 postponed.add(item)

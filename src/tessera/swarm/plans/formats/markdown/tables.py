@@ -59,7 +59,6 @@ def read(document: Document) -> Plan:
                 table.line, "This table is ignored. To read it, give it the columns Task and Status."
             )
             continue
-        unknown: dict[str, None] = {}
         parent: Item | None = None
         for line, cells in table.rows:
             values = {role: cells[column] for role, column in roles.items()}
@@ -78,11 +77,7 @@ def read(document: Document) -> Plan:
             document.remarks += settings.take(item)
             found[item] = values.get("after", "")
             if not item.skipped and not marks.is_known(values.get("status", "")):
-                unknown[values["status"][:40]] = None
-        if unknown:
-            document.warn(
-                table.line, f"Rows with an unknown status will run: {', '.join(list(unknown)[:5])}."
-            )
+                document.stop(line, marks.unknown_status(values["status"]))
     if document.entries:
         document.warn(
             document.entries[0].line,

@@ -50,21 +50,22 @@ class Builder:
                 self.warn(item.place, f"{item.title} is skipped because it has no title")
         self._entries.append(entry)
 
-    def warn(self, place: Place, text: str) -> None:
+    def warn(self, place: Place, text: str, *, is_unclear: bool = False) -> None:
         """Add a warning to the plan, unless it already has one with the same text."""
         if text not in self._warnings:
             self._warnings.add(text)
-            self.plan.remarks.append(Remark(place, text, is_warning=True))
+            self.plan.remarks.append(Remark(place, text, is_warning=True, is_unclear=is_unclear))
 
     def skipped(self, place: Place, state: str, what: str = "status") -> str | None:
         """Return the reason to skip an item whose status is `state`, or None if the item should run.
 
-        An unknown status produces a warning, and its meaning is guessed.
+        The meaning of an unknown status is guessed. If its items would run, that stops the plan.
         """
         meaning = vocabulary.state_of(state) if state else vocabulary.OPEN
         if meaning is None:
             meaning = vocabulary.likely_state_of(state) or vocabulary.OPEN
-            self.warn(place, f"unknown {what} {shortened(state, 40)!r}: its items are treated as {meaning}")
+            text = f"unknown {what} {shortened(state, 40)!r}: its items are treated as {meaning}"
+            self.warn(place, text, is_unclear=meaning == vocabulary.OPEN)
         return None if meaning == vocabulary.OPEN else meaning
 
     def priority(self, place: Place, word: str) -> int:

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, read_rows
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import BRIEF_BYTES_MAX
-from tessera.swarm.plans.model import Item, Place, Plan
+from tessera.swarm.plans.model import Item, Place, Plan, Remark
 
 _HEAD_CHARS: Final = 256 << 10
 _MARKDOWN: Final = re.compile(r"```|~~~|[-*+] ")
@@ -104,7 +104,8 @@ def warn_of_totals(plan: Plan) -> None:
     is_exception = len(bare) == 1 and len(items) > 1
     for item in bare:
         if _TOTAL.search(item.title) or (is_exception and item is items[-1]):
-            plan.warn(item, "looks like a row of totals, but becomes a task. Delete it if it is not work")
+            text = f"{item.label} looks like a row of totals, but becomes a task. Delete it if it is not work"
+            plan.remarks.append(Remark(item.place, text, is_warning=True, is_unclear=True))
 
 
 def _has_only_amounts(item: Item) -> bool:
