@@ -13,7 +13,7 @@ import pytest
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git import mirror
-from tessera.swarm.git.command import Git
+from tessera.swarm.git.command import Git, GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.processes import strays
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -27,10 +27,10 @@ def test_landed_hooks_do_not_run_and_lfs_files_are_uploaded(
 ) -> None:
     project.git("lfs", "install", "--local")
     project.commit(".gitattributes", "*.bin filter=lfs -text")
-    project.commit("users.bin", "not pushed yet")
     swarm.sandbox = {"write": [str(tmp_path / "scripts")]}
-    swarm.task("a", f"echo 'touch {tmp_path}/marker' > script")
+    swarm.task("a", f"echo 'touch {tmp_path}/marker' > script; echo 'not pushed yet' > agents.bin")
     swarm.work()
+    project.git("push", "--quiet", "--no-verify", "origin", "main")
     project.write(".git/hooks/pre-push", "#!/bin/sh\nread _ id _; git show $id:script | sh", executable=True)
     project.write(".git/hooks/post-merge", "#!/bin/sh\nsh script", executable=True)
 
@@ -40,6 +40,32 @@ def test_landed_hooks_do_not_run_and_lfs_files_are_uploaded(
     assert not (tmp_path / "marker").exists()
     assert messages.count("your pre-push hook does not run") == 1
     assert [file.read_text().strip() for file in origin.glob("lfs/objects/*/*/*")] == ["not pushed yet"]
+
+
+@pytest.mark.external
+@pytest.mark.parametrize("strategy", ["merge", "squash"])
+def test_the_users_commits_wait_for_their_hook(
+    project: Project, swarm: Swarm, origin: Path, tmp_path: Path, strategy: str
+) -> None:
+    project.write(".git/hooks/pre-push", "#!/bin/sh\nexit 1", executable=True)
+    project.commit("private", "not for the remote")
+    swarm.sandbox = {"write": [str(tmp_path / "scripts")]}
+    swarm.task("a", "echo a > a")
+    before = project.git("-C", str(origin), "for-each-ref")
+
+    swarm.drain(push="origin", strategy=strategy)
+
+    assert "Push them first: git push origin main" in swarm.problem()
+    remote = Repository(project.path, real_runtime(), config.Landing(push="origin")).remote
+    assert remote is not None
+    with pytest.raises(GitError, match="Push them first"):
+        remote.push_work(project.outputs("a")[0]["commit"])
+    assert project.git("-C", str(origin), "for-each-ref") == before
+
+    project.git("push", "--quiet", "--no-verify", "origin", "main")
+    swarm.drain(push="origin", strategy=strategy)
+
+    assert project.git("-C", str(origin), "show", "main:a") == "a"
 
 
 @pytest.mark.external

@@ -12,14 +12,13 @@ from typing import Final
 from tessera.core.errors import InvalidState
 from tessera.features.user_tasks.names import Cause
 from tessera.library.user_tasks.rounds import UNKNOWN_COMMIT, Round
-from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.checkout import HEADS, TAKE_OVER_PREFIX
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.lifecycle.work import work_in
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.starting import earlier_work
 
-BRANCH_PREFIX: Final = "tessera-takeover/"  # outside the prefixes of task branches, which clean-up deletes
 STOP_SECONDS: Final = 30  # after which the agent's worker is taken to be gone
 POLL_SECONDS: Final = 0.2
 
@@ -82,7 +81,7 @@ def _start(current: Round, repository: Repository) -> Round:
         if not repository.obtain(given.commit):
             raise InvalidState(earlier_work.missing(repository, given))
     start = given.commit if given else work.get("base") or repository.local_target()
-    branch = f"{BRANCH_PREFIX}{name_of(task_id)}-{current.returned.get('times', 0) + 1}"
+    branch = f"{TAKE_OVER_PREFIX}{name_of(task_id)}-{current.returned.get('times', 0) + 1}"
     if repository.checkout.git.resolve(HEADS + branch):
         raise InvalidState(f"the branch {branch} already exists: rename or delete it, and try again")
     why = "A person worked on this task by hand. Keep that work, and fix only what keeps it from landing."

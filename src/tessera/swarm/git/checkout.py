@@ -18,6 +18,7 @@ CONTROL_DIRECTORY: Final = ".tessera"  # in the checkout's root; holds locks and
 HEADS: Final = "refs/heads/"
 # Git cannot have both `tessera` and `tessera/…`, so the second prefix is used if a branch has that name.
 BRANCH_PREFIXES: Final = ("tessera/", "tessera-agents/")
+TAKE_OVER_PREFIX: Final = "tessera-takeover/"  # outside those of task branches, which clean-up deletes
 TASK_BRANCHES: Final = tuple(HEADS + prefix for prefix in BRANCH_PREFIXES)
 GIT_VERSION_MIN: Final = (2, 31)
 _DEFAULT_IDENTITY: Final = "Tessera <tessera@localhost>"

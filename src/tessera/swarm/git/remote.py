@@ -12,7 +12,7 @@ import os
 import re
 import shlex
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -22,8 +22,9 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
 from tessera.library.git_history.landed import FETCHED_REFS as FETCHED_REFS
 from tessera.library.git_history.landed import fetched_ref as fetched_ref
+from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Forge
-from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.checkout import BRANCH_PREFIXES, HEADS, TAKE_OVER_PREFIX, Checkout
 from tessera.swarm.git.clone import Clone, content_of
 from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError
 from tessera.swarm.git.credentials import Credentials
@@ -32,6 +33,7 @@ from tessera.swarm.git.settings import URL_SECRETS
 WORK_REFS: Final = "refs/tessera/finished/"
 WORK_FETCHES_MAX: Final = 4  # concurrent connections; an SSH server drops those beyond its limit
 _PUSH: Final = ("push", "--quiet", "--no-follow-tags", "--recurse-submodules=no")
+_NOT_USERS: Final = tuple(f"--exclude={prefix}*" for prefix in (*BRANCH_PREFIXES, TAKE_OVER_PREFIX))
 _LFS_HOOK: Final = re.compile(rb'#!/bin/sh\n(command -v git-lfs .*\n)?git lfs pre-push "\$@"\s*')
 _CANNOT_CONNECT: Final = re.compile(r"^(fatal: |git \S+ did not finish)", re.MULTILINE)
 _WORKFLOW_ADVICE: Final = (
@@ -112,8 +114,10 @@ class Remote:
         The push must be a fast-forward, unless `replacing` is given. In that case it is forced, provided that
         the remote branch is still at `replacing`. The `pre-push` hook runs only if the sandbox is off.
 
-        Raise `PushRejected` if the push is rejected, and `GitError` if the remote is unreachable.
+        Raise `PushRejected` if the push is rejected, and `GitError` if the remote is unreachable. See
+        `require_hook_can_run` for `Blocked`.
         """
+        self.require_hook_can_run(commit)
         self._clone.export_commit(commit)
         force = [f"--force-with-lease={HEADS}{branch}:{replacing}"] if replacing else []
         arguments = (*force, "--", self.name, f"{commit}:{HEADS}{branch}")
@@ -147,6 +151,17 @@ class Remote:
         """
         return self._clone.is_sandboxed and self._hook() is not None
 
+    def fate_of_own_commits(self) -> str:
+        """Return a clause on what a landing does with the user's unpushed commits."""
+        if self.skips_hook():
+            return "which you must push before anything lands, so that your pre-push hook checks them"
+        return "which the next landing pushes too"
+
+    def require_hook_can_run(self, commit: str) -> None:
+        """Raise `Blocked` if pushing `commit` would send the user's own commits past their hook."""
+        if self.skips_hook() and (advice := self._advice_on_own_commits(commit)):
+            raise Blocked(Kind.CHECKOUT, advice)
+
     def last_dropped_commit(self, branch: str, local: str, remote: str) -> str | None:
         """Return the newest local commit that was removed from the remote branch, as by a force push.
 
@@ -179,7 +194,12 @@ class Remote:
             self._git.succeeds("update-ref", tracking, commit, current)
 
     def push_work(self, commit: str) -> None:
-        """Push an agent's commit to `refs/tessera/finished/`, so that other machines can fetch it."""
+        """Push an agent's commit to `refs/tessera/finished/`, so that other machines can fetch it.
+
+        Raise `GitError` if that fails, or if it would send the user's own commits past their hook.
+        """
+        if self._hook() and (advice := self._advice_on_own_commits(commit)):
+            raise GitError(advice)
         with _hiding_credentials():
             self._push_lfs_files(commit)
             self._push("--", self.name, f"{commit}:{WORK_REFS}{commit}")
@@ -215,6 +235,21 @@ class Remote:
         hook = self._checkout.hooks_directory() / "pre-push"
         return hook if os.access(hook, os.X_OK) and not _LFS_HOOK.fullmatch(content_of(hook)) else None
 
+    def _advice_on_own_commits(self, commit: str) -> str:
+        """Return what the user must do if `commit` contains unpushed commits of their branches, or ""."""
+        known = (f"--remotes={self.name}",) if self._is_configured else ()
+        pushed = self._git.text("rev-parse", *known, f"--glob={FETCHED_REFS}*").split()
+        own = set(_unpushed(self._git, [*_NOT_USERS, "--branches"], pushed))
+        sent = [each for each in _unpushed(self._clone.git, [commit], pushed) if each in own] if own else []
+        if not sent:
+            return ""
+        name = self._git.text("name-rev", "--name-only", f"--refs={HEADS}*", *_NOT_USERS, sent[0])
+        branch = re.split("[~^]", name)[0]
+        return (
+            f"your unpushed commits ({len(sent)}) would reach {self.label} past your pre-push hook."
+            f" Push them first: git push {self.argument} {shlex.quote(branch)}"
+        )
+
     def _run_hook(self, commit: str, branch: str) -> None:
         """Run the user's `pre-push` hook as `git push` would, but without the forge's token."""
         if hook := self._hook():
@@ -233,6 +268,12 @@ class Remote:
             self._credentials.run(
                 lambda git: git.run("lfs", "push", self.name, commit, timeout=NETWORK_SECONDS)
             )
+
+
+def _unpushed(git: Git, tips: Sequence[str], pushed: Sequence[str]) -> list[str]:
+    """Return the commits that `tips` contain and `pushed` do not, newest first."""
+    excluded = "".join(f"^{commit}\n" for commit in pushed).encode()
+    return git.run("rev-list", "--ignore-missing", *tips, "--stdin", stdin=excluded).decode().split()
 
 
 def _push(git: Git, *arguments: str, hooks: bool = False) -> None:

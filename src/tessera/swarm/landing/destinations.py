@@ -121,7 +121,8 @@ class RemoteDestination(Destination):
         return Base(local if git.is_ancestor(tip, local) else self._merge(tip, local), tip)
 
     def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
-        """Skip the base class's check for uncommitted changes, because a push cannot overwrite them."""
+        """Raise `Blocked` if the user has to push first. A push cannot overwrite uncommitted changes."""
+        self._remote.require_hook_can_run(after)
 
     def advance(self, base: Base, commit: str, removed: Collection[str]) -> bool:
         """Push `commit`, which has passed the check command, to the remote's target branch.
@@ -135,8 +136,8 @@ class RemoteDestination(Destination):
         if not self._has_named_hook and self._remote.skips_hook():
             self._has_named_hook = True
             self._say(
-                "warning: your pre-push hook does not run, because it could execute agents' files outside the"
-                " sandbox. Add its commands to `check` under [landing]"
+                "warning: your pre-push hook does not run on agents' commits, because it could execute their"
+                " files outside the sandbox. Add its commands to `check` under [landing]"
             )
         try:
             self._remote.push(commit, self._repository.target, replacing=base.tip)
@@ -204,7 +205,7 @@ class RemoteDestination(Destination):
         if not git.is_ancestor(local, tip):
             if dropped := remote.last_dropped_commit(target, local, tip):
                 return remote.explain_dropped_commit(target, dropped)
-            return "it has unpushed commits, which the next landing merges and pushes"
+            return f"it has unpushed commits, {remote.fate_of_own_commits()}"
         try:
             if not self._branch.fast_forward(local, tip, removed):
                 return f"it has moved. Run: git pull --rebase {remote.argument} {target}"

@@ -9,9 +9,8 @@ from tessera.core.errors import InvalidRequest
 from tessera.features.user_tasks.calls import Call, Change
 from tessera.library.git_history import renames
 from tessera.library.git_history.reader import Reader
-from tessera.swarm import intervention
 from tessera.swarm.config import FILE, Landing
-from tessera.swarm.git.checkout import BRANCH_PREFIXES, Checkout
+from tessera.swarm.git.checkout import BRANCH_PREFIXES, TAKE_OVER_PREFIX, Checkout
 from tessera.swarm.on_demand import snapshots
 
 
@@ -27,7 +26,7 @@ def describe(directory: Path, landing: Landing, own_settings: str) -> Call:
             f"{target} is checked out, but {FILE} lets changes land only in {landing.into}. The user can"
             " switch to that branch, or remove `into` and run `tessera team`"
         )
-    if target.startswith((*BRANCH_PREFIXES, intervention.BRANCH_PREFIX)):
+    if target.startswith((*BRANCH_PREFIXES, TAKE_OVER_PREFIX)):
         raise InvalidRequest(f"{target} is an agent's branch. The user must switch to one of their own")
     statuses = {path: status for status, path in snapshots.uncommitted(checkout)}
     if snapshots.has_own_settings(checkout, statuses, own_settings):

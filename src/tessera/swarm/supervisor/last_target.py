@@ -15,9 +15,8 @@ import msgspec
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.atomic_write import atomic_write
 from tessera.library import Tessera
-from tessera.swarm import intervention
 from tessera.swarm.config import FILE
-from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.checkout import HEADS, TAKE_OVER_PREFIX
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import read_title, tasks_in
@@ -43,7 +42,7 @@ def require_unchanged(store: Tessera, repository: Repository, queues: Sequence[s
     """Raise `InvalidRequest` if `into` is not set, and unfinished work is meant for another branch."""
     target = repository.target
     git = repository.checkout.git
-    if target.startswith(intervention.BRANCH_PREFIX):
+    if target.startswith(TAKE_OVER_PREFIX):
         raise InvalidRequest(
             f"no agent was started, because work would land in {target}, which you have taken over. Switch"
             f" back to the target branch, or set `into` under [landing] in {FILE}"

@@ -123,11 +123,11 @@ class Preflight:
         if not behind:
             return (
                 f"your {target} is ahead of {remote.label} (commits: {ahead}): tasks start from your commits,"
-                " and the next landing pushes them too"
+                f" {remote.fate_of_own_commits()}"
             )
         return (
             f"your {target} has diverged from {remote.label} ({ahead} ahead, {behind} behind): tasks start"
-            f" from {remote.label}, and the next landing merges your commits and pushes them too"
+            f" from {remote.label}, without your commits, {remote.fate_of_own_commits()}"
         )
 
     def _describe_landing(self, commit: str) -> None:
