@@ -17,6 +17,7 @@ from hypothesis import HealthCheck, settings
 from psycopg.conninfo import conninfo_to_dict
 
 import tessera
+from tessera.agent_programs import marker_in
 from tessera.service.servers import open_files
 from tessera.testing import World, temporary_store
 from tessera.testing_postgres import Server, database
@@ -29,6 +30,8 @@ from tests.support.preloaded import fork_python, new_interpreters  # noqa: F401
 from tests.support.simulation.cluster import Cluster, simulated
 
 os.environ["TESSERA_WAKE_FIND"] = "none"  # keep wake services from discovering real agents on this machine
+while marker := marker_in(os.environ):  # the tests act as the user, even if an agent runs them
+    del os.environ[marker]
 if LONG:
     os.environ.setdefault("PYTEST_TIMEOUT", "3600")
 

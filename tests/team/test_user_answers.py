@@ -14,6 +14,7 @@ from tessera.core.system.user_name import user_name
 from tessera.mcp import protocol
 from tessera.mcp.answer_authors import attributed
 from tessera.mcp.protocol import Caller, FormReply, Result, Server
+from tessera.team import ask_rules
 from tessera.team.sessions import joined_session
 from tests.support.reviews import COMMIT, park_for_review
 from tests.team.joined_agents import ignores, machine, store  # noqa: F401
@@ -92,9 +93,16 @@ def test_only_an_accepted_form_with_a_choice_decides(store, lead):
         reply(lead, question_id, answer=["allow"]),
     ):
         assert text.startswith("Nothing was answered: the user has not decided")
-        assert f"`! tessera answer {question_id} ANSWER --worker {user_name()}`" in text
+        assert f"`tessera answer {question_id} ANSWER` in a terminal" in text
         assert "ANSWER is allow or refuse." in text
     assert store.question(question_id).answered_at is None
+
+
+def test_a_program_that_asks_first_gets_the_command_for_its_prompt(store, lead, monkeypatch):
+    monkeypatch.setattr(ask_rules, "asks_before", lambda *_: True)
+    question_id = park(store)
+
+    assert f"`! tessera answer {question_id} ANSWER --worker {user_name()}`" in reply(lead, question_id)
 
 
 def test_the_models_arguments_cannot_reach_the_dialog(store, lead):

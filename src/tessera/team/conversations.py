@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from threading import Thread
 from typing import Any
 
@@ -23,7 +24,7 @@ from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.sessions.own_sessions import OwnSessions
 from tessera.team.teammate import Teammate
-from tessera.team.tools import tool_sets
+from tessera.team.tools import decisions, tool_sets
 from tessera.wake import paths
 
 
@@ -48,7 +49,8 @@ class Conversations:
             return error_result(Unavailable(f"cannot set up this session: {error}", definite=True))
         if isinstance(tools, Teammate):
             return await tools.call(name, arguments, caller)
-        return await tool_sets.call(self._launch.form, name, arguments, tools.execute)
+        execute = partial(decisions.execute_unjoined, tools)
+        return await tool_sets.call(self._launch.form, name, arguments, execute)
 
     async def keep_joined(self) -> None:
         """Join the agent's sessions, and look after each from then on, even before it calls a tool."""

@@ -156,7 +156,7 @@ def test_the_user_dismisses_one_dialog_and_requests_changes_in_another(lead, com
     assert asked.answered_by == f"{user_name()} (tessera dialog)"
 
 
-@pytest.mark.parametrize("command", slow("claude", "codex -a never", "codex --yolo", "opencode"))
+@pytest.mark.parametrize("command", slow("claude", "opencode"))
 def test_without_a_dialog_the_user_enters_the_command_in_the_prompt(lead, command):
     lead.start(command)
     result = lead.ask()
@@ -169,6 +169,15 @@ def test_without_a_dialog_the_user_enters_the_command_in_the_prompt(lead, comman
     lead.terminal.enter(f" {entered}")
 
     lead.terminal.wait(lambda: lead.answer() == ("allow", user_name()), "the answer")
+
+
+@pytest.mark.parametrize("command", slow("codex -a never", "codex --yolo"))
+def test_codex_has_no_rule_so_the_user_answers_in_a_terminal(lead, command):
+    lead.start(command)
+    assert f"{lead.question_id} ANSWER` in a terminal" in lead.ask()()
+    lead.turn(tool_calls.shell("codex", f"{tessera_program()} answer {lead.question_id} allow"))()
+
+    assert lead.answer() == (None, None)
 
 
 @pytest.mark.parametrize("command", slow("claude -p", "codex exec", "opencode run"))
@@ -187,7 +196,8 @@ def test_the_model_cannot_run_the_command_unasked(lead, command):
     words = f"{tessera_program()} answer {lead.question_id} allow"
     lead.start(command)
     if name == "codex":
-        assert "cannot write to the store" in lead.turn(tool_calls.shell(name, words))()
+        refusal = lead.turn(tool_calls.shell(name, words))()
+        assert re.search("cannot write to the store|only the user can answer", refusal)
     lead.turn(tool_calls.run(name, words))
     screen = lead.terminal.until(PROMPT)
 

@@ -142,8 +142,10 @@ def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str
     Example:
       tessera questions answer q_0198c2 Apache-2.0 --worker ann
     """
+    from tessera.cli.common.user_decisions import require_right_to_answer
     from tessera.team.calling_agent import calling_agent
 
+    require_right_to_answer(store, question_id)
     answer = answers.resolve(answer, lambda: [store.question(question_id)])
     emit(store.answer(question_id, answer, worker=worker or calling_agent()))
 

@@ -311,6 +311,9 @@ def resume(store: Tessera, emit: Any, task_id: str, input: Any, park: int | None
     Example:
       tessera resume t_0198c2 '{"licence": "Apache-2.0"}' --park 1
     """
+    from tessera.cli.common.user_decisions import require_right_to_resume
+
+    require_right_to_resume(store, task_id)
     value = answers.resolve(
         input, lambda: (asked for asked in store.questions(task_id, open=True).questions if asked.park)
     )

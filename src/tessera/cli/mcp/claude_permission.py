@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Final
 
 from tessera.agent_programs.record import table
-from tessera.cli.mcp.user_commands import PATTERNS
 from tessera.core.documents.agent_files import json_object, text_of, with_json
 from tessera.core.errors import InvalidRequest
+from tessera.team.ask_rules import CLAUDE_FILE, PATTERNS
 from tessera.team.set_up_record import Before
 
-FILE: Final = Path(".claude/settings.local.json")
+FILE: Final = CLAUDE_FILE
 # These apply even in the default mode, where a model approves commands, and when permissions are bypassed.
 ASK_RULES: Final = tuple(f"Bash({pattern})" for pattern in PATTERNS)
 

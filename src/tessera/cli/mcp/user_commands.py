@@ -1,7 +1,4 @@
-"""The commands that decide for the user, and the rule with which opencode asks before it runs one.
-
-Codex needs no rule, because its sandbox keeps commands from writing to the store in `.git`.
-"""
+"""The rule with which opencode asks before it runs a command that decides for the user."""
 
 from __future__ import annotations
 
@@ -10,10 +7,8 @@ from typing import Final
 
 from tessera.agent_programs.record import table
 from tessera.core.documents.json_editing import edited
+from tessera.team.ask_rules import OPENCODE_SHELLS, PATTERNS
 
-PATTERNS: Final = ("*tessera *answer *", "*tessera accept *", "*tessera review *", "*tessera resume *")
-# These match the shell tools of versions 1 and 2. Without `*`, they would replace the user's `"bash": "ask"`.
-_SHELLS: Final = ("bash*", "shell*")
 _ASKS: Final = dict.fromkeys(PATTERNS, "ask")
 
 
@@ -22,7 +17,7 @@ def opencode_text_with(text: str) -> str:
     settings = json.loads(text)
     permission = settings.get("permission", {})
     rules = permission if isinstance(permission, dict) else {"*": permission}
-    own = {shell: table(rules, shell) | _ASKS for shell in _SHELLS}
+    own = {shell: table(rules, shell) | _ASKS for shell in OPENCODE_SHELLS}
     return edited(text, settings | {"permission": rules | own})
 
 
@@ -30,7 +25,7 @@ def opencode_text_without(text: str) -> str:
     """Undo `opencode_text_with`."""
     settings = json.loads(text.strip() or "{}")
     rules = table(settings, "permission")
-    kept = {tool: rule for tool, rule in rules.items() if tool not in _SHELLS or rule != _ASKS}
+    kept = {tool: rule for tool, rule in rules.items() if tool not in OPENCODE_SHELLS or rule != _ASKS}
     if kept == rules:
         return text
     settings["permission"] = kept

@@ -16,6 +16,7 @@ from rich.text import Text
 
 from tessera.cli.common import render, text_layout
 from tessera.cli.common.text_layout import Group, Renderable
+from tessera.cli.common.user_decisions import require_right_to_answer
 from tessera.cli.monitoring.dashboard import Dashboard, read_dashboard
 from tessera.cli.monitoring.rows import Row
 from tessera.cli.monitoring.terminal_keys import Keys
@@ -246,6 +247,7 @@ class LiveView:
 
     def _answer(self) -> None:
         question_id = self._row.question_id
+        require_right_to_answer(self._store, question_id)
         question = self._store.question(question_id)
         text_layout.write(render.view(question))
         is_boolean = (

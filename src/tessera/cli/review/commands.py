@@ -185,7 +185,10 @@ def accept(store: Tessera, emit: Any, task_id: str, refuse: bool) -> None:
     Example:
       tessera accept fix-parser
     """
+    from tessera.cli.common.user_decisions import require_right_to_answer
     from tessera.cli.review import lookup
     from tessera.features.user_tasks.acceptance import ACCEPT, REFUSE
 
-    emit(store.answer(lookup.acceptance_of(store, task_id).question_id, REFUSE if refuse else ACCEPT))
+    question_id = lookup.acceptance_of(store, task_id).question_id
+    require_right_to_answer(store, question_id)
+    emit(store.answer(question_id, REFUSE if refuse else ACCEPT))

@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from tessera.cli.common.user_decisions import require_right_to_answer
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.purposes import Purpose
 from tessera.features.queue.models import Question
@@ -92,6 +93,7 @@ class Pending:
         Raise an error if the review already has a verdict, or if the caller is trying to review their own
         commit.
         """
+        require_right_to_answer(store, self.question.question_id)
         store.answer(self.question.question_id, questions.answer_for(self.review, verdict), worker=worker)
         return Decided(self.task_id, self.review.commit, self.review.title, verdict)
 

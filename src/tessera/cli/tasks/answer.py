@@ -68,8 +68,10 @@ def answer(
         else:
             emit(pending, wire=views.document(pending))
     elif given:
+        from tessera.cli.common.user_decisions import require_right_to_answer
         from tessera.team.calling_agent import calling_agent
 
+        require_right_to_answer(store, asked.question_id)
         value = answers.resolve(given[0], lambda: [asked])
         emit(store.answer(asked.question_id, value, worker=worker or calling_agent()))
     else:

@@ -1,6 +1,6 @@
-"""Keep a joined agent from deciding what is meant for a person, whichever of its tools it calls.
+"""Keep an agent from deciding what is meant for a person, whichever of its tools it calls.
 
-The store cannot do this, because a joined agent often has its user's rights.
+The store cannot do this, because an agent often has its user's rights.
 
 Why: docs/decisions/questions.md#agents-answer-only-ordinary-questions
 """
@@ -18,6 +18,7 @@ from tessera.core.task_addresses import sender_of
 from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUE, helper_queues, with_landings
 from tessera.library import Tessera
 from tessera.mcp.tool_catalog import Tool, internal
+from tessera.models import Question
 from tessera.team.leases.agent_session import AgentSession
 from tessera.team.sessions.joined_session import JoinedSession
 
@@ -31,8 +32,7 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
         return await _resume(agent, session, tool, arguments)
     if tool.row.name == "answer":
         asked = await agent.execute(internal("question"), {"question_id": arguments["question_id"]})
-        is_delegated = asked.purpose == "dependency" and await _has_sender(agent, asked.task_id)
-        if is_for_person(asked.purpose, asked.subject, is_delegated=is_delegated):
+        if await _is_for_person(agent, asked):
             raise Forbidden(
                 "only a person may answer this question",
                 next=f"Show it to the user, then call answer with only question_id {asked.question_id}, "
@@ -49,9 +49,33 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
     return await agent.execute(tool, arguments)
 
 
-async def _has_sender(agent: AgentSession, task_id: str) -> bool:
-    task = await agent.execute(internal("task"), {"task_id": task_id})
-    return bool(sender_of(task.labels))
+async def execute_unjoined(agent: AgentSession, tool: Tool, arguments: dict[str, Any]) -> Any:
+    """Run a tool's operation for an agent that has joined no queue, unless it answers for a person."""
+    for asked in await _answered_by(agent, tool, arguments):
+        if await _is_for_person(agent, asked):
+            raise Forbidden(
+                "only a person may answer this question",
+                next=f"Show it to the user, who can run `tessera answer {asked.question_id}` in a terminal.",
+            )
+    return await agent.execute(tool, arguments)
+
+
+async def _answered_by(agent: AgentSession, tool: Tool, arguments: dict[str, Any]) -> list[Question]:
+    """Return the questions that a tool call may answer."""
+    if tool.row.name not in ("answer", "resume"):
+        return []
+    tool.ask(arguments)  # rejects invalid arguments
+    if tool.row.name == "answer":
+        return [await agent.execute(internal("question"), {"question_id": arguments["question_id"]})]
+    request = {"task_id": arguments["task_id"], "open": True, "limit": PAGE_MAX}
+    return [each for each in (await agent.execute(internal("questions"), request)).questions if each.park]
+
+
+async def _is_for_person(agent: AgentSession, asked: Question) -> bool:
+    if asked.purpose != "dependency":
+        return is_for_person(asked.purpose, asked.subject)
+    task = await agent.execute(internal("task"), {"task_id": asked.task_id})
+    return is_for_person(asked.purpose, asked.subject, is_delegated=bool(sender_of(task.labels)))
 
 
 def _swarm_queues(store: Tessera) -> list[str]:

@@ -6,6 +6,7 @@ The model only names the question. The dialog's text comes from the store, and t
 from __future__ import annotations
 
 import shlex
+from pathlib import Path
 from typing import Any, Final
 
 from tessera.agent_programs.claude import CLAUDE
@@ -20,6 +21,7 @@ from tessera.mcp.answer_authors import described
 from tessera.mcp.protocol import Caller, FormReply, Result
 from tessera.mcp.short_tools import error_result
 from tessera.models import Model, Question, decode
+from tessera.team import ask_rules
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.question_forms import QuestionForm
 
@@ -59,9 +61,10 @@ def _ask(session: JoinedSession, question_id: str, caller: Caller) -> Result:
             return Result(_record(store, question, caller.replies[question_id]))
         except InvalidRequest as error:
             reason = error.detail
+    member = session.member
     command = f"`{question.command()}` in a terminal"
-    if terminal:
-        command = f"`{_for_prompt(question.command(), session.member.program)}` in this prompt"
+    if terminal and ask_rules.asks_before(member.program, question.command(), Path(member.directory)):
+        command = f"`{_for_prompt(question.command(), member.program)}` in this prompt"
     return Result(
         f"Nothing was answered: {reason}. Tell the user that they can enter {command}. "
         f"{question.explanation()} Do not run it yourself."
