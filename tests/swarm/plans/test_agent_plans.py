@@ -259,7 +259,7 @@ def test_a_doubtful_reading_stops_and_names_its_flags(text, cause, readings):
 @pytest.mark.parametrize(
     "text",
     [
-        "- [ ] A list of what depends on the vendor\n- [ ] B\n  Dependencies: httpx\n- [ ] C\n  Depends on: none",
+        "- [ ] A part that depends on it\n- [ ] B\n  Dependencies: httpx\n- [ ] C\n  Depends on: none",
         "# To do\n## Overview\nSoon.\n## Work\n- [ ] A\n## Notes\n### 1. Add X\n### 2. Add Y",
         "## Issue 12\n- [ ] A\n## Task 1\nNotes.\n## Later\n- [ ] B",
         "<!-- sequential -->\n- [ ] A\n- [ ] B\n  - Depends on: Z",
