@@ -165,7 +165,7 @@ def test_cancelling_withdraws_the_question(pipeline):
     assert (pipeline.run().state, pipeline.questions, pipeline.effects) == ("cancelled", [], ["a"])
 
 
-def test_prices_come_from_the_list_and_a_model_without_one_is_named(pipeline, caplog):
+def test_prices_come_from_the_list_and_a_model_without_one_is_named(pipeline):
     def flow(context):
         for model in ("gpt-4o-2024-08-06", "openai/gpt-4o-2024-08-06", "home-made-7b"):
             context.step("ask", payer(pipeline, None, model=model, input_tokens=1_000_000), model)
@@ -174,4 +174,13 @@ def test_prices_come_from_the_list_and_a_model_without_one_is_named(pipeline, ca
 
     cost = pipeline.handle.cost()
     assert (cost.usd, cost.tokens, cost.unpriced_models) == (5, 3_000_000, ["home-made-7b"])
-    assert "The model home-made-7b has no known price" in caplog.text
+
+
+def test_a_model_without_a_price_stops_at_the_token_ceiling(pipeline):
+    def flow(context):
+        for name in "abc":
+            context.step("ask", payer(pipeline, None, model="home-made-7b", input_tokens=20_000), name)
+
+    assert pipeline.start(flow, budget_usd=0.01).wait_reason == "budget"
+    assert pipeline.effects == ["a", "b"]
+    assert "40,000 tokens without a price" in pipeline.questions[0]

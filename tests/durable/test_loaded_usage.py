@@ -1,4 +1,4 @@
-"""Usage inside a step's result is a paid call only if it has a provider's envelope."""
+"""Usage inside a step's result has a price only in a provider's envelope. Otherwise only its tokens count."""
 
 from copy import deepcopy
 from dataclasses import dataclass
@@ -26,7 +26,7 @@ def completion():
 
 
 def outcome(pipeline, function, **budget):
-    """Run a step and pass its result on. Return the number of rows that were charged, and the doubts."""
+    """Run a step and pass its result on. Return the number of charged rows, and the unpriced models."""
 
     def flow(context):
         rows = context.step("outer", lambda: context.step("load", function))
@@ -36,8 +36,8 @@ def outcome(pipeline, function, **budget):
     pipeline.start(flow, **budget)
     task = pipeline.run(120)
     cost = pipeline.handle.cost()
-    assert (task.state, cost.unpriced_models) == ("done", [])
-    return round(cost.usd / USD, 6), pipeline.store.doubts(task.task_id).doubts
+    assert (task.state, pipeline.doubts) == ("done", [])
+    return round(cost.usd / USD, 6), cost.unpriced_models
 
 
 LOADED = {
@@ -50,40 +50,30 @@ LOADED = {
     "reply log": lambda: [row(id="chatcmpl-1", choices=["Hi"])],
     "chat log": lambda: [row(id=1, type="message", role="assistant", content="Hi")],
     "quiz": lambda: [row(id="1", choices=["a", {"text": "b"}], candidates=["a"], output=["a"])],
-    "stated cost": lambda: [row(usage={"prompt_tokens": 0, "cost": 5})],
     "no model": lambda: [{"usage": {"inputTokens": 5, "outputTokens": 5}}],
     "gemini's counts": lambda: [{"model": "gemini-2.5-pro", "usage_metadata": {"prompt_token_count": 5}}],
 }
 
 
 @pytest.mark.parametrize("name", LOADED)
-def test_loaded_data_gets_a_doubt_and_stops_nothing(pipeline, name):
-    charged, doubts = outcome(pipeline, LOADED[name], budget_usd=0.001, budget_tokens=1)
+def test_loaded_data_costs_no_dollars(pipeline, name):
+    charged, unpriced = outcome(pipeline, LOADED[name], budget_usd=0.1)
 
-    assert charged == 0
-    assert [(each.step, "record_cost" in each.text) for each in doubts] == [("load", True)] * 2
+    assert (charged, len(unpriced)) == (0, 1)
 
 
-@pytest.mark.parametrize("budget", [{"budget_usd": 5 * USD}, {"budget_tokens": 5_500}])
-@pytest.mark.parametrize("steps", [2, 3, 6])
-def test_uncharged_usage_that_would_spend_the_budget_is_reported_in_time(pipeline, caplog, budget, steps):
+@pytest.mark.parametrize("budget", [{"budget_usd": 0.002}, {"budget_tokens": 5_000}])
+def test_a_steps_own_usage_records_count_once_against_the_tokens(pipeline, budget):
     def flow(context):
-        for number in range(steps):
-            context.step(f"ask {number}", ask)
-            context.sleep(60)
+        for number in range(6):
+            rows = context.step("outer", lambda number=number: context.step("ask", ask, number))
+            context.step("copy", deepcopy, rows)
 
-    def ask():
-        warned.append("spend its budget" in caplog.text)
-        return [row(id="a", text="Hi"), row(id="b", text="Hi")]
+    def ask(number):
+        return [row(id=f"a{number}", text="Hi"), row(id=f"b{number}", text="Hi")]
 
-    warned = []
-    pipeline.start(flow, **budget)
-    for _ in range(steps):
-        task = pipeline.run(120)
-
-    assert task.state == "done"
-    assert warned == [number >= 3 for number in range(steps)]
-    assert sum("spend its budget" in each for each in pipeline.doubts) == (steps >= 3)
+    assert pipeline.start(flow, **budget).wait_reason == "budget"
+    assert pipeline.handle.cost().tokens == 3 * 2_200
 
 
 def wrapped():
@@ -108,7 +98,7 @@ CERTAIN = {
 
 @pytest.mark.costly
 @pytest.mark.parametrize("name", CERTAIN)
-def test_usage_that_is_accounted_for_gets_no_doubt(pipeline, name):
+def test_usage_that_is_accounted_for_is_not_counted_again(pipeline, name):
     function, charged = CERTAIN[name]
 
     assert outcome(pipeline, function) == (charged, [])
@@ -132,10 +122,10 @@ INCOMPLETE = {
 
 @pytest.mark.parametrize("name", INCOMPLETE)
 def test_a_providers_own_format_is_charged_inside_a_result(pipeline, name):
-    charged, doubts = outcome(pipeline, lambda: {"replies": [deepcopy(INCOMPLETE[name])]})
+    charged, unpriced = outcome(pipeline, lambda: {"replies": [deepcopy(INCOMPLETE[name])]})
 
     assert charged > 0
-    assert doubts == []
+    assert unpriced == []
 
 
 def test_a_stream_that_repeats_its_usage_is_charged_once(pipeline):
@@ -146,9 +136,9 @@ def test_a_stream_that_repeats_its_usage_is_charged_once(pipeline):
 
 
 def test_only_the_response_among_rows_is_charged(pipeline):
-    charged, doubts = outcome(pipeline, lambda: [row(), completion(), row()])
+    charged, unpriced = outcome(pipeline, lambda: [row(), completion(), row()])
 
-    assert (charged, len(doubts)) == (1, 1)
+    assert (charged, len(unpriced)) == (1, 1)
 
 
 def test_the_question_of_a_budget_names_the_remedy_for_saved_responses(pipeline):

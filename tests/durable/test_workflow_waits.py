@@ -142,13 +142,13 @@ def test_every_paid_result_is_saved(simulated_pipeline, uses, in_threads):
     assert pipeline.effects == ["save1", "save2", "save3"]
 
 
-def test_a_free_export_starts_without_a_question(pipeline):
+def test_a_new_task_of_a_spent_label_waits_before_its_first_step(pipeline):
     async def flow(context, usd: float):
         await context.options(ignore_budget=True).step("export", record_cost, usd)
 
     pipeline.store.define_budget("tenant", usd=1)
     task = pipeline.deploy(flow).options(labels={"tenant": "a"})
-    for usd in (2, 0):
+    for usd, wait_reason in ((2, None), (0, "budget")):
         pipeline.handle = task.enqueue(usd)
-        assert pipeline.run().state == "done"
-    assert (pipeline.questions, pipeline.store.budget("tenant", "a").spent_usd) == ([], 2)
+        assert pipeline.run().wait_reason == wait_reason
+    assert len(pipeline.questions) == 1

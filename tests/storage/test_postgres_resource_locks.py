@@ -17,7 +17,6 @@ from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
 from tessera.storage.lock_order import Kind, Lock
 from tessera.storage.postgres.locks.held import LockBusy
-from tessera.storage.transfer_tables import tables
 from tessera.testing import World
 from tests.features.queue.limits.lock_interleaving import USAGE, run_between
 from tests.storage.paused_writes import job, leased, paused, start, writer_of
@@ -183,10 +182,10 @@ def test_unrelated_limits_and_tenants_do_not_wait(dsn, store):
 
 def test_a_step_that_waits_for_its_tenant_does_not_hold_the_provider(dsn, store):
     store.define_shared_limit("x", at_once=5)
-    store.define_budget("tenant", usd=9)
     first = leased(store, "a")
     second = leased(store, "b")
     creating = job("start_step", leased(store, "a"))
+    store.define_budget("tenant", usd=9)  # only now, or a claim would create its row
     with tessera.open(dsn) as other, ThreadPoolExecutor() as threads, paused(dsn, creating):
         waiting = threads.submit(step, other, first, "waits")
         wait_for_lock_waiter(dsn)
@@ -287,14 +286,9 @@ with tessera.open(sys.argv[1]) as store:
 """
 
 
-# Version 0.5 can read tasks, and so take locks, only until their table gains a column.
-READS_TASKS = {table.name: table.columns[-1] for table in tables()}["tasks"] == "labels"
-
-
 @pytest.mark.empty_database
-@pytest.mark.parametrize("commit", ["0781d31c" if READS_TASKS else "03a7432c"])
-def test_a_process_of_the_oldest_version_that_can_run_is_excluded(dsn, commit):
-    environment = os.environ | {"PYTHONPATH": str(released_source(commit))}
+def test_a_process_of_the_oldest_version_that_can_run_is_excluded(dsn):
+    environment = os.environ | {"PYTHONPATH": str(released_source("03a7432c"))}
     pipes = dict(stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def after(new, call):

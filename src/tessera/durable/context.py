@@ -20,7 +20,6 @@ from tessera.core.limits import DETAIL_CHARS_MAX, RESOURCES_PER_TASK_MAX
 from tessera.core.names import DEFAULT_MAILBOX, NAME_PATTERN, RESOURCE_PATTERN
 from tessera.durable.base_task import BaseTask, OneArgumentTask
 from tessera.durable.costs import usage
-from tessera.durable.costs.charges import warn_of_unpriced
 from tessera.durable.costs.pauses import ExceptionClasses, exception_classes
 from tessera.durable.declaring.options import Duration, Resources, resource_names
 from tessera.durable.declaring.step_options import StepOptions
@@ -219,7 +218,6 @@ class BaseContext:
         amounts.add(usd, model, input_tokens, output_tokens, provider)
         if step is None:
             rows = amounts.take_rows()
-            warn_of_unpriced(execution, rows)
             # The key must not depend on the price list, which may change before the function runs again.
             names = ["cost_usd"] * isinstance(usd, SupportsFloat) + ["input_tokens", "output_tokens", "model"]
             for row in rows:

@@ -1,4 +1,4 @@
--- Version 48 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 49 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -119,13 +119,13 @@ create index tasks_ready_in_queue on tasks (queue, priority desc, created_at, ta
 create index tasks_ready_in_group on tasks ((lane + 0), md5(uses), priority, created_at, task_id)
   where state = 0 and due is null and uses is not null;
 create index tasks_of_budget on tasks (budget) where budget is not null;
--- The ready tasks that people see as waiting until they are `due`: their last lease ended with a suspension, for a timer,
--- a message, a budget or a limit. That attempt was no failure, so the index can omit delayed starts and most backoffs.
-create index tasks_suspended on tasks (queue, due, lane, attempts, failures, serial)
-  where state = 0 and due is not null and attempts > failures;
 -- The claimable tasks of each recipient, who is the last entry of `uses` (see features/queue/limits/recipients.py).
 create index tasks_ready_for on tasks (queue, substr(uses, strpos(uses, '"~ *')), priority desc, created_at, task_id)
   where state = 0 and due is null and strpos(uses, '"~ *') > 0;
+-- The ready tasks that people may see as waiting until they are `due`. A suspension is an attempt but no failure, unless a
+-- claim has found the task's budget spent. The index can thus omit most delayed starts and backoffs.
+create index tasks_maybe_suspended on tasks (queue, due, lane, attempts, failures, serial, budget, labels)
+  where state = 0 and due is not null and (attempts > failures or budget is not null or labels is not null);
 
 create table leases (
   serial bigint primary key,
@@ -1113,7 +1113,9 @@ create table budgets (
   scope text collate "C" not null default 'workflow',
   name text collate "C",
   queue bigint,
-  period text collate "C" not null default ''
+  period text collate "C" not null default '',
+  -- The part of `spent_tokens` that has no price. A budget that has only dollars has a ceiling for it.
+  unpriced_tokens bigint not null default 0
 );
 create index budgets_by_name on budgets (name, scope) where name is not null;
 
@@ -1182,11 +1184,6 @@ create table removed_label_costs (
   labels text collate "C" not null,
   primary key (day, queue, worker, model, labels)
 );
-
-create view suspended_tasks as
-select t.serial, t.queue, t.lane, t.due from tasks t
-where t.state = 0 and t.due is not null and t.attempts > t.failures
-  and t.attempts = (select w.suspended_attempt from task_waits w where w.serial = t.serial);
 
 -- A queue's settings that are not columns of `queues`, such as `turns_by`, as a JSON object.
 create table queue_settings (
@@ -1271,6 +1268,11 @@ create table ui_changes (
 create index ui_changes_of_key on ui_changes (key_id, progress_id);
 create index ui_changes_of_change on ui_changes (change_id);
 create index ui_changes_saved on ui_changes (saved_at);
+
+create view suspended_tasks as
+select t.serial, t.queue, t.lane, t.due from tasks t
+where t.state = 0 and t.due is not null and (t.attempts > t.failures or t.budget is not null or t.labels is not null)
+  and t.attempts = (select w.suspended_attempt from task_waits w where w.serial = t.serial);
 
 insert into generation values (0);
 insert into buckets (name, description) values

@@ -34,6 +34,7 @@ from tessera.library import Tessera
 from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
 from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher
+from tessera.worker.budget_notices import BudgetNotices
 from tessera.worker.context import Context
 from tessera.worker.free_slots import Slot, Slots
 from tessera.worker.held_lease import HeldLease, Link
@@ -123,6 +124,8 @@ class WorkerRun:
         self._listener = listener
         self._runtime = runtime
         self._clock = StoreClock()
+        is_command = settings.pause_seconds is not None
+        self._budget_notices = BudgetNotices(async_store, is_enabled=settings.drain or is_command)
         self._claim_delay = ClaimDelay(
             runtime, RECLAIM_SECONDS_MAX if settings.survives_pauses else RESUME_SECONDS
         )
@@ -416,10 +419,12 @@ class WorkerRun:
         if isinstance(response, Leases):
             self._observe(first_sent_us, response.leases)
             slots.take(len(response.leases), limit)
+            self._budget_notices.claimed(response.leases)
             return response.leases
         slots.take(0, limit)
         if await self._has_drained(slots):
             return None
+        await self._unless_stopped(self._budget_notices.idle(queues))
         if not self._waits:
             return min(response.retry_after_seconds, self._settings.poll_seconds)
         waited = (self._runtime.elapsed_us() - sent_us) / SECOND_US

@@ -141,7 +141,9 @@ def _compare_steps(model: Model, store: Tessera) -> None:
 
 def _compare_streams_and_budgets(model: Model, store: Tessera) -> None:
     for task_id, task in model.tasks.items():
-        if any(member.stream for member in model.lineage(task)):
+        lineage = model.lineage(task)
+        may_have_expired = any(each.ended and model.now - each.ended_at >= 30 * DAY for each in lineage)
+        if any(member.stream for member in lineage) and not may_have_expired:
             events = [(event.type, event.step, event.data) for event in events_of(store, task_id)]
             expect("stream", events, stream_view(model, task), task_id)
         if budget := task.budget:

@@ -24,6 +24,7 @@ from tests.system.model.compare import PAGE, plain
 from tests.system.model.engines import Sqlite
 from tests.system.model.expect import Fields, expect, require
 from tests.system.model.spec import OPERATIONS, Model, transfer
+from tests.system.model.spec.applications import lacks_budget
 from tests.system.model.spec.entities import SECOND, Refused, parse_time
 from tests.system.model.spec.state import Observed
 
@@ -115,7 +116,8 @@ class Runner:
             observed.error = error.code
             self.outcome = f"refused, {error.code}: {error.detail[:80]}"
         applies_retention = step.name in APPLY_RETENTION and bool(model.retention)
-        everything = applies_retention or step.number % self.engine.full_read_interval == 0
+        may_suspend = "claim" in step.name and any(map(lacks_budget, model.tasks.values()))
+        everything = applies_retention or may_suspend or step.number % self.engine.full_read_interval == 0
         self._observe(everything=everything)
         if applies_retention:
             self._observe_retention()

@@ -18,9 +18,7 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import STEPS_PER_RECORD_MAX
-from tessera.durable.costs import prices
 from tessera.durable.costs.usage import Usage
-from tessera.durable.history.doubts import UNCHARGED, DoubtRecorder
 from tessera.durable.history.entries import Row
 from tessera.durable.running.execution import Execution
 from tessera.durable.scheduling.loop_hooks import unobserved
@@ -48,10 +46,9 @@ class Meter:
     _is_counted = False
     _ended: Future[None] | None = None  # exists while `_follow` runs
 
-    def __init__(self, execution: Execution, name: str, doubts: DoubtRecorder) -> None:
+    def __init__(self, execution: Execution, name: str) -> None:
         self._execution = execution
         self._name = name
-        self._doubts = doubts
         self.usage = Usage(execution.charged)
         self._lock = threading.RLock()
 
@@ -100,8 +97,6 @@ class Meter:
     def _count(self, value: object, error: BaseException | None) -> None:
         with self._lock:
             self.usage.add_outcome(value if error is None else error)
-            if self.usage.uncharged:
-                self._doubts.add(self._name, UNCHARGED)
             self._is_counted = True
             self.was_interrupted = error is not None and _is_interruption(error)
             if self.was_interrupted or (error is not None and self.has_emitted):
@@ -133,7 +128,6 @@ class Meter:
         if rows := self.usage.take_rows():
             self._execution.note_cost()
             _paying_kinds.add(self._execution.held.lease.kind)
-            warn_of_unpriced(self._execution, rows)
         return rows
 
     async def _follow(self, ended: Future[None]) -> None:
@@ -156,13 +150,6 @@ class Meter:
                     )
                 self._count(None, asyncio.CancelledError())
         await asyncio.sleep(0)
-
-
-def warn_of_unpriced(execution: Execution, rows: Sequence[Row]) -> None:
-    """Warn if the task's budget cannot count some tokens, because their price is unknown."""
-    for row in rows if execution.may_have_budget else ():
-        if "cost_usd" not in row and (row.get("input_tokens") or row.get("output_tokens")):
-            prices.warn_of_unpriced(row.get("model", "(not named)"))
 
 
 def charge(execution: Execution, rows: Sequence[Row]) -> None:

@@ -9,8 +9,6 @@ from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 
-from tessera.worker import reports
-
 _SDKS: Final = ("openai", "anthropic", "google.genai", "litellm", "pydantic_ai")
 _BEDROCK_ID: Final = re.compile(r"^([a-z-]+\.)?(anthropic|deepseek|mistral|openai)\.|^arn:aws:bedrock:")
 LOCAL: Final = "local"  # in place of a provider: the user's own server, which has no list price
@@ -91,13 +89,3 @@ def load_soon() -> None:
     """Load the price list in the background if a model's SDK is in use. It takes a moment."""
     if any(name in sys.modules for name in _SDKS):
         threading.Thread(target=lambda: usd("gpt-4o", input_tokens=1), name="tessera-prices").start()
-
-
-@cache
-def warn_of_unpriced(model: str) -> None:
-    """Log once that a budget in dollars cannot count a model."""
-    reports.log.warning(
-        "The model %s has no known price, so a budget in dollars does not count its calls. Pass its provider "
-        "or its cost to tessera.durable.record_cost, or set budget_tokens",
-        model,
-    )

@@ -8,7 +8,7 @@ from typing import Final
 from tessera.core.errors import TesseraError
 from tessera.core.names import CALL_KIND
 from tessera.durable.history import entries as events
-from tessera.durable.history.doubts import UNCHARGED, DoubtRecorder, key_of
+from tessera.durable.history.doubts import DoubtRecorder
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.interception import interceptor
 
@@ -32,9 +32,6 @@ async def check_budget(execution: Execution, doubts: DoubtRecorder) -> None:
         return
     if any(isinstance(each.event, events.Forked) for each in history.entries):
         return  # the original of a copy has paid for the steps that it reuses
-    uncharged = {key_of(each.name, UNCHARGED) for each in history.records.values()}
-    if doubts.has(UNCHARGED) or uncharged & execution.journal.stored:
-        return  # that doubt is more specific
     with suppress(TesseraError):
         cost = await execution.held.link.store.workflow_cost(lease.task_id)
         budget = cost.budget

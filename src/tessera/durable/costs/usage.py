@@ -39,12 +39,10 @@ class Usage:
         on_late_call: Set once the try has ended. It gets the amounts that a thread reports after that.
         inputs: What the step has received or captured. A response in there costs nothing to return.
         responses: What the try is charged for, as in `Outcome.responses`.
-        uncharged: The dollars and tokens that the try has returned, if they may or may not be a new call's.
     """
 
     on_late_call: Callable[[list[Row]], None] | None = None
     inputs: Mapping[str, Snapshot] = {}
-    uncharged: tuple[float, int] | None = None
     _given = ModelCall()  # the last call that was reported as numbers
     _given_at: int | None = None  # its index in `_calls`, until it is charged
     _provider: str | None = None  # the provider that came with it
@@ -106,9 +104,9 @@ class Usage:
         doubtful = [each for each in found if each.is_doubtful]
         if doubtful and not _amounts(self._given):
             calls = [call for response in self._new(doubtful) for call in response.calls]
-            usd = sum(call.cost_usd or 0.0 for call in calls)
-            tokens = sum(sum(call.tokens) for call in calls)
-            self.uncharged = (usd, tokens) if usd or tokens else None
+            # These may be loaded data, so they get no price. A budget's token ceiling counts them.
+            self._append([ModelCall(call.model, *call.tokens) for call in calls if any(call.tokens)])
+            self._counted += doubtful
 
     def _add_returned(self, found: list[Response], outcome: object) -> None:
         if not (found and (responses := self._new(found))):

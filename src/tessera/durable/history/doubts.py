@@ -22,11 +22,6 @@ BY_KEY: Final = "It has the same key"
 BY_ROTATION: Final = "Only a credential from the environment has changed"
 BY_DECLARATION: Final = "The task declares reuse_changed=True. In a loop, this may be another item's result"
 
-UNCHARGED: Final = (
-    "has returned token usage outside a provider's response, which was not charged. In the step, pass each "
-    "paid call to tessera.durable.record_cost, or call record_cost(0) if it only loads data"
-)
-
 
 def key_of(name: str, problem: str) -> str:
     """Return the key of a doubt's row. The store keeps only the first row with a key."""
@@ -41,10 +36,6 @@ class DoubtRecorder:
         self._save = save
         self._task = task
         self._names: defaultdict[str, set[str]] = defaultdict(set)  # by problem
-
-    def has(self, problem: str) -> bool:
-        """Return True if this run has found a problem with any step."""
-        return problem in self._names
 
     def add(self, name: str, problem: str) -> None:
         """Store a problem with the step `name`, and log its first occurrence. It must contain no value."""

@@ -83,12 +83,10 @@ class Outcome(CallEvent, kw_only=True):
 
     `responses` identifies the model responses that a step was charged for, each with whether it may recur.
     `transaction` identifies the application's transaction, if a step has left a write uncommitted.
-    `uncharged` has the dollars and tokens that a step has returned outside a provider's response.
     """
 
     responses: dict[str, bool] | None = None
     transaction: str = ""
-    uncharged: tuple[float, int] | None = None
 
 
 class Retried(Outcome):

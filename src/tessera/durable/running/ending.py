@@ -149,7 +149,6 @@ async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
         await _continue(calls, execution.result)
         return AGAIN, None
     if execution.may_have_budget:
-        await execution.uncharged.check(execution.held, calls.reader.run.doubts)
         await check_budget(execution, calls.reader.run.doubts)
     return execution.result, None
 

@@ -16,7 +16,6 @@ from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.costs.pauses import leaves
 from tessera.durable.costs.responses import ChargedResponses
-from tessera.durable.costs.uncharged import UnchargedUsage
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Rerun, Skipped, Suspended
 from tessera.durable.history import entries as events
@@ -145,7 +144,6 @@ class Execution:
         self.journal = Journal(self.held, submit)
         self.history = History(self.journal.save)
         self.charged = ChargedResponses(self.history.entries)
-        self.uncharged = UnchargedUsage(self.history.entries)
         self.transactions = Transactions(self.journal)
         self.root = Branch()
         self.labels = {"": self.root}  # the unfinished branches

@@ -106,7 +106,7 @@ class StepCall(Call):
         calls.place(self, partial(self._legacy_identity, name))
         self.inputs = inputs or calls.reader.of_step(name, function, calls.expected_hash(self))
         calls.set_key(self, options.key)
-        self._meter = Meter(calls.execution, name, calls.reader.run.doubts)
+        self._meter = Meter(calls.execution, name)
         self._seconds = 0.0
         self._columns: dict[str, Any] = {}  # of the current try's row
         outer = running_step.get()
@@ -397,8 +397,6 @@ class StepCall(Call):
         execution = self._execution
         uses = self._uses
         meter = self._meter
-        if execution.may_have_budget:
-            await execution.uncharged.check(execution.held, self._calls.reader.run.doubts)
         await execution.prepare_effect()
         if self._needs_admission:
             meter.permit = execution.journal.new_key() if uses else None
@@ -510,10 +508,9 @@ class StepCall(Call):
         """Append a try's entry with its duration and costs, and end or reset its stream."""
         *other_costs, own_cost = self._meter.close() or [{}]  # a row has only one model
         event.responses = self._meter.usage.responses.copy() or None
-        event.uncharged = self._meter.usage.uncharged
         columns = {"kind": "step", "duration_seconds": self._seconds, **own_cost, **self._columns}
         self._columns = {}
-        self._meter = Meter(self._execution, self.name, self._calls.reader.run.doubts)
+        self._meter = Meter(self._execution, self.name)
         if error is not None:
             text = f"{type(error).__name__}: {text_of(error)}"
             columns["error"] = error_text.storable(text, self._execution.held.lease.brief)

@@ -124,7 +124,8 @@ class Charges:
         for task, jobs in self._budgeted:
             usd = sum(job.cost_usd or 0 for job in jobs)
             tokens = sum(tokens_in(job.usage) for job in jobs)
-            budgets.charge(tx, task, usd, tokens)
+            unpriced = sum(tokens_in(job.usage) for job in jobs if job.cost_usd is None)
+            budgets.charge(tx, task, usd, tokens, unpriced)
         if returns is not None:
             returns.write(tx)
 

@@ -165,10 +165,11 @@ def test_nested_budgets_continue_after_an_import(family: Family) -> None:
     store.import_lines(lines)
     child = moved.claim("a")
     spend(moved, 6, child)
+    store.update_waits(child.task_id, child.fencing_token, suspend=True, await_budget=True)
     for asker, value in ((moved.id, None), (moved.id, "allow"), (child.task_id, "allow")):
-        store.update_waits(child.task_id, child.fencing_token, suspend=True, await_budget=True)
+        assert store.claim(moved.queue, "w", ["a"]) is None
         assert store.questions(asker, open=True).questions
         answer(moved, value)
-        child = moved.claim("a")
+    moved.claim("a")
     assert [store.workflow_cost(each).budget.usd for each in (moved.id, child.task_id)] == [11, 7]
     remove_tasks(moved)

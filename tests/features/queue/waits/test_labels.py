@@ -138,7 +138,7 @@ def test_another_task_asks_if_the_asking_one_is_cancelled_and_its_clean_up_runs(
     assert starts(family, cleanup)
     family.submit(cleanup)
     family.world.pass_seconds(600)
-    assert not starts(family, family.claim("run"))
+    assert family.store.claim(family.queue, "w", ["run"]) is None
     assert (
         family.store.question(family.worker.budget(family.queue, "a").question_id).task_id == second.task_id
     )
@@ -158,7 +158,9 @@ def test_retention_refunds_nothing(family: Family) -> None:
         copy.import_lines(store.export([key]))
         assert copy.costs(labels={key: "a"}).total_usd == copy.budget(key, "a").spent_usd == 6
     store.define_budget(key, usd=5)
-    assert [starts(family, lease_for(family, value)) for value in ("a", "ab")] == [False, True]
+    for value in ("a", "ab"):
+        store.enqueue(queue=key, kind="run", brief={}, labels={key: value})
+    assert [lease.labels[key] for lease in store.claim_batch(key, "w", 2, ["run"])] == ["ab"]
 
 
 def over_budget(store: tessera.Tessera, world: World, queue: str) -> Family:

@@ -58,8 +58,7 @@ def waiting_application(store: tessera.Tessera, world: World, queue: str) -> Fam
     family.record("say", input="a prompt", cost_usd=1.5)
     store.send_message(family.id, "first")
     family.update(children=family.children(g="a"), mailboxes=[{"name": "default", "after": 1}], suspend=True)
-    child = family.claim("a")
-    family.worker.update_waits(child.task_id, child.fencing_token, suspend=True, await_budget=True)
+    assert store.claim(queue, "w", ["a"]) is None
     return family
 
 
@@ -122,14 +121,14 @@ def test_a_task_asks_again_if_another_ends_with_the_budget_question(harness: Sto
     store.cancel_tasks(children, "stop")
     harness.ok(harness.claim())
     store.requeue_tasks(children)
-    asker, other = store.claim_batch("q", "w", 2)
-    for lease in (asker, other):
-        store.update_waits(lease.task_id, lease.fencing_token, suspend=True, await_budget=True)
+    assert not store.claim_batch("q", "w", 2)
+    (asker,) = store.questions(queue="q", open=True).questions
     store.cancel(asker.task_id, "stop")
 
     harness.world.pass_seconds(600)
-    assert store.start_step(other.task_id, harness.claim().fencing_token).is_over_budget
-    assert len(store.questions(other.task_id, open=True).questions) == 1
+    assert not store.claim_batch("q", "w", 2)
+    (other,) = store.questions(queue="q", open=True).questions
+    assert other.task_id != asker.task_id
 
 
 def test_waits_continue_after_an_import(family: Family) -> None:

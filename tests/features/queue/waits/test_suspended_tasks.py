@@ -81,9 +81,8 @@ def test_a_requeued_task_is_ready_until_it_is_suspended_again(family, waits):
 
 def test_resume_names_the_budget_that_a_child_waits_for(family):
     parent = suspend(family, "costly", children=family.children(g="a"), groups=["g"])
-    family.lease = family.claim("a")
-    family.update(suspend=True, await_budget=True)
-    assert family.store.child_results(parent).suspended == {family.id: "budget"}
+    assert family.store.claim(family.queue, "w", ["a"]) is None
+    assert list(family.store.child_results(parent).suspended.values()) == ["budget"]
     with pytest.raises(InvalidState, match="waits for its budget"):
         family.store.resume(parent, "allow")
 

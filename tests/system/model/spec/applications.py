@@ -116,16 +116,47 @@ def start_step(model: Model, task_id: str, fencing_token: int, budget_usd: float
 def _ask_for_budget(model: Model, task: Task) -> int:
     """Ask for more if the budget is spent and no question is open. Return how long the task would wait."""
     budget = task.budget
-    owner = task
     if budget is None or budget.spent < budget.allowed:
         return 0
-    while owner.parent and (parent := model.current(owner.parent)).budget is budget and not parent.ended:
-        owner = parent
+    owner = _owner(model, task)
     if budget.question is None or budget.question.task.ended:
         budget.question = Question(model.observed.question_id, owner, None, owner.token, None)
         model.questions.append(budget.question)
         model.reach("a child spends its parent's budget", owner is not task)
     return LONGEST_DELAY if budget.question.task is owner else RECHECK_DELAY
+
+
+def lacks_budget(task: Task) -> bool:
+    """Return True if a claim must not take a task. One with steps asks before its next step."""
+    return bool(task.budget and task.budget.spent >= task.budget.allowed and not task.steps)
+
+
+def suspend_over_budget(model: Model) -> None:
+    """Suspend the tasks that this claim has found without a budget. The store chooses how long they wait."""
+    held = [
+        task
+        for task in model.tasks.values()
+        if task.state == "ready"
+        and not (task.not_before and task.not_before > model.now)
+        and lacks_budget(task)
+        if model.observed.tasks[task.task_id].get("wait_reason") == "budget"
+    ]
+    asked = {each["task_id"]: each["data"] for each in model.observed.events if each["type"] == "asked"}
+    for task in sorted(held, key=lambda task: task.task_id not in asked):
+        if data := asked.get(_owner(model, task).task_id):
+            model.observed.question_id = data["question_id"]
+        delay = _ask_for_budget(model, task)
+        is_short = model.observed.tasks[task.task_id]["not_before"] == wire_time(model.now + RECHECK_DELAY)
+        task.suspended_in = task.attempts
+        task.suspended_for = {BUDGET}
+        model.make_ready(task, model.now + (RECHECK_DELAY if is_short else delay))
+
+
+def _owner(model: Model, task: Task) -> Task:
+    owner = task
+    while owner.parent and (parent := model.current(owner.parent)).budget is task.budget and not parent.ended:
+        owner = parent
+    return owner
 
 
 def allow_more(model: Model, question: Question) -> None:

@@ -7,7 +7,7 @@ from itertools import product
 from typing import Any
 
 from tests.system.model.expect import Fields, OneOf, require
-from tests.system.model.spec import limits
+from tests.system.model.spec import applications, limits
 from tests.system.model.spec.entities import EFFECT_CLASSES, KINDS, SECOND, Lease, Task, after
 from tests.system.model.spec.handover import handover_view
 from tests.system.model.spec.schedules import process_slots
@@ -74,7 +74,9 @@ def _claim(model: Model, request: Request, limit: int, granted: list[dict[str, A
         return [_view(model, task, request) for task in picked]
     _note_demand(model, request)
     dead_lettered = _dead_letter_damaged(model)
+    applications.suspend_over_budget(model)
     for task in picked:
+        require(not applications.lacks_budget(task), "no task starts beyond its budget", task)
         candidates = _candidates(model, request)
         require(task in candidates, "a claim returns a ready task that matches", task)
         blocker = limits.blocker(model, task, possible=False)

@@ -23,7 +23,7 @@ from tessera.features.access.grants import (
     require_queue_access,
     sees_queue,
 )
-from tessera.features.queue.claiming import queue_shares, retry_after, similar_claims
+from tessera.features.queue.claiming import queue_shares, retry_after, similar_claims, spent_budgets
 from tessera.features.queue.claiming.candidates import CandidateTasks, LimitCapacity
 from tessera.features.queue.leasing import handover, leases, overdue
 from tessera.features.queue.limits import shared_usage
@@ -214,6 +214,7 @@ def _decide(
         if existing:
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
+    spent_budgets.require_none(tx, (task for task, _ in chosen))
     intact = group.candidates.intact_briefs
     assigned = [_assign(tx, caller, request, task, queue, intact.get(task.serial)) for task, queue in chosen]
     group.assignments.add(caller, request, assigned)

@@ -112,7 +112,10 @@ def update_job(tx: Transaction, runtime: Runtime, caller: Caller, request: Updat
     )
     tx.write("update_job", job_id=job.job_id, read_status=job.status, now=tx.now, **after)
     added_usd = 0 if request.cost_usd is None else request.cost_usd - (job.cost_usd or 0)
-    budgets.charge(tx, task, added_usd, 0 if usage is None else tokens_in(usage) - tokens_in(job.usage))
+    earlier = tokens_in(job.usage)
+    tokens = earlier if usage is None else tokens_in(usage)
+    unpriced = (tokens if after["cost_usd"] is None else 0) - (earlier if job.cost_usd is None else 0)
+    budgets.charge(tx, task, added_usd, tokens - earlier, unpriced)
     _note(tx, caller, "job_updated", job, task, _public(status))
     if failure is not None:
         failures.write(tx, failure, caller.key_id)

@@ -13,6 +13,6 @@ from tessera.storage.port import Transaction
 
 def pass_on(tx: Transaction, cancelled: Iterable[TaskRow | Descendant]) -> None:
     """Move the cancelled tasks' questions about labels' budgets to tasks that still wait."""
-    if serials := [task.serial for task in cancelled if task.labels and task.fencing_token]:
+    if serials := [task.serial for task in cancelled if task.labels]:
         move = SimpleNamespace(serials=json_text(serials), awaited=suspensions.FOR_BUDGET)
         tx.save_any("pass_budget_questions", [move])

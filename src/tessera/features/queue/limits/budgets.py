@@ -32,7 +32,7 @@ from tessera.features.queue.waits import suspensions, wakes
 from tessera.storage.port import Transaction
 
 _ANSWER_SCHEMA: Final = json_text({"enum": ["allow"]})
-_RECHECK_SECONDS: Final = 600
+RECHECK_SECONDS: Final = 600
 _WITHDRAWAL: Final = dict(
     answer="null", answered_by=old_markers.withdrawer("budget"), answer_key=None, closed_as="withdrawn"
 )
@@ -49,10 +49,17 @@ def may_cover(tx: Transaction, task: TaskRow) -> bool:
     return bool(task.budget or task.labels or queue.has_budgets or queue.name.endswith(".landing"))
 
 
-def charge(tx: Transaction, task: TaskRow, usd: float, tokens: int) -> None:
-    """Add a cost to every budget that covers a task."""
-    if usd or tokens:
-        cost = dict(usd=usd, tokens=tokens, serial=task.serial, task_id=task.task_id, time=rfc3339(tx.now))
+def charge(tx: Transaction, task: TaskRow, usd: float, tokens: int, unpriced: int) -> None:
+    """Add a cost to every budget that covers a task. `unpriced` is the change in tokens without a price."""
+    if usd or tokens or unpriced:
+        cost = dict(
+            usd=usd,
+            tokens=tokens,
+            unpriced=unpriced,
+            serial=task.serial,
+            task_id=task.task_id,
+            time=rfc3339(tx.now),
+        )
         tx.save_any("charge_named_budgets", [SimpleNamespace(**cost)])
         for budget in _path(task):
             tx.save_any("charge_budget", [SimpleNamespace(budget=budget, **cost)])
@@ -120,7 +127,7 @@ class Shortage:
         if budget and needs_lock(budget):
             owner = _owner(tx, task, budget)
             budget = tx.one("budget_to_change", budget=budget.budget)
-        if with_labels and task.labels and not (budget and budget.is_spent) and not _is_cleanup(tx, task):
+        if with_labels and task.labels and not (budget and budget.is_spent) and not is_cleanup(tx, task):
             labels = LabelBudgets(tx, label_text.pairs(task.labels))
             owner = task
             budget = self._check_labels(labels)
@@ -133,7 +140,7 @@ class Shortage:
             asked = tx.one("task_of_open_question", question_id=budget.question_id)
             self._unasked = None if asked else budget
             # If another task has the question, that task may end without an answer.
-            seconds = _RECHECK_SECONDS if asked and asked.value != owner.serial else DELAY_SECONDS_MAX
+            seconds = RECHECK_SECONDS if asked and asked.value != owner.serial else DELAY_SECONDS_MAX
             until_midnight = DAY_SECONDS - tx.now / SECOND_US % DAY_SECONDS  # when a period can end
             self.wait_seconds = min(seconds, until_midnight) if budget.period else seconds
 
@@ -144,6 +151,11 @@ class Shortage:
         self._new = [_stored(each) for each in current if each.budget not in found.stored]
         self._obsolete = [row for row in found.stored.values() if row.question_id and row.budget not in spent]
         return next(iter(spent.values()), None)
+
+    @property
+    def has_writes(self) -> bool:
+        """True if `write` would change anything."""
+        return bool(self._new or self._obsolete or self._unasked)
 
     def leave_to(self, earlier: Shortage) -> None:
         """Drop the writes that an earlier step in the same transaction makes too."""
@@ -205,7 +217,7 @@ def _stored(budget: BudgetRow, question_id: str | None = None) -> BudgetRow:
     return replace(budget.resized(0, 0) if budget.name else budget, question_id=question_id)
 
 
-def _is_cleanup(tx: Transaction, task: TaskRow) -> bool:
+def is_cleanup(tx: Transaction, task: TaskRow) -> bool:
     """Return True if a task cleans up after a cancelled one, which no budget may hold up."""
     may_be = task.requeued_from or task.task_id.startswith(CLEANUP_PREFIX)
     return bool(may_be and tx.all("steps_keyed", task_id=task.task_id, keys=json_text(["cancelled"])))
@@ -235,6 +247,9 @@ def _question(budget: BudgetRow, task_id: str) -> str:
     more = []
     if budget.lacks_usd:
         spent.append(f"{_dollars(budget.spent_usd)} of {_dollars(budget.allowed_usd)}")
+        if budget.counted_usd > budget.spent_usd:
+            counted = _dollars(budget.counted_usd - budget.spent_usd)
+            spent.append(f"{budget.unpriced_tokens:,} tokens without a price, which count as {counted}")
         more.append(_dollars(budget.usd))
     if budget.lacks_tokens:
         spent.append(f"{budget.spent_tokens:,} of {budget.allowed_tokens:,} tokens")

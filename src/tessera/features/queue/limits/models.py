@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta
 
@@ -10,6 +10,9 @@ from tessera.core.models import Answer, BudgetTokens, BudgetUsd, KnownId, LabelV
 
 BudgetScope = Literal["queue", "task", "family"]
 BudgetPeriod = Literal["month", "day", "total"]
+
+
+CEILING_TOKENS_PER_USD: Final = 2_500_000  # `budgets_to_review` repeats it
 
 
 class CheckBudget(Model, frozen=True):
@@ -42,6 +45,8 @@ class Budget(Answer, frozen=True):
     """The tokens that count against the budget."""
     question_id: str | None
     """The open question that asks for more for a workflow or a label."""
+    unpriced_tokens: int = 0
+    """The spent tokens that have no price. Without `tokens`, each 2.5 million of them use up a dollar."""
 
 
 class DefineBudget(Model, frozen=True):
@@ -72,7 +77,7 @@ class AskBudgets(ListNames, frozen=True):
     """The label's value."""
 
 
-class LabelBudget(Budget, frozen=True):
+class LabelBudget(Budget, frozen=True, kw_only=True):
     """What the tasks with a label may spend and have spent in the current period."""
 
     label: str
@@ -91,6 +96,11 @@ class Budgets(Answer, frozen=True):
     used: list[LabelBudget]
     """The budget of each value that has started a step, has its own rule or was looked up."""
     next: str | None
+
+
+def counted_usd(usd: float, unpriced_tokens: int, token_limit: int | None) -> float:
+    """Return what counts against a budget's dollars. Unpriced tokens do, unless tokens have a limit."""
+    return usd + (unpriced_tokens / CEILING_TOKENS_PER_USD if token_limit is None else 0)
 
 
 def is_reached(limit: float | None, spent: float) -> bool:

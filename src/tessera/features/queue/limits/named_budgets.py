@@ -74,8 +74,13 @@ def _combined(budget: BudgetRow, others: list[BudgetRow], request: CheckBudget) 
     """Return `budget` with the caller's amounts, and with what `others` have spent too."""
     usd = sum(each.spent_usd for each in (budget, *others))
     tokens = sum(each.spent_tokens for each in (budget, *others))
-    resized = budget.resized(request.usd, request.tokens)
-    return replace(resized, spent_usd=usd, spent_tokens=min(tokens, INTEGER_MAX))
+    unpriced = sum(each.unpriced_tokens for each in (budget, *others))
+    return _with_spending(budget.resized(request.usd, request.tokens), usd, tokens, unpriced)
+
+
+def _with_spending(budget: BudgetRow, usd: float, tokens: int, unpriced: int) -> BudgetRow:
+    tokens = min(max(tokens, 0), INTEGER_MAX)
+    return replace(budget, spent_usd=usd, spent_tokens=tokens, unpriced_tokens=min(max(unpriced, 0), tokens))
 
 
 def _queue(tx: Transaction, caller: Caller, request: CheckBudget) -> int:
@@ -91,7 +96,7 @@ def _queue(tx: Transaction, caller: Caller, request: CheckBudget) -> int:
 def empty(tx: Transaction, scope: str, name: str, per: str, queue: int | None = None) -> BudgetRow:
     """Return a named budget for the current period, of which nothing is spent."""
     period = rfc3339(tx.now)[: _PERIOD_CHARS[per]]
-    return BudgetRow(f"{scope}:{name}:{per}", 0, 0, 0, 0, 0, 0, None, scope, name, queue, period)
+    return BudgetRow(f"{scope}:{name}:{per}", 0, 0, 0, 0, 0, 0, None, scope, name, queue, period, 0)
 
 
 def first_day(budget: BudgetRow) -> int:
@@ -107,10 +112,9 @@ def with_recorded_costs(tx: Transaction, budget: BudgetRow) -> BudgetRow:
     statement = _SPENDING.get(budget.scope, "spending_of_family")
     queue = None if budget.queue is None else tx.one("queue_numbered", queue=budget.queue)
     rows = tx.all(statement, name=budget.name, scope=budget.scope, day=first_day(budget), queue=queue)
-    tokens = sum(int(row.tokens) + row.jobs * tokens_in(row.usage) for row in rows)
-    return replace(
-        budget, spent_usd=sum(row.usd for row in rows), spent_tokens=min(max(tokens, 0), INTEGER_MAX)
-    )
+    tokens = [int(row.tokens) + row.jobs * tokens_in(row.usage) for row in rows]
+    unpriced = sum(count for count, row in zip(tokens, rows, strict=True) if row.is_unpriced)
+    return _with_spending(budget, sum(row.usd for row in rows), sum(tokens), unpriced)
 
 
 def _questions(tx: Transaction, budget: BudgetRow) -> list[int]:

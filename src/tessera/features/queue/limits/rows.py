@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from tessera.core.limits import INTEGER_MAX
 from tessera.core.rows import Row
-from tessera.features.queue.limits.models import Budget, is_reached
+from tessera.features.queue.limits.models import Budget, counted_usd, is_reached
 from tessera.features.queue.rows import ReadyRow
 
 
@@ -131,11 +131,17 @@ class BudgetRow(Row, frozen=True):
     name: str | None  # None for a workflow
     queue: int | None  # None for a workflow or a label
     period: str  # the prefix of the timestamps that it counts, such as a date; empty for all time
+    unpriced_tokens: int
+
+    @property
+    def counted_usd(self) -> float:
+        """What counts against the dollars."""
+        return counted_usd(self.spent_usd, self.unpriced_tokens, self.tokens)
 
     @property
     def lacks_usd(self) -> bool:
         """True if the dollars are spent."""
-        return is_reached(self.allowed_usd, self.spent_usd)
+        return is_reached(self.allowed_usd, self.counted_usd)
 
     @property
     def lacks_tokens(self) -> bool:
@@ -150,7 +156,7 @@ class BudgetRow(Row, frozen=True):
     @property
     def exhausted(self) -> tuple[float, int]:
         """The dollars and tokens spent, or 0 for a unit that has not run out. An approval grants these."""
-        return self.spent_usd if self.lacks_usd else 0, self.spent_tokens if self.lacks_tokens else 0
+        return self.counted_usd if self.lacks_usd else 0, self.spent_tokens if self.lacks_tokens else 0
 
     def granted(self, usd: float, tokens: int) -> BudgetRow:
         """Return the budget with grants that total at least `usd` and `tokens`."""
@@ -171,12 +177,25 @@ class BudgetRow(Row, frozen=True):
         period = time[: len(self.period)]
         if period <= self.period:
             return self
-        return replace(self, period=period, allowed_usd=0, allowed_tokens=0, spent_usd=0, spent_tokens=0)
+        return replace(
+            self,
+            period=period,
+            allowed_usd=0,
+            allowed_tokens=0,
+            spent_usd=0,
+            spent_tokens=0,
+            unpriced_tokens=0,
+        )
 
     def to_model(self) -> Budget:
         """Convert the row to its API model."""
         return Budget(
-            self.allowed_usd, self.allowed_tokens, self.spent_usd, self.spent_tokens, self.question_id
+            self.allowed_usd,
+            self.allowed_tokens,
+            self.spent_usd,
+            self.spent_tokens,
+            self.question_id,
+            self.unpriced_tokens,
         )
 
 
@@ -201,6 +220,7 @@ class RecordedSpending(Row, frozen=True):
     jobs: int
     usd: float
     tokens: float
+    is_unpriced: int
     revision: int  # lets D1, which compares no floats, detect a concurrent update
 
 

@@ -536,7 +536,9 @@ update tasks set budget = :budget where task_id = :task_id;
 -- Add to what a workflow has spent. The total of tokens stays between 0 and the largest integer of JSON.
 update budgets set spent_usd = spent_usd + :usd,
   spent_tokens = case when spent_tokens + :tokens < 0 then 0
-    when spent_tokens + :tokens < 9007199254740991 then spent_tokens + :tokens else 9007199254740991 end
+    when spent_tokens + :tokens < 9007199254740991 then spent_tokens + :tokens else 9007199254740991 end,
+  unpriced_tokens = case when unpriced_tokens + :unpriced < 0 then 0
+    when unpriced_tokens + :unpriced < 9007199254740991 then unpriced_tokens + :unpriced else 9007199254740991 end
 where budget = :budget;
 
 -- name: charge_named_budgets
@@ -546,7 +548,9 @@ update budgets set period = max(period, substr(:time, 1, length(period))),
   allowed_tokens = case when period < substr(:time, 1, length(period)) then tokens else allowed_tokens end,
   spent_usd = :usd + case when period < substr(:time, 1, length(period)) then 0 else spent_usd end,
   spent_tokens = max(0, min(9007199254740991,
-    :tokens + case when period < substr(:time, 1, length(period)) then 0 else spent_tokens end))
+    :tokens + case when period < substr(:time, 1, length(period)) then 0 else spent_tokens end)),
+  unpriced_tokens = max(0, min(9007199254740991,
+    :unpriced + case when period < substr(:time, 1, length(period)) then 0 else unpriced_tokens end))
 where budget in (
   with recursive line (task_id, parent, queue) as (
     select task_id, parent, queue from tasks where serial = :serial
@@ -569,9 +573,9 @@ select * from budgets where budget > :after and scope <> 'workflow' order by bud
 -- name: insert_named_budget
 -- Create the budget of a queue, task, family or label, unless it exists.
 insert into budgets (budget, usd, tokens, allowed_usd, allowed_tokens, spent_usd, spent_tokens, scope, name, queue, period,
-                     question_id)
+                     question_id, unpriced_tokens)
 values (:budget, 0, 0, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens, :scope, :name, :queue, :period,
-        :question_id)
+        :question_id, :unpriced_tokens)
 on conflict do nothing;
 
 -- name: flag_budgets
@@ -583,12 +587,12 @@ update queues set has_budgets = 1 where queue = :queue and has_budgets = 0;
 -- Add up the costs of a queue and its landing queue from the day number `day` on, including those of removed tasks.
 select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
   coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens,
-  cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
+  case when j.cost_usd is null then 1 else 0 end as is_unpriced, cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
 from queues q cross join lanes l on l.queue = q.queue cross join tasks t on t.lane = l.lane cross join jobs j on j.serial = t.serial
 where q.name in (:name, :name || '.landing') and j.created_at >= :day * 86400000000
-group by 1
+group by 1, 5
 union all
-select '{}', 0, coalesce(sum(cost_usd), 0), 0, 0
+select '{}', 0, coalesce(sum(cost_usd), 0), 0, 0, 0
 from (select day, queue, worker, model, jobs, unpriced, cost_usd, '' as labels from removed_costs
   union all select day, queue, worker, model, jobs, unpriced, cost_usd, labels from removed_label_costs) c
 where day >= :day and queue in (select queue from queues where name in (:name, :name || '.landing'));
@@ -603,8 +607,8 @@ with recursive family (serial, queue) as (
   where :scope = 'family')
 select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
   coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens,
-  cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
-from family f cross join jobs j on j.serial = f.serial group by 1;
+  case when j.cost_usd is null then 1 else 0 end as is_unpriced, cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
+from family f cross join jobs j on j.serial = f.serial group by 1, 5;
 
 -- name: questions_of_family
 -- row: Scalar
@@ -628,7 +632,8 @@ where t.task_id > :prefix || ':' and t.task_id < :prefix || ':~'
 -- Save what a budget allows, and its open question. If its period changes, nothing is spent.
 update budgets set allowed_usd = :allowed_usd, allowed_tokens = :allowed_tokens, question_id = :question_id, period = :period,
   spent_usd = case when period = :period then spent_usd else 0 end,
-  spent_tokens = case when period = :period then spent_tokens else 0 end
+  spent_tokens = case when period = :period then spent_tokens else 0 end,
+  unpriced_tokens = case when period = :period then unpriced_tokens else 0 end
 where budget = :budget and period <= :period;
 
 -- name: task_of_open_question
@@ -829,14 +834,15 @@ with recursive paths (budget) as (
   select budget from tasks where task_id = :task_id
   union all select {parent_budget(budget)} from paths where {is_nested_budget(budget)})
 select p.budget as value from paths p
-where (select b.spent_usd >= b.allowed_usd * 0.999999 or b.spent_tokens >= b.allowed_tokens from budgets b where b.budget = p.budget)
+where (select b.spent_usd + b.unpriced_tokens / 2500000.0 >= b.allowed_usd * 0.999999 or b.spent_tokens >= b.allowed_tokens
+  from budgets b where b.budget = p.budget)
 union all
 select x.label from task_labels x
 where x.serial = (select serial from tasks where task_id = :task_id) and (
   (select count(b.question_id) > 0 from budgets b where b.name = x.label and b.scope = 'label') or (
     select (
-      select (b.spent_usd >= (r.usd + b.allowed_usd) * 0.999999 or b.spent_tokens >= r.tokens + b.allowed_tokens
-        or b.spent_tokens = 9007199254740991) is true
+      select (b.spent_usd + b.unpriced_tokens / 2500000.0 >= (r.usd + b.allowed_usd) * 0.999999
+        or b.spent_tokens >= r.tokens + b.allowed_tokens or b.spent_tokens = 9007199254740991) is true
       from budgets b where b.budget = 'label:' || x.label || ':' || r.per) is not false
     from budget_rules r where r.name in (x.label, substr(x.label, 1, instr(x.label, '=') - 1)) order by length(r.name) desc limit 1));
 
@@ -854,6 +860,17 @@ select * from budgets where name in texts(:names) and scope = 'label';
 -- row: BudgetRuleRow
 -- Get the rules in the JSON array `names`.
 select *, cast(usd as text) as usd_text from budget_rules where name in texts(:names);
+
+-- name: has_budget_rules
+-- row: Scalar
+-- remembered until: save_budget_rule, remove_budget_rule
+-- Get 1 if any label has a budget, or else 0.
+select count(*) as value from (select 1 as one from budget_rules limit 1) found;
+
+-- name: has_any_step
+-- row: Scalar
+-- Get 1 if a task has recorded a step, or else 0.
+select count(*) as value from (select 1 as one from steps where serial = :serial limit 1) found;
 
 -- name: budget_rules_page
 -- row: BudgetRuleRow
@@ -883,11 +900,11 @@ delete from budget_rules where name = :name;
 -- search for a substring that all engines have.
 select case when j.uncounted > 0 then j.usage else '{}' end as usage, count(*) as jobs, coalesce(sum(j.cost_usd), 0) as usd,
   coalesce(sum(case when j.uncounted = 0 then cast(j.counted_tokens as double precision) end), 0) as tokens,
-  cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
+  case when j.cost_usd is null then 1 else 0 end as is_unpriced, cast(max(j.updated_at) + sum(j.uncounted) as bigint) as revision
 from task_labels x cross join jobs j on j.serial = x.serial where x.label = :name and j.created_at >= :day * 86400000000
-group by 1
+group by 1, 5
 union all
-select '{}', 0, coalesce(sum(cost_usd), 0), 0, 0 from removed_label_costs
+select '{}', 0, coalesce(sum(cost_usd), 0), 0, 0, 0 from removed_label_costs
 where day >= :day and replace(',' || labels || ',', ',' || :name || ',', '') <> ',' || labels || ',';
 
 -- name: queues_of_label

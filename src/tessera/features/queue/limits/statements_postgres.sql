@@ -411,7 +411,9 @@ update budgets set period = greatest(period, substr(clock.time, 1, length(period
   allowed_tokens = case when period < substr(clock.time, 1, length(period)) then tokens else allowed_tokens end,
   spent_usd = :usd + case when period < substr(clock.time, 1, length(period)) then 0 else spent_usd end,
   spent_tokens = greatest(0, least(9007199254740991,
-    :tokens + case when period < substr(clock.time, 1, length(period)) then 0 else spent_tokens end))
+    :tokens + case when period < substr(clock.time, 1, length(period)) then 0 else spent_tokens end)),
+  unpriced_tokens = greatest(0, least(9007199254740991,
+    :unpriced + case when period < substr(clock.time, 1, length(period)) then 0 else unpriced_tokens end))
 from (select coalesce(to_char(to_timestamp(server_now / 1000000) at time zone 'UTC', 'YYYY-MM-DD'), :time) as time) clock
 where budget = any (array(
   with recursive line (task_id, parent, queue) as (

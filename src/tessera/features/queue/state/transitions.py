@@ -188,6 +188,12 @@ def released(task: TaskRow, now: int, delay_seconds: float) -> TaskRow:
     return replace(_with_state(task, now, READY), due=start, not_before=start)
 
 
+def delayed(task: TaskRow, now: int, seconds: float) -> TaskRow:
+    """Keep a ready task from being claimed for a while."""
+    due = now + int(seconds * SECOND_US)
+    return replace(revised(task), updated_at=now, due=due, not_before=due)
+
+
 def parked(task: TaskRow, now: int, reason: str, key_id: str | None, resume_within: float | None) -> TaskRow:
     """End a lease and make the task wait for input. `resume_within` is an optional timeout in seconds."""
     due = None if resume_within is None else now + int(resume_within * SECOND_US)

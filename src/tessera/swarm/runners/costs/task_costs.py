@@ -39,9 +39,7 @@ class ModelJob:
         """
         store = self._context.store
         state = (status, dict(run.usage), run.cost_usd)
-        cost_usd = run.cost_usd
-        if cost_usd is None and self._context.lease.has_budget is True:
-            cost_usd = _list_price(run, has_ended=status != "in_progress")
+        cost_usd = price_of(run)
         with self._lock, suppress(TesseraError):
             if state != self._recorded:
                 self._job_id = self._job_id or register(store, self._context.lease, run)
@@ -49,18 +47,17 @@ class ModelJob:
                 self._recorded = state
 
 
-def _list_price(run: AgentRun, *, has_ended: bool) -> float | None:
-    """Price a run whose program reports only tokens, as Codex does, so that a workflow's budget counts it."""
+def price_of(run: AgentRun) -> float | None:
+    """Return a run's cost, or its list price if its program reports only tokens, as Codex does."""
+    if run.cost_usd is not None or not run.usage:
+        return run.cost_usd
     from tessera.durable.costs import prices
 
     total = run.usage.get("total_tokens", 0)
     output = run.usage.get("output_tokens", 0)
     # An unfinished turn has only the sum of its requests' context sizes, nearly all of which is cached.
     cached = run.usage.get("cached_read_tokens", 0) if "output_tokens" in run.usage else total
-    usd = prices.usd(run.model, input_tokens=total - output, output_tokens=output, cache_read_tokens=cached)
-    if usd is None and total and has_ended:
-        prices.warn_of_unpriced(run.model)
-    return usd
+    return prices.usd(run.model, input_tokens=total - output, output_tokens=output, cache_read_tokens=cached)
 
 
 def spent_on(store: Tessera, queue: str, since: str | None = None) -> Used:

@@ -18,7 +18,7 @@ from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
 from tessera.swarm.dependencies import blocked
-from tessera.swarm.lifecycle import delivery, resolution, workflow_budget
+from tessera.swarm.lifecycle import delivery, resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.listing import read_title
 from tessera.swarm.lifecycle.resolution import Dependency, State
@@ -27,7 +27,6 @@ from tessera.swarm.plans import JOIN_KIND
 from tessera.swarm.runners import checkpoint
 from tessera.worker import Context, Park, Release
 from tessera.worker.attempt import Handler
-from tessera.worker.outcomes import Suspend
 
 # A postponed task is claimed again after a share of the time that it has waited for so far.
 POSTPONE_SECONDS: Final = 1.0
@@ -77,23 +76,20 @@ class Gate:
         self._reported: set[str] = set()  # the ids of failed tasks
 
     def guard(self, handler: Handler) -> Handler:
-        """Wrap an async task handler so that each task first waits for its dependencies and its budget.
+        """Wrap an async task handler so that each task first waits for its dependencies.
 
         A task is postponed while a dependency is unfinished or being merged. If a dependency has failed, a
         person is asked what to do.
         """
 
         async def guarded(lease: Lease, context: Context) -> Any:
-            checks: list[Callable[[Context], Any]] = [_await_budget] if lease.has_budget is True else []
             if lease.dependencies or (lease.children and self._pull_requests) or lease.kind == JOIN_KIND:
-                checks.insert(0, self._decide)
-            for decide in checks:
                 try:
-                    outcome = await asyncio.to_thread(decide, context)
-                    if outcome is not None:
-                        return outcome
+                    outcome = await asyncio.to_thread(self._decide, context)
                 except (Unavailable, RateLimited):
                     return Release(POSTPONE_SECONDS)
+                if outcome is not None:
+                    return outcome
             return await handler(lease, context)
 
         return guarded
@@ -247,10 +243,6 @@ def _is_paid(context: Context) -> bool:
     """Return True if the task's agent has finished, so that only its result remains to be submitted."""
     saved = checkpoint.read(context.handover.checkpoint)
     return bool(saved and saved.failures == context.lease.failures and (saved.finished or saved.answer))
-
-
-def _await_budget(context: Context) -> Suspend | None:
-    return None if _is_paid(context) else workflow_budget.pause(context)
 
 
 def _recheck_seconds(lease: Lease) -> int:
