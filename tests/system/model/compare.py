@@ -17,7 +17,7 @@ from tests.system.model.event_rules import TRANSITIONS
 from tests.system.model.expect import Fields, expect, require
 from tests.system.model.spec import Model
 from tests.system.model.spec.applications import stream_view
-from tests.system.model.spec.entities import KINDS, SECOND, STATES, Event, sha256, wire_time
+from tests.system.model.spec.entities import DAY, KINDS, SECOND, STATES, Event, sha256, wire_time
 from tests.system.model.spec.handover import handover_view, instructions_view, note_view, question_view
 from tests.system.model.spec.jobs import job_view
 from tests.system.model.spec.lineage import open_failures
