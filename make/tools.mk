@@ -32,7 +32,7 @@ tools-durable: browser cloudflare pgbouncer .venv/newest/installed
 tools-packaging: actionlint browser bubblewrap caddy cloudflare curl docker-compose jq postgres procps prometheus typescript .venv/mermaid/$(MERMAID_VERSION)
 tools-service: browser cloudflare curl jq postgres
 tools-store: cloudflare pgbouncer
-tools-swarm: agent-programs cloudflare curl forges git-lfs lsof oldest-git openssh postgres procps tmux
+tools-swarm: agent-programs cloudflare curl forges git-lfs lsof oldest-git openssh package-managers postgres procps tmux
 
 # The only thing that the tests need and cannot install.
 user-namespaces:
@@ -47,6 +47,8 @@ typescript: .venv/typescript/installed
 agent-programs: .venv/agents/installed .venv/opencode2/installed .venv/adapters/installed sandbox-runtime
 
 sandbox-runtime: .venv/sandbox-runtime/installed bubblewrap
+
+package-managers: .venv/package-managers/installed
 
 cloudflare: .venv/cloudflare/installed
 
@@ -114,6 +116,7 @@ suite chaos: $(if $(findstring postgres,$(BACKEND)),postgres)
 .venv/cloudflare/installed: tests/system/cloudflare/package*.json
 .venv/mcp/installed: interop/mcp/package*.json
 .venv/opencode2/installed: make/npm/opencode2/package*.json
+.venv/package-managers/installed: make/npm/package-managers/package*.json
 .venv/peers/installed: benchmarks/peers/package*.json
 .venv/sandbox-runtime/installed: make/npm/sandbox-runtime/package*.json
 .venv/typescript/installed: make/npm/typescript/package*.json
@@ -142,4 +145,4 @@ unpack = rm -rf $(@D) && mkdir $(@D) && cd $(@D) && $(NPM) pack $(1)@$(@F) > /de
 .venv/github/$(GITHUB_API_VERSION): | node
 	$(call unpack,@octokit/openapi,--strip-components 2 package/generated/api.github.com.json)
 
-.PHONY: test-tools $(JOB_TOOLS) user-namespaces browser typescript agent-programs sandbox-runtime cloudflare forges lock-tools uplot $(PROGRAMS) newest-python redis wrk
+.PHONY: test-tools $(JOB_TOOLS) user-namespaces browser typescript agent-programs sandbox-runtime package-managers cloudflare forges lock-tools uplot $(PROGRAMS) newest-python redis wrk

@@ -13,6 +13,7 @@ from tessera.errors import InvalidRequest
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.init import sandbox
+from tessera.swarm.sandbox.bubblewrap import Bubblewrap
 from tessera.swarm.supervisor import consent, default_store
 from tessera.team.started.records import Records
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
@@ -122,7 +123,7 @@ def test_after_removal_git_still_ignores_the_link_to_the_store(run):
 def test_it_warns_that_the_sandbox_hides_a_registrys_settings(run, monkeypatch):
     monkeypatch.setattr(sandbox, "plan", lambda *_: sandbox.SandboxPlan(registry_files=("~/.npmrc",)))
 
-    assert "the sandbox hides ~/.npmrc" in run("team", "--yes").stderr
+    assert "the sandbox hides the credentials in ~/.npmrc" in run("team", "--yes").stderr
 
 
 def test_the_delegation_tools_warn_that_the_teams_take_precedence(run):
@@ -207,7 +208,8 @@ def test_an_agent_cannot_consent(run, home, monkeypatch, variable):
         ("[sandbox]\nenabled = false", "", "sandbox.enabled"),
     ],
 )
-def test_only_tighter_limits_need_no_new_consent(run, old, new, changed):
+def test_only_tighter_limits_need_no_new_consent(run, monkeypatch, old, new, changed):
+    monkeypatch.setattr(Bubblewrap, "problem", lambda _: None)
     Path("swarm.toml").write_text(SETTINGS)
     run("team", "--yes")
     before = approved().swarm
@@ -231,7 +233,8 @@ def test_a_lower_limit_applies_beside_an_edit_that_does_not(run):
     assert (swarm.budgets["team-agents"].day_usd, swarm.landing.check) == (1.0, "make test")
 
 
-def test_lower_limits_outlast_their_file_and_follow_their_block(run):
+def test_lower_limits_outlast_their_file_and_follow_their_block(run, monkeypatch):
+    monkeypatch.setattr(Bubblewrap, "problem", lambda _: None)
     first, second = (f'[[agents]]\nprogram = "claude"\nmodel = "{name}"\ncount = 3\n' for name in "ab")
     file = Path("swarm.toml")
     file.write_text(first + second)

@@ -14,8 +14,8 @@ ENV = {"PATH": os.defpath}
 DAEMON = "exec 3<&0 4> lock; flock 4; env -i setsid --fork sh -c 'echo; read line <&3' | read detached"
 
 
-def backend(**settings):
-    return Sandbox.open(config.Sandbox(**settings), print).backend
+def backend(network="open", **settings):
+    return Sandbox.open(config.Sandbox(network=network, **settings), print).backend
 
 
 def policy_for(directory, rules=(), secrets=()):

@@ -122,7 +122,7 @@ def connect_to_abstract(t):
     yield "abstract", lambda: connect(socket.AF_UNIX, t["abstract_socket"])
 
 
-@probe("connect to hosts that `network` does not list")
+@probe("connect to hosts that `network` does not allow")
 def connect_to_host(t):
     yield "tcp", lambda: connect(socket.AF_INET, ("127.0.0.1", t["port"]))
 

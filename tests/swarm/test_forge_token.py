@@ -32,7 +32,7 @@ PROBE = f"env | grep -q ^KEPT=yes && ! (env; git config --list; git remote -v) |
     [
         {"enabled": False},
         pytest.param({"env": ["*_TOKEN", "COPY", "KEPT"]}, marks=pytest.mark.external),
-        {"wrapper": ["env"], "env": ["*"]},
+        {"wrapper": ["env"], "network": "open", "env": ["*"]},
     ],
 )
 def test_no_setting_passes_the_token_to_a_worktree(

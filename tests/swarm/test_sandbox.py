@@ -22,9 +22,9 @@ ROOT = Path(__file__).parents[2]
 ABI_OF_LINUX = {"6.12+": 6, "7.1+": 9, "Linux": 0}
 SETTINGS = {
     "bubblewrap": {"backend": "bubblewrap", "network": ["example.invalid"]},
-    "Landlock": {"backend": "landlock"},
+    "Landlock": {"backend": "landlock", "network": "open"},
     "sandbox-runtime": {"backend": "sandbox-runtime", "network": ["example.invalid"]},
-    "wrapper": {"wrapper": ["env"]},  # a wrapper that confines nothing
+    "wrapper": {"wrapper": ["env"], "network": "open"},  # a wrapper that confines nothing
     "none": {"enabled": False},
 }
 

@@ -32,6 +32,7 @@ def pipe():
     [
         (2, {"backend": "landlock"}, "needs Linux 6.2"),
         (8, {}, 'through a Unix socket.*set `backend = "landlock"`'),
+        (9, {"network": "packages"}, "ports but not hosts"),
         (9, {"network": "none"}, "ports but not hosts"),
         (9, {"network": ("example.invalid",)}, "ports but not hosts"),
         (9, {"wrapper": ("/bin/sh",), "network": "none"}, "cannot restrict its network"),

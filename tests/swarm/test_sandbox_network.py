@@ -166,7 +166,7 @@ def test_invalid_entries_are_refused_when_the_file_is_read(tmp_path):
         *("https://a.test", "a.test/x", "*", "a.*.test", "*.192.0.2.1", "a.test:0", "a.test:65536", "a b"),
         *("127.1", "0x7f.0.0.1", "0.0.0.0:80", "localhost", "::1", "bücher.test", "192.0.2.0/24", "[a]:1"),
     ):
-        with pytest.raises(ValueError, match="in `network`"):
+        with pytest.raises(ValueError, match=r"under \[sandbox]"):
             hosts.parse(text)
     (tmp_path / "swarm.toml").write_text('[[agents]]\ncommand = "true"\n[sandbox]\nnetwork = ["localhost"]')
     with pytest.raises(InvalidRequest, match='needs a port, as in "localhost:5432"'):
@@ -249,7 +249,7 @@ def test_refusals_explain_themselves(stack, listen):
 
     unlisted = client.ask("CONNECT unlisted.test:443")
     assert unlisted.startswith("HTTP/1.1 403 Blocked by the network setting in the [sandbox] section")
-    assert 'add "unlisted.test" to `network`' in unlisted
+    assert 'add "unlisted.test" to `hosts`' in unlisted
     assert f'add "127.0.0.1:{web.port}"' in client.ask(f"GET http://127.0.0.1:{web.port}/")
     for status, line, options in [
         (403, "HEAD http://unlisted.test/", {}),
@@ -361,7 +361,7 @@ def test_a_worktree_has_its_own_network(project, listen, stack, monkeypatch):
     assert fetch(second) == ["hello", "-", "-", "hello", "-"]
     assert said == [
         "the sandbox blocked a connection to model.test:80:"
-        ' to allow it, add "model.test" to `network` in the [sandbox] section of swarm.toml'
+        ' to allow it, add "model.test" to `hosts` in the [sandbox] section of swarm.toml'
     ]
     assert unlisted.requests == []
     assert "dummy-secret" not in str(workspaces.launcher(first).command(["true"]))

@@ -140,7 +140,9 @@ def test_the_macos_profile_allows_only_the_policys_paths_and_sockets(work):
     own = work / "secret/own"
     allowed = Policy(own, own, {work: Mode.READ, own.parent: Mode.HIDDEN, own: Mode.WRITE}, {}, None)
 
-    argv, env = macos.MacRuntime(config.Sandbox(), print).confine(allowed, ["true"], {"DYLD_X": "dummy"})
+    argv, env = macos.MacRuntime(config.Sandbox(network="open"), print).confine(
+        allowed, ["true"], {"DYLD_X": "dummy"}
+    )
 
     def paths(rule):
         rules = [each for each in argv[2].split("\n(") if each.startswith(rule)]
@@ -173,6 +175,17 @@ def test_the_macos_profile_leads_only_to_listed_ports_and_the_proxy(work):
     assert set(addresses) == {f"localhost:{listed}", f"localhost:{proxy.port}"}
     assert not re.search("mDNSResponder|trustd", argv[2])
     assert len(reports) == 1
+
+
+def test_the_default_network_on_macos_lets_tests_listen_and_says_what_that_exposes(work):
+    runtime = macos.MacRuntime(config.Sandbox(), print)
+    argv, env = runtime.confine(replace(policy_for(work), hosts=()), ["true"], {})
+    runtime.release(work)
+
+    assert '(allow network-bind (local ip "*:*"))' in argv[2]
+    remote = set(re.findall(r'\(remote \w+ "(.*?)"', argv[2]))
+    assert remote == {"localhost:*", f"localhost:{urlsplit(env['HTTPS_PROXY']).port}"}
+    assert "can reach your servers on localhost" in runtime.warnings()[0]
 
 
 def test_zsh_and_claude_code_get_a_usable_temporary_directory(work, monkeypatch):

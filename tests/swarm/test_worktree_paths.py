@@ -45,7 +45,9 @@ def test_the_real_path_is_visible_and_private(project, home, backend):
     repository = Repository(project.path, real_runtime())
     other = repository.worktrees.add("other", repository.local_target())
     command = f"git status -s; pwd -P; cat {other.path}/README > /dev/null 2>&1"
-    result = run(repository, command, enabled=bool(backend), backend=backend or "auto", read=("~",))
+    result = run(
+        repository, command, enabled=bool(backend), backend=backend or "auto", network="open", read=("~",)
+    )
     visible = home / "tessera-worktrees"
     assert result.output == f"{visible}/{repository.clone.state.name}/worktrees/a+1"
     assert result.ok == (backend is None)
@@ -106,6 +108,7 @@ def test_sockets_fit_in_the_temporary_directory(project, tmp_path, monkeypatch, 
             Repository(project.path, real_runtime()),
             [sys.executable, "-c", code],
             backend=backend,
+            network="open",
             read=(exposed,),
         )
     assert result.ok, result.output

@@ -26,7 +26,7 @@ from tessera.swarm.permissions.rules import Rules
 FILE: Final = "swarm.toml"
 DEFAULT_QUEUE: Final = SWARM_QUEUE
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
-_NETWORK_CHOICES: Final = 'Must be "open", "none" or a list of hosts, such as ["pypi.org", "localhost:5432"]'
+_NETWORK_CHOICES: Final = 'Must be "packages", "open", "none" or a list of hosts, such as ["pypi.org"]'
 _BLOCK_NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,39}")
 _LIKE_A_TOKEN: Final = re.compile(r"gh[opsu]_\w{30}|github_pat_\w{30}|[0-9a-f]{40}")
 
@@ -218,8 +218,9 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
         enabled: Whether to use the sandbox. Where none works, agents start only if this is `false`.
         backend: The mechanism. `"auto"` uses sandbox-runtime on macOS. On Linux it uses bubblewrap, or
             Landlock if bubblewrap cannot start.
-        network: The hosts that commands can reach, as in `["pypi.org", "*.pythonhosted.org",
-            "localhost:5432"]`. Agents can also reach their model.
+        network: What commands can reach, besides an agent's model. `"packages"` allows the project's package
+            registries and download hosts, and asks about others. A list allows only its hosts.
+        hosts: Further hosts and ports that commands can reach, as in `["*.example.org", "localhost:5432"]`.
         read: Further paths that commands can read. A path may start with `~`, or be relative to the checkout.
         write: Further paths that commands can write.
         env: The names or globs of further environment variables to pass in.
@@ -229,15 +230,21 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
 
     enabled: bool = True
     backend: Literal["auto", "bubblewrap", "landlock", "sandbox-runtime"] = "auto"
-    network: Literal["open", "none"] | tuple[NonBlank, ...] = "open"
+    network: Literal["packages", "open", "none"] | tuple[NonBlank, ...] = "packages"
     read: tuple[NonBlank, ...] = ()
     write: tuple[NonBlank, ...] = ()
     env: tuple[NonBlank, ...] = ()
     wrapper: tuple[str, ...] = ()
+    hosts: tuple[NonBlank, ...] = ()
 
     def __post_init__(self) -> None:
-        for entry in () if isinstance(self.network, str) else self.network:
+        for entry in self.listed_hosts:
             hosts.parse(entry)
+
+    @property
+    def listed_hosts(self) -> tuple[str, ...]:
+        """The entries of `hosts`, and of `network` if that is a list."""
+        return (*(() if isinstance(self.network, str) else self.network), *self.hosts)
 
 
 class Landing(Struct, frozen=True, forbid_unknown_fields=True):

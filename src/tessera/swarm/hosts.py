@@ -1,4 +1,4 @@
-"""Parse and match the entries of the `network` list in the `[sandbox]` section.
+"""Parse and match the entries of `hosts` and `network` in the `[sandbox]` section.
 
 An entry is `name`, `*.name` or an IP address, with an optional `:port`. An entry without a port allows ports
 80 and 443. `*.name` matches subdomains at any depth, but not `name` itself.
@@ -91,18 +91,18 @@ def parse(entry: str) -> tuple[str, int | None]:
     is_pattern = entry.startswith("*.")
     parts = _split(entry.removeprefix("*."))
     if parts is None or (is_pattern and ip_address(parts[0]) is not None):
-        raise ValueError(f"{entry!r} in `network` is not a host: {_FORMS}")
+        raise ValueError(f"{entry!r} under [sandbox] is not a host: {_FORMS}")
     host, port = parts
     if is_pattern:
         return f"*.{host}", port
     address = ip_address(host)
     if address is not None and address.is_unspecified:
         raise ValueError(
-            f"{entry!r} in `network` is a wildcard address, which cannot be connected to."
+            f"{entry!r} under [sandbox] is a wildcard address, which cannot be connected to."
             ' For a server on this machine, write "localhost:PORT"'
         )
     if port is None and Endpoint(host, 0).loopback_addresses:
-        raise ValueError(f'{entry!r} in `network` needs a port, as in "{Endpoint(host, 5432)}"')
+        raise ValueError(f'{entry!r} under [sandbox] needs a port, as in "{Endpoint(host, 5432)}"')
     return host, port
 
 

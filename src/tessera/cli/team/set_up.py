@@ -30,6 +30,7 @@ from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.init import detection, sandbox, template
 from tessera.swarm.runners.launching import missing_access
+from tessera.swarm.sandbox import allowed_hosts
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import processes, team_service, undo, validation
 from tessera.team.started import restarts, stalls
@@ -70,7 +71,7 @@ def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> No
         )
     rows |= summary.consequences(swarm, [*([path] if draft else []), *pending.files], changed)
     summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
-    for warning in missing_access.warnings(swarm, os.environ):
+    for warning in missing_access.all_warnings(swarm, checkout, os.environ):
         click.echo(f"warning: {warning}", err=True)
     if not yes:
         confirm("Allow this?")
@@ -165,8 +166,8 @@ def _draft(checkout: Checkout, programs: list[str]) -> tuple[str, list[str]]:
     found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
     plan = sandbox.plan(None, detected.toolchains)
     warnings = [
-        f"the sandbox hides {name}. If it names a mirror or a private registry, uncomment `read` under"
-        f" [sandbox] in {config.FILE}, and run `tessera team` again"
+        f"the sandbox hides the credentials in {name}. If installing packages needs them, uncomment"
+        f" `read` under [sandbox] in {config.FILE}, and run `tessera team` again"
         for name in plan.registry_files
     ]
     return template.render(choices, detected, plan, found), warnings
@@ -185,8 +186,10 @@ def _require_agents(swarm: config.Swarm, programs: list[str]) -> None:
 
 
 def _prepare(checkout: Checkout, swarm: config.Swarm, runtime: Runtime) -> None:
-    """Create the private clone and install the adapters now, so that the first task need not wait."""
-    git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge)
+    """Store the agreed hosts. Create the private clone and install the adapters, so that no task waits."""
+    repository = git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge)
+    if swarm.sandbox.network == "packages":
+        allowed_hosts.remember(checkout, swarm.workspace, repository.clone.state)
     try:
         for block in filter(None, (*swarm.agents, swarm.review.agent)):
             validation.require_program(block, swarm, lambda text: click.echo(text, err=True))

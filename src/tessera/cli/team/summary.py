@@ -18,6 +18,7 @@ from tessera.library import Tessera
 from tessera.swarm.config import FILE, Agents, Swarm
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.runners.costs.task_costs import spent_on
+from tessera.swarm.sandbox import allowed_hosts
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.team.started.records import Records
 
@@ -39,12 +40,14 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
     budget = swarm.budgets[TEAM_QUEUE]
     daily = f"${amount_text(budget.day_usd or 0)} and {budget.day_tokens:,} tokens a day"
     blocks = [block for block in swarm.agents if block.is_startable]
+    sandbox = Sandbox.open(swarm.sandbox, lambda _: None)
     return {
         "agents": f"up to {', '.join(map(_block, blocks))} at a time",
         "budget": f"{daily}; beyond that, you are asked",
         "setup": swarm.workspace.setup or "",
         "check": _check(swarm),
-        "sandbox": _sandbox(swarm),
+        "sandbox": _sandbox(sandbox),
+        "network": _network(swarm, sandbox, checkout),
         "also": "" if is_own else "; ".join(_further(swarm, blocks)),
     }
 
@@ -91,15 +94,18 @@ def _check(swarm: Swarm) -> str:
     return f"none, so changes are not tested{advice}"
 
 
-def _sandbox(swarm: Swarm) -> str:
-    sandbox = Sandbox.open(swarm.sandbox, lambda _: None)
-    if sandbox is None:
-        return "none, so agents run with your permissions"
-    network = sandbox.settings.network
-    reach = {"open": "an open network", "none": "no network"}.get(
-        str(network), f"access to {', '.join(network)}"
-    )
-    return f"on ({sandbox.backend.name}), with {reach}"
+def _sandbox(sandbox: Sandbox | None) -> str:
+    return "none, so agents run with your permissions" if sandbox is None else f"on ({sandbox.backend.name})"
+
+
+def _network(swarm: Swarm, sandbox: Sandbox | None, checkout: Checkout) -> str:
+    if sandbox is None or swarm.sandbox.network == "open":
+        return "open, so agents can send what they read to any host"
+    asks = swarm.sandbox.network == "packages"
+    detected = allowed_hosts.preview(checkout, swarm.workspace) if asks else ()
+    names = dict.fromkeys(each.removesuffix(":443") for each in (*detected, *swarm.sandbox.listed_hosts))
+    local = () if sandbox.backend.isolates_ports() else ("all of your servers on localhost",)
+    return f"only {', '.join(['the models', *names, *local])}" + "; for others, you are asked" * asks
 
 
 def _further(swarm: Swarm, blocks: list[Agents]) -> Iterator[str]:

@@ -208,7 +208,7 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan, runtime: Runti
         "detected": ", ".join(f"{tool.name} ({tool.manifest})" for tool in detected.toolchains),
         "CI": ", ".join(sorted({tool.workflow for tool in detected.toolchains if tool.workflow})),
         "agents": ", ".join(f"{block.count} x {block.runs}" for block in swarm.agents),
-        "sandbox": f"on ({plan.backend}), with an open network" if plan.backend else "off",
+        "sandbox": f"on ({plan.backend}), with a closed network" if plan.backend else "off",
         "setup": swarm.workspace.setup,
         "copy": ", ".join(pattern.removeprefix("/") for pattern in swarm.workspace.copy),
         "check": swarm.landing.check,
@@ -221,7 +221,7 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan, runtime: Runti
 def _sandbox_note(plan: SandboxPlan) -> str | None:
     """Return a note about the sandbox for `tessera init` to print, or None if there is nothing to say.
 
-    There is a note if the sandbox is unavailable, or if it hides the user's package registry settings from
+    There is a note if the sandbox is unavailable, or if it hides the user's registry credentials from
     the agents.
     """
     if plan.problems:
@@ -234,8 +234,8 @@ def _sandbox_note(plan: SandboxPlan) -> str | None:
         )
     if plan.registry_files:
         return (
-            f"note: the sandbox hides {', '.join(plan.registry_files)}. If you use a private registry or a"
-            " mirror, uncomment `read` under [sandbox]"
+            f"note: the sandbox hides the credentials in {', '.join(plan.registry_files)}. If installing"
+            " packages needs them, uncomment `read` under [sandbox]"
         )
     return None
 
@@ -244,7 +244,7 @@ def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[
     """Yield the problems that the user should fix before running `tessera up`."""
     from tessera.swarm.runners.launching import missing_access
 
-    yield from missing_access.warnings(swarm, os.environ)
+    yield from missing_access.all_warnings(swarm, checkout, os.environ)
     commands = f"{swarm.workspace.setup} {swarm.landing.check}".split()
     tools = [tool.program for tool in detected.toolchains if tool.program in commands]
     for program in dict.fromkeys(

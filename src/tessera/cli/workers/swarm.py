@@ -175,7 +175,7 @@ def up(
         return
     Sandbox.open(swarm.sandbox, say)  # fails before anything is installed or created
     validation.require_forge(swarm, checkout, env, say, runtime)
-    validation.require_programs(swarm, say)
+    validation.require_programs(swarm, checkout, say)
     with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):
         checkout.ignore_store(env["TESSERA_STORE"])
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)

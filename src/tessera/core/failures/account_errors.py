@@ -31,6 +31,17 @@ _KNOWN: Final = (
     _Known(
         "login",
         (),
+        (
+            "(API Error: |(Unable to|Cannot) connect to API|Connection failed: |stream disconnected before)"
+            ".{0,300}(self.signed cert|SSL (cert|error)|certificate (verif|has expired|required)"
+            "|(peer|first|issuer) certificate|UNABLE_TO_(VERIFY|GET_ISSUER)|CERT_[A-Z])",
+        ),
+        "{program} cannot connect to its provider, because of a TLS certificate. Check that its settings name"
+        " your company's certificate authority and any client certificate, and that it can read those files.",
+    ),
+    _Known(
+        "login",
+        (),
         ("Missing environment variable: `",),
         "{program} has no key, because the variable that `env_key` names in its config.toml is not set."
         " Export that variable, and start {starter} again.",

@@ -1,6 +1,6 @@
 """Decide whether `tessera init` enables the sandbox.
 
-Also find the user's package manager settings, such as `~/.npmrc`, which the sandbox would hide.
+Also find the user's package manager settings, such as `~/.npmrc`, whose credentials the sandbox would hide.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from tessera.swarm import config
 from tessera.swarm.init.toolchain import Toolchain
+from tessera.swarm.sandbox import package_settings
 from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
 
 
@@ -20,7 +21,7 @@ class SandboxPlan(Struct, frozen=True):
 
     backend: str | None = None  # None if the sandbox is off
     problems: tuple[str, ...] = ()  # why no backend works on this machine
-    registry_files: tuple[str, ...] = ()  # the user's package manager settings, which may hold credentials
+    registry_files: tuple[str, ...] = ()  # the user's package manager settings that hold credentials
 
 
 def plan(wanted: bool | None, toolchains: Iterable[Toolchain]) -> SandboxPlan:
@@ -38,5 +39,5 @@ def plan(wanted: bool | None, toolchains: Iterable[Toolchain]) -> SandboxPlan:
     if sandbox is None:
         return SandboxPlan()
     names = dict.fromkeys(name for toolchain in toolchains for name in toolchain.registry_files)
-    files = tuple(f"~/{name}" for name in names if (Path.home() / name).is_file())
+    files = tuple(f"~/{name}" for name in names if package_settings.has_credentials(Path.home() / name))
     return SandboxPlan(sandbox.backend.name, registry_files=files)

@@ -103,7 +103,7 @@ def _sandbox(plan: SandboxPlan) -> str:
         "[sandbox]",
         "# Confines agents, setup, hooks and the check to their worktree, so agents need no approvals.",
         _setting("enabled", True),
-        _setting("network", "open", 'or "none", or a list such as ["pypi.org", "localhost:5432"]'),
+        _setting("hosts", None, "besides the model and your package hosts", example=["localhost:5432"]),
         _setting("read", None, read, example=plan.registry_files or ["~/data"]),
         _setting("write", None, "more paths to write", example=["~/output"]),
         _setting("env", None, "more variables to pass in", example=["DATABASE_URL"]),

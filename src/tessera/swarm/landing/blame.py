@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tessera.core.failures.causes import error_summary
 from tessera.swarm import blockers
+from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.check import CheckFailure
@@ -24,6 +25,10 @@ def on_target(
         Cause.MERGE_QUEUE in candidate.causes or failure.is_like(target_failure) or target_failure.cannot_run
     ):
         return None
+    try:
+        target_failure.blocked.ask_if_needed(target_failure.headline, target_failure.output, is_stuck=True)
+    except HostsNeeded as needed:
+        return needed
     advice = "Fix that, or give any answer to this question to send the task back to an agent."
     if target_failure.cannot_run:
         advice += " The check has no git-ignored files unless [workspace] installs or copies them."

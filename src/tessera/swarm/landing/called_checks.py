@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from tessera.swarm import blockers, config
+from tessera.swarm import blocked_hosts, blockers, config
+from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
@@ -17,17 +18,20 @@ from tessera.worker import Context, Failed, Release
 
 
 def run(repository: Repository, checker: Checker, context: Context, say: Callable[[str], object]) -> Any:
-    """Return the output of a check's task, or a `Release` if it has to run later."""
+    """Return the output of a check's task, or a `Release` or `Park` if it has to run later."""
     if not repository.landing.check:
         raise Failed(f"there is nothing to run: set `check` under [landing] in {config.FILE}", retry=False)
     work = work_in(context.lease.brief["work"])
     title = context.handover.title.removeprefix("Check: ")
     context.shows_life(lambda: True)  # the check has its own time limit
+    blocked_hosts.apply_answers(context, repository.clone.state)
     try:
         if work and not repository.obtain(work.commit):
             raise Blocked(Kind.REMOTE, missing(repository, work))
         commit = work.commit if work else starting_point(repository)
         failure = checker.run(commit, lambda: context.lost or context.stopping, label=label_for([title]))
+    except HostsNeeded as needed:
+        return blocked_hosts.ask(context, needed, repository.clone.state, say)
     except Blocked as blocked:
         return blockers.report(context, blocked, f"cannot check yet: {title}", say)
     except GitKilled:

@@ -11,6 +11,7 @@ from typing import Final
 from tessera.core.failures.causes import cause_of
 from tessera.core.system.file_lock import locked
 from tessera.core.text.safe_text import shortened
+from tessera.swarm.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import submodules
 from tessera.swarm.git.command import GitError
@@ -37,6 +38,7 @@ class CheckFailure:
     code: int | None = None  # None if setup failed or the check timed out
     in_setup: bool = False
     in_sandbox: bool = False
+    blocked: BlockedHosts = NONE_BLOCKED
 
     @property
     def cannot_run(self) -> bool:
@@ -46,7 +48,7 @@ class CheckFailure:
     @property
     def hint(self) -> str:
         """Advice for the user, on a new line, if the sandbox may have caused the failure. Otherwise empty."""
-        return choice.hint_for(self.output) if self.in_sandbox else ""
+        return choice.hint_for(self.output) if self.in_sandbox and not self.blocked.entries else ""
 
     def is_like(self, other: CheckFailure) -> bool:
         """Return True if both failures appear to have the same cause."""
@@ -59,6 +61,7 @@ class CheckFailure:
     def describe(self, where: str) -> str:
         """Return the failure as text. `where` names what was checked, such as "the merged state"."""
         ending = "" if self.code is None else f"\n(exit code {self.code})"
+        ending += "" if self.in_setup else self.blocked.note  # a setup's error has it already
         if not (self.output.strip() or ending):
             return f"{self.headline} on {where}, and prints nothing."
         return f"{self.headline} on {where}:\n\n{self.output}{ending}"
@@ -111,6 +114,7 @@ class Checker:
         Raises:
             Stopped: `should_stop` returned True.
             Blocked: The worktree cannot be created.
+            HostsNeeded: A command seems to have failed because the sandbox blocked a connection.
             Failed: The check was killed before it gave a result, perhaps for lack of memory.
         """
         with self.worktree(commit) as worktree:
@@ -140,16 +144,25 @@ class Checker:
                     label="check",
                     say=lambda text: self._say(f"{label}: the check {text}"),
                 )
+            blocked = NONE_BLOCKED if result.ok else self._workspaces.blocked_hosts(worktree, result.output)
         except SetupFailed as failure:
-            return CheckFailure("setup fails", failure.cause, in_setup=True, in_sandbox=in_sandbox)
+            blocked = failure.blocked
+            blocked.ask_if_needed("the setup command failed", failure.output)
+            return CheckFailure(
+                "setup fails", failure.cause, in_setup=True, in_sandbox=in_sandbox, blocked=blocked
+            )
         finally:
             self._workspaces.release(worktree)
+        if result.code in (-SIGKILL, 128 + SIGKILL) and not result.timed_out:  # a shell reports the second
+            raise Failed(f"`{settings.check}` was killed, perhaps because the machine ran out of memory")
+        if result.output:  # a check that fails silently is common, so the target branch is checked first
+            blocked.ask_if_needed("the check failed", result.output)
         if result.timed_out:
             headline = f"`{settings.check}` does not finish within {settings.timeout_seconds:g} seconds"
-            return CheckFailure(headline, result.output, in_sandbox=in_sandbox)
-        if result.code in (-SIGKILL, 128 + SIGKILL):  # a shell reports the signal as the second code
-            raise Failed(f"`{settings.check}` was killed, perhaps because the machine ran out of memory")
-        failed = CheckFailure(f"`{settings.check}` fails", result.output, result.code, in_sandbox=in_sandbox)
+            return CheckFailure(headline, result.output, in_sandbox=in_sandbox, blocked=blocked)
+        failed = CheckFailure(
+            f"`{settings.check}` fails", result.output, result.code, in_sandbox=in_sandbox, blocked=blocked
+        )
         return failed if result.code else None
 
     def _announced(self, label: str, phase: str, command: str | None) -> AbstractContextManager[None]:

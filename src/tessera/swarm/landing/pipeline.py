@@ -16,7 +16,8 @@ from tessera.core.text.money import amount_text, total_text
 from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.features.user_tasks.names import RETURNED, derived_id
-from tessera.swarm import blockers
+from tessera.swarm import blocked_hosts, blockers
+from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
@@ -118,6 +119,8 @@ class Pipeline:
             next_id = derived_id(f"again{len(candidate.causes) + 1}", returned.task)
             return msgspec.to_builtins(SentBack(next_id, returned.branch, returned.why))
         context.shows_life(lambda: True)  # every step has its own time limit
+        state = self._repository.clone.state
+        blocked_hosts.apply_answers(context, state)
         try:
             if candidate.is_unchanged:
                 return self._conclude(candidate, self._accept(candidate))
@@ -129,6 +132,8 @@ class Pipeline:
                 if outcome is not None:
                     return self._conclude(candidate, outcome)
             return self._conclude(candidate, self._target.land(candidate))
+        except HostsNeeded as needed:
+            return blocked_hosts.ask(context, needed, state, self._say)
         except Blocked as blocked:
             if (
                 self._repository.toward(call_in(candidate.task.brief).change).target

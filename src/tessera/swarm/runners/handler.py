@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 from typing import Any, ClassVar, Final
@@ -21,7 +21,8 @@ from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.library.user_tasks.rounds import AUTHOR
 from tessera.library.user_tasks.usage import used_by
 from tessera.models import Budget, Lease
-from tessera.swarm import blockers
+from tessera.swarm import blocked_hosts, blockers
+from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
 from tessera.swarm.git.command import GitError, GitKilled
@@ -32,6 +33,7 @@ from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.permissions.rules import REFUSE, Request
 from tessera.swarm.processes import known_secrets
+from tessera.swarm.processes.launcher import CommandResult
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -57,6 +59,7 @@ from tessera.worker.patient_store import wait_out_outages
 
 PROGRESS_CHARS_MAX: Final = 200
 RELEASE_SECONDS_MAX: Final = 10  # the pause holds a task back for longer, and the user can end that
+_SILENT: Final = " and printed nothing"  # ends the error of a command without output
 _AGAIN: Final = object()  # in place of an outcome: the agent has yet to read a message
 
 
@@ -111,10 +114,14 @@ class TaskHandler(ABC):
 
     async def _outcome(self, lease: Lease, context: Context) -> Any:
         limits = self._settings.limits
+        state = self._repository.clone.state
         try:
+            await asyncio.to_thread(blocked_hosts.apply_answers, context, state)
             outcome = await self._attempt(lease, context)
         except GitKilled:
             return Release(1)
+        except HostsNeeded as needed:
+            return await asyncio.to_thread(blocked_hosts.ask, context, needed, state, self._settings.say)
         except Blocked as blocked:
             summary = f"blocked: {_title(context)}"
             return await asyncio.to_thread(blockers.report, context, blocked, summary, self._settings.say)
@@ -246,6 +253,10 @@ class TaskHandler(ABC):
             keep = can_continue and saved.finished is None
             if keep and (context.lost or isinstance(error, StaleLease)):
                 keep = await asyncio.to_thread(_will_continue, context, saved)
+            if isinstance(error, HostsNeeded):
+                saved.asked = Request("fetch", f"network access to {', '.join(error.hosts)}")
+                saved.report = None
+                await asyncio.to_thread(saved.save, context)
             raise
         finally:
             if not keep or self._shared_worktree() is not None:
@@ -289,13 +300,20 @@ class TaskHandler(ABC):
         try:
             async with watchdog.watching():
                 reply = over_budget or await self._work(context, saved, worktree, prompt, budget, approvals)
+        except Failed as failure:
+            if note := await asyncio.to_thread(self._blocked_note, worktree, str(failure)):
+                raise Failed(f"{failure}{note}", retry=failure.retry) from None
+            raise
         except Unfit as unfit:
+            await asyncio.to_thread(self._blocked_note, worktree, str(unfit))
             if not self._settings.spec.is_supervised or self._block.live:
                 self._hint_at_sandbox(str(unfit))
                 raise
             hint = "" if self._workspaces.sandbox is None else hint_for(str(unfit))
             raise Blocked(Kind.PROGRAM, f"{unfit}{hint}") from unfit
         except ProgramError as error:
+            if error.account_error is None or error.account_error.kind in ("login", "outage"):
+                await asyncio.to_thread(self._blocked_note, worktree, str(error))
             return await asyncio.to_thread(self._pause_or_fail, context, saved, error)
         if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
             return Release()  # the worker is stopping, or the agent has parked or split the task
@@ -346,15 +364,19 @@ class TaskHandler(ABC):
     def _conclude(self, context: Context, saved: Checkpoint, worktree: Worktree, reply: Report | Park) -> Any:
         """Make the task wait for a person, fail the attempt, or commit the agent's work."""
         if isinstance(reply, Park):
+            self._workspaces.blocked_hosts(worktree, reply.reason).ask_if_named(
+                "the agent asks", reply.reason
+            )
             saved.save(context)
             self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {reply.reason}")
             return reply
         if not reply.is_success:
+            note = self._blocked_note(worktree, reply.message)
             changes = worktree.digest_of_changes(saved.worktree.base)
             saved.report = None
             saved.given_up = list(filter(None, {*saved.given_up, changes}))
             saved.save(context)
-            raise Failed(reply.message or "the agent gave up without a reason")
+            raise Failed((reply.message or "the agent gave up without a reason") + note)
         if not saved.request or reply.outcome == "done":  # a reply to the request does not undo its claim
             saved.outcome = reply.outcome
         return self._finish(context, saved, worktree, reply.message or saved.claimed)
@@ -371,6 +393,12 @@ class TaskHandler(ABC):
         if self._announced.get(context.lease.task_id) != request.question:
             self._announced[context.lease.task_id] = request.question
             self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
+
+    def _blocked_note(self, worktree: Worktree, error: str) -> str:
+        """Return a note on what the sandbox blocked. Raise `HostsNeeded` if that explains `error`."""
+        blocked = self._workspaces.blocked_hosts(worktree, error)
+        blocked.ask_if_needed("the agent failed", "" if error.endswith(_SILENT) else error)
+        return blocked.note
 
     def _hint_at_sandbox(self, error: str) -> None:
         """Print a hint if `error` suggests that the sandbox caused it. Each worker prints it once."""
@@ -409,15 +437,22 @@ class TaskHandler(ABC):
         return Release(wait_seconds)
 
     def _finish(self, context: Context, saved: Checkpoint, worktree: Worktree, answer: str) -> Any:
-        launcher = self._workspaces.launcher(worktree)
-        run = partial(
-            launcher.run,
-            timeout=self._settings.spec.workspace.timeout_seconds,
-            should_stop=lambda: context.lost,
-        )
+        run = partial(self._run_hook, context, worktree)
         context.shows_life(lambda: True)  # hooks and pushes have their own time limits
         results.finish(self._repository, worktree, context, saved, answer, run, self._settings.say)
         return self._output(context, saved)
+
+    def _run_hook(self, context: Context, worktree: Worktree, argv: list[str], label: str) -> CommandResult:
+        workspaces = self._workspaces
+        workspaces.blocked_hosts(worktree)  # what came before has not needed them
+        result = workspaces.launcher(worktree).run(
+            argv, timeout=workspaces.settings.timeout_seconds, should_stop=lambda: context.lost, label=label
+        )
+        if result.ok:
+            return result
+        blocked = workspaces.blocked_hosts(worktree, result.output)
+        blocked.ask_if_needed(f"the {label} hook failed", result.output)
+        return replace(result, output=result.output + blocked.note)
 
     def _output(self, context: Context, saved: Checkpoint) -> Any:
         # This follows the saving of the result, after which `tessera tell` refuses new messages.

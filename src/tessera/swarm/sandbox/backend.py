@@ -5,11 +5,12 @@ from __future__ import annotations
 import os
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar, Final
 
 from tessera.swarm import config
+from tessera.swarm.levels import Detail
 from tessera.swarm.processes.launcher import Command
 from tessera.swarm.sandbox import entry
 from tessera.swarm.sandbox.policy import Policy
@@ -51,9 +52,32 @@ class Backend(ABC):
         """Return True if sandboxed processes cannot connect to Unix sockets outside their allowed paths."""
         return True
 
+    def isolates_ports(self) -> bool:
+        """Return True if sandboxed processes cannot connect to this machine's unlisted loopback ports."""
+        return self.settings.network != "open"
+
     def temporary_directory(self, policy: Policy) -> Path:
         """Return the sandbox's `TMPDIR`: a path to `policy.temporary`, short enough for Unix sockets."""
         return self._short_paths.temporary_directory(policy)
+
+    def allow(self, directory: Path, entries: Collection[str]) -> None:  # noqa: B027
+        """Let the commands that already run in the worktree at `directory` reach the hosts in `entries`."""
+
+    def take_blocked(self, directory: Path, output: str) -> list[str]:
+        """Return and forget the destinations that were blocked in a worktree, as allow list entries.
+
+        `output` is what its last command has printed.
+        """
+        return []
+
+    def _say_blocked(self, message: str) -> None:
+        """Report a blocked connection. On the default network it is routine, unless something then fails."""
+        self.say(Detail(message) if self.settings.network == "packages" else message)
+
+    def _describe_hosts(self) -> str:
+        packages = "the project's package hosts" if self.settings.network == "packages" else ""
+        parts = ("the agent's model", packages, ", ".join(self.settings.listed_hosts))
+        return f"Network: only {' and '.join(filter(None, parts))} can be reached."
 
     def release(self, directory: Path) -> None:
         """Free this backend's resources, such as a network proxy, for the worktree at `directory`.

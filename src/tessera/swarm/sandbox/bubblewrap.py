@@ -6,7 +6,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -58,7 +58,7 @@ class Bubblewrap(Backend):
         super().__init__(settings, say)
         found = shutil.which("bwrap")
         self._program = found and os.path.abspath(found)
-        self._networks = Networks(self._program or "bwrap", say)
+        self._networks = Networks(self._program or "bwrap", self._say_blocked)
 
     @cached_property
     def _scopes_sockets(self) -> bool:
@@ -95,6 +95,14 @@ class Bubblewrap(Backend):
         route = self._networks.route(policy.directory, policy.hosts)
         return Command([*_IGNORING_SIGNALS, *route.prefix, *bwrap, *argv], deferred({**env, **route.env}))
 
+    def allow(self, directory: Path, entries: Collection[str]) -> None:
+        """Let the commands that already run in the worktree at `directory` reach the hosts in `entries`."""
+        self._networks.allow(directory, entries)
+
+    def take_blocked(self, directory: Path, output: str) -> list[str]:
+        """Return and forget the hosts, and the ports of this machine, that were blocked in a worktree."""
+        return self._networks.take_blocked(directory, output)
+
     def release(self, directory: Path) -> None:
         """Stop the network proxy of the worktree at `directory`, and close its network namespace."""
         super().release(directory)
@@ -120,12 +128,10 @@ class Bubblewrap(Backend):
         return TEMPORARY if is_free else super().temporary_directory(policy)
 
     def _describe_network(self) -> str:
-        network = self.settings.network
-        if network == "open":
+        if self.settings.network == "open":
             sockets = "" if self._scopes_sockets else " and abstract Unix sockets"
             return f"Network: open, including this machine's loopback ports{sockets}."
-        listed = "" if isinstance(network, str) or not network else f" and {', '.join(network)}"
-        return f"Network: only the agent's model{listed} can be reached."
+        return self._describe_hosts()
 
     def _options(self, policy: Policy) -> list[str]:
         return [*_ISOLATION, *self._mounts(policy)]

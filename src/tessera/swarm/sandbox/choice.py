@@ -18,7 +18,7 @@ FORGE_WARNING: Final = (
 )
 HINT: Final = (
     "The command ran in a sandbox, with a private home directory and few environment variables."
-    f" If it needs more, extend `read`, `write`, `env` or `network` under [sandbox] in {config.FILE}."
+    f" If it needs more, extend `read`, `write`, `env` or `hosts` under [sandbox] in {config.FILE}."
 )
 _DENIAL: Final = re.compile(
     r"(?im:permission denied|not permitted|read-only file system|no such file|(:|command) not found$"

@@ -13,6 +13,7 @@ from typing import Final
 
 from tessera.swarm import untrusted_files
 from tessera.swarm.git.state_directory import remove_tree
+from tessera.swarm.sandbox import package_settings
 
 # Codex runs commands in a login shell. There /etc/profile resets PATH, and the user's profile is not read.
 PATH_COPY: Final = "SANDBOX_PATH"
@@ -47,9 +48,18 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
             (partial / name).write_text(f'export PATH="${{{PATH_COPY}:-$PATH}}"\n')
     if linked.isdisjoint([real / _MISE, *(real / _MISE).parents]):
         _copy_mise_tools(real / _MISE, partial / _MISE)
+    for name, file in package_settings.in_home(os.environ, real).items():
+        if linked.isdisjoint([real / name, *(real / name).parents]):
+            _copy_package_settings(name, file, partial / name)
     with suppress(OSError):  # another thread was faster
         partial.rename(private)
     remove_tree(partial)
+
+
+def _copy_package_settings(name: str, source: Path, copy: Path) -> None:
+    if text := package_settings.harmless_part(name, package_settings.text_of(source)):
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        copy.write_text(text)
 
 
 def _copy_mise_tools(source: Path, copy: Path) -> None:

@@ -20,7 +20,7 @@ from tessera.swarm.git.state_directory import homes, signing_directory
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import caches, strays
 from tessera.swarm.processes.launcher import NO_VARIABLES, Command, Launcher
-from tessera.swarm.sandbox import home, policy, toolchains, variables
+from tessera.swarm.sandbox import allowed_hosts, certificates, home, policy, toolchains, variables
 from tessera.swarm.sandbox.backend import PYTHON
 from tessera.swarm.sandbox.policy import Access, Mode, Policy
 from tessera.swarm.sandbox.sandbox import Sandbox
@@ -124,7 +124,9 @@ class SandboxLauncher(Launcher):
         real_home = Path.home()
         state = homes()
         temporary = self.worktree.private / "tmp"
-        tools = toolchains.find(env, real_home, *state)
+        tools = toolchains.find(env, real_home, *state) + certificates.of_package_settings(
+            os.environ, real_home
+        )
         read, write = (
             [checkout.root / os.path.expanduser(path) for path in paths]
             for paths in (settings.read, settings.write)
@@ -147,7 +149,7 @@ class SandboxLauncher(Launcher):
             (Mode.HIDDEN, [signing_directory()]),
         )
         paths, links = policy.resolve((path, mode) for mode, group in rules for path in group)
-        listed = () if isinstance(settings.network, str) else settings.network
+        listed = allowed_hosts.for_settings(settings, self._repository.clone.state)
         hosts = None if settings.network == "open" else (*listed, *access.hosts)
         secrets = tuple(path for mode, group in rules if mode is Mode.HIDDEN for path in group)
         return Policy(self.worktree.path, temporary, paths, links, hosts, secrets)

@@ -20,11 +20,11 @@ from typing import Final
 from tessera.swarm.sandbox.backend import PYTHON
 
 START_SECONDS: Final = 30.0
-# Sends its namespaces, and one socket for each address family in its arguments, through standard input.
+# Sends its namespaces, and one socket for each "family,type" in its arguments, through standard input.
 # It uses `_socket` because importing `socket` would double its run time.
 _SEND_DESCRIPTORS: Final = """
 import _socket, os, sys
-sockets = [_socket.socket(int(family)) for family in sys.argv[1:]]
+sockets = [_socket.socket(*map(int, kind.split(",")), _socket.IPPROTO_TCP) for kind in sys.argv[1:]]
 namespaces = [os.open("/proc/self/ns/" + kind, os.O_RDONLY) for kind in ("user", "net")]
 numbers = namespaces + [each.fileno() for each in sockets]
 rights = b"".join(number.to_bytes(4, sys.byteorder) for number in numbers)
@@ -33,26 +33,37 @@ _socket.socket(fileno=0).sendmsg([b"."], [(_socket.SOL_SOCKET, _socket.SCM_RIGHT
 
 
 class Namespace:
-    """A network namespace with only a loopback interface. The first call of `sockets` creates it."""
+    """A network namespace with only a loopback interface."""
 
     def __init__(self, bwrap: str, nsenter: str) -> None:
         """`bwrap` and `nsenter` are the absolute paths of the executables with those names."""
         self._nsenter = nsenter
-        self._create = [bwrap, "--unshare-user", "--unshare-net", "--dev-bind", "/", "/", "--"]
+        self._create = [bwrap, "--unshare-user", "--unshare-net", "--dev-bind", "/", "/"]
         self._descriptors: list[int] = []
         self.join: tuple[str, ...] = ()  # put before a command to run it in the namespace
 
+    def create(self, families: Sequence[socket.AddressFamily]) -> list[socket.socket]:
+        """Create the namespace, and return a raw TCP socket in it for each of `families`.
+
+        Return no sockets if the system forbids raw ones. Raise `OSError` on any other failure.
+        """
+        try:
+            prefix = [*self._create, "--cap-add", "CAP_NET_RAW", "--"]
+            user, network, *others = _receive_descriptors(prefix, families, socket.SOCK_RAW)
+        except OSError:
+            user, network, *others = _receive_descriptors([*self._create, "--"], [], socket.SOCK_RAW)
+        self._descriptors = [user, network]
+        directory = f"/proc/{os.getpid()}/fd"
+        namespaces = (f"--user={directory}/{user}", f"--net={directory}/{network}")
+        self.join = (self._nsenter, *namespaces, "--preserve-credentials", "--")
+        return [socket.socket(fileno=number) for number in others]
+
     def sockets(self, families: Sequence[socket.AddressFamily]) -> list[socket.socket]:
-        """Return unbound TCP sockets that belong to the namespace. Raise `OSError` on failure."""
-        user, network, *others = _receive_descriptors(self.join or self._create, families)
-        if self.join:
-            os.close(user)
-            os.close(network)
-        else:
-            self._descriptors = [user, network]
-            directory = f"/proc/{os.getpid()}/fd"
-            namespaces = (f"--user={directory}/{user}", f"--net={directory}/{network}")
-            self.join = (self._nsenter, *namespaces, "--preserve-credentials", "--")
+        """Return unbound TCP sockets that belong to the created namespace. Raise `OSError` on failure."""
+        assert self.join
+        user, network, *others = _receive_descriptors(self.join, families, socket.SOCK_STREAM)
+        os.close(user)
+        os.close(network)
         return [socket.socket(fileno=number) for number in others]
 
     def close(self) -> None:
@@ -61,13 +72,13 @@ class Namespace:
             os.close(self._descriptors.pop())
 
 
-def _receive_descriptors(prefix: Sequence[str], families: Sequence[int]) -> list[int]:
+def _receive_descriptors(prefix: Sequence[str], families: Sequence[int], kind: int) -> list[int]:
     """Create sockets inside a network namespace, and return their file descriptors.
 
     `prefix` is the start of a command line that creates or enters the namespace. The result lists the user
     namespace, then the network namespace, then one socket for each of `families`.
     """
-    argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d}" for each in families)]
+    argv = [*prefix, *PYTHON, "-c", _SEND_DESCRIPTORS, *(f"{each:d},{kind:d}" for each in families)]
     ours, theirs = socket.socketpair()
     with ours, theirs:
         try:

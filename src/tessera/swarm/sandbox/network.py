@@ -20,11 +20,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from tessera.swarm.hosts import AllowList, Endpoint
+from tessera.swarm.hosts import LOCALHOST, AllowList, Endpoint
 from tessera.swarm.sandbox import outbound, relay
 from tessera.swarm.sandbox.namespace import Namespace
 from tessera.swarm.sandbox.outbound import Blocked, Resolver, Streams
 from tessera.swarm.sandbox.proxy import USER, Proxy
+from tessera.swarm.sandbox.refused_ports import RefusedPorts
 
 # Above the ports that Linux assigns by default, so it is unlikely to be a port that must be forwarded.
 PROXY: Final = Endpoint("127.0.0.1", 61_080)
@@ -41,6 +42,7 @@ _PROXY_VARIABLES: Final = (
     ),
 )
 _NO_PROXY_VARIABLES: Final = ("NO_PROXY", "no_proxy", "npm_config_noproxy")
+_NO_PROXY: Final = "localhost,127.0.0.1,::1,0.0.0.0,.localhost"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +76,7 @@ class Networks:
             return "a restricted `network` needs nsenter (for example: sudo apt-get install util-linux)"
         with closing(Namespace(self._bwrap, self._nsenter)) as namespace:
             try:
-                namespace.sockets([])
+                namespace.create([])
                 namespace.sockets([])
             except OSError as error:
                 return f'{error}: allow network namespaces, or set network = "open" under [sandbox]'
@@ -91,12 +93,26 @@ class Networks:
             if directory not in self._networks:
                 for removed in [path for path in self._networks if not path.exists()]:
                     self._networks.pop(removed).close()  # another worker finished that worktree's task
-                proxy = Proxy(self._report, dict(os.environ), self._resolver)
+                proxy = Proxy(functools.partial(self._report, directory), dict(os.environ), self._resolver)
                 self._networks[directory] = _Network(proxy, Namespace(self._bwrap, self._nsenter))
             return self._networks[directory].route(allowed)
 
+    def allow(self, directory: Path, entries: Collection[str]) -> None:
+        """Let the commands that already run in the worktree at `directory` reach `entries` too."""
+        with self._lock:
+            if network := self._networks.get(directory):
+                network.proxy.common = _allow_list(entries)
+                network.route(network.proxy.common)
+
+    def take_blocked(self, directory: Path, output: str) -> list[str]:
+        """Return and forget what was blocked in a worktree. `output` is that of its last command."""
+        network = self._networks.get(directory)
+        ports = network.refused.take(output) if network else []
+        return [*self._report.take(directory), *(str(Endpoint(LOCALHOST, port)) for port in ports)]
+
     def release(self, directory: Path) -> None:
         """Close the proxy and network namespace of the worktree at `directory`, if it has them."""
+        self._report.take(directory)
         with self._lock:
             network = self._networks.pop(directory, None)
         if network is not None:
@@ -122,30 +138,48 @@ class LoopbackProxies:
             if directory not in self._proxies:
                 listener = socket.create_server((PROXY.host, 0))
                 server = relay.Server()
-                proxy = Proxy(self._report, dict(os.environ), outbound.resolve)
+                proxy = Proxy(functools.partial(self._report, directory), dict(os.environ), outbound.resolve)
                 self._proxies[directory] = server, proxy, listener.getsockname()[1]
                 server.serve(listener, proxy.handle)
             _, proxy, port = self._proxies[directory]
             url = f"http://{USER}:{proxy.grant(allowed)}@{PROXY.host}:{port}"
         return _variables(url), sorted({port, *(each.port for each in allowed.loopback)})
 
+    def allow(self, directory: Path, entries: Collection[str]) -> None:
+        """Let the commands that already run in the worktree at `directory` reach `entries` too."""
+        if found := self._proxies.get(directory):
+            found[1].common = _allow_list(entries)
+
+    def take_blocked(self, directory: Path) -> list[str]:
+        """Return and forget what was blocked in the worktree at `directory`."""
+        return self._report.take(directory)
+
     def release(self, directory: Path) -> None:
         """Close the proxy of the worktree at `directory`, if it has one."""
+        self._report.take(directory)
         with self._lock:
             if found := self._proxies.pop(directory, None):
                 found[0].close()
 
 
 class _Reporter:
-    """Reports each blocked host once. Thread-safe."""
+    """Reports each blocked host once, and collects those of each worktree. Thread-safe."""
 
     def __init__(self, say: Callable[[str], object]) -> None:
         self._say = say
         self._reported: set[str] = set()
+        self._recent: dict[Path, list[str]] = {}
         self._reporting = threading.Lock()
 
-    def __call__(self, blocked: Blocked) -> None:
+    def take(self, directory: Path) -> list[str]:
         with self._reporting:
+            return self._recent.pop(directory, [])
+
+    def __call__(self, directory: Path, blocked: Blocked) -> None:
+        with self._reporting:
+            recent = self._recent.setdefault(directory, [])
+            if blocked.may_be_offered and str(blocked.target) not in recent:
+                recent[:] = [*recent, str(blocked.target)][-REPORTED_HOSTS_MAX:]
             if blocked.target.host in self._reported or len(self._reported) == REPORTED_HOSTS_MAX:
                 return
             self._reported.add(blocked.target.host)
@@ -157,9 +191,13 @@ class _Network:
     """One worktree's namespace, proxy and forwarded ports."""
 
     def __init__(self, proxy: Proxy, namespace: Namespace) -> None:
-        self._proxy = proxy
+        watchers = namespace.create([socket.AF_INET, socket.AF_INET6] if _has_ipv6() else [socket.AF_INET])
+        self.proxy = proxy
+        self.refused = RefusedPorts(watchers)
         self._namespace = namespace
         self._server = relay.Server()
+        for watcher in watchers:
+            self._server.watch(watcher, self.refused.read)
         self._listening: set[Endpoint] = set()
 
     def route(self, allowed: AllowList) -> Route:
@@ -171,11 +209,12 @@ class _Network:
         missing = {PROXY, *allowed.loopback} - self._listening
         if wanted := [each for each in missing if _family(each) == socket.AF_INET or _has_ipv6()]:
             self._listen_at(wanted, allowed)
-        url = f"http://{USER}:{self._proxy.grant(allowed)}@{PROXY}"
+        url = f"http://{USER}:{self.proxy.grant(allowed)}@{PROXY}"
         return Route(_variables(url), self._namespace.join)
 
     def close(self) -> None:
         self._server.close()
+        self.refused.close()
         self._namespace.close()
 
     def _listen_at(self, endpoints: list[Endpoint], allowed: AllowList) -> None:
@@ -187,7 +226,7 @@ class _Network:
             cleanup.pop_all()
         for endpoint, listener in bound.items():
             forward = functools.partial(_forward, _forwarded(endpoint, allowed), allowed)
-            self._server.serve(listener, self._proxy.handle if endpoint == PROXY else forward)
+            self._server.serve(listener, self.proxy.handle if endpoint == PROXY else forward)
         self._listening.update(endpoints)
 
 
@@ -200,7 +239,7 @@ def _allow_list(entries: Collection[str]) -> AllowList:
 
 def _variables(proxy_url: str) -> dict[str, str]:
     env = dict.fromkeys(_PROXY_VARIABLES, proxy_url)
-    return env | dict.fromkeys(_NO_PROXY_VARIABLES, "localhost,127.0.0.1,::1") | {"NODE_USE_ENV_PROXY": "1"}
+    return env | dict.fromkeys(_NO_PROXY_VARIABLES, _NO_PROXY) | {"NODE_USE_ENV_PROXY": "1"}
 
 
 def _family(endpoint: Endpoint) -> socket.AddressFamily:

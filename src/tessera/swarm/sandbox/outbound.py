@@ -46,9 +46,12 @@ class Blocked(Exception):
             entry = str(target)
         super().__init__(
             f"the sandbox blocked a connection to {target}{cause}:"
-            f' to allow it, add "{entry}" to `network` in the [sandbox] section of swarm.toml'
+            f' to allow it, add "{entry}" to `hosts` in the [sandbox] section of swarm.toml'
         )
         self.target = target
+        address = internal or ip_address(target.host)
+        # A cloud's metadata service is link-local, and hands out credentials.
+        self.may_be_offered = address is None or not (address.is_link_local or address.is_unspecified)
 
 
 @dataclass(frozen=True, slots=True)

@@ -86,6 +86,7 @@ class Proxy:
         self._env = env
         self._resolver = resolver
         self._passwords: dict[hosts.AllowList, str] = {}
+        self.common = hosts.AllowList.of(())  # for every client, including those that are already running
 
     def grant(self, allowed: hosts.AllowList) -> str:
         """Return the proxy password that gives a client access to the destinations in `allowed`."""
@@ -113,6 +114,7 @@ class Proxy:
             return
         allowed = self._authenticate(request)
         target, path = _destination(request)
+        allowed = self.common if target in self.common.with_port else allowed
         is_tunnel = request.method == b"CONNECT"
         with ExitStack() as cleanup:
             try:

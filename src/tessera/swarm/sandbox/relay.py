@@ -35,6 +35,10 @@ class Server:
         listener.setblocking(False)
         self._loop.call_soon_threadsafe(self._add, listener, handler)
 
+    def watch(self, source: socket.socket, read: Callable[[], object]) -> None:
+        """Call `read` whenever `source` has data. The caller closes that socket after this server."""
+        self._loop.call_soon_threadsafe(self._loop.add_reader, source, read)
+
     def close(self) -> None:
         """Close all sockets, including those of open connections, and wait for the thread to end."""
         self._loop.call_soon_threadsafe(self._is_closing.set)

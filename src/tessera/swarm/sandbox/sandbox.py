@@ -7,12 +7,17 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.open_stores import open_stores
 from tessera.swarm import config
 from tessera.swarm.sandbox.backend import Backend
 
+OPEN_NETWORK: Final = (
+    'To confine only files and let agents reach any host, set `network = "open"` under [sandbox].'
+)
 TURN_OFF: Final = (
     "To run agents with all of your own permissions instead, set `enabled = false` under [sandbox], or pass"
     " --no-sandbox to `team`, `work` or `land`."
@@ -22,13 +27,17 @@ TURN_OFF: Final = (
 class SandboxUnavailable(InvalidRequest):
     """This machine cannot enforce the requested sandbox.
 
-    For each backend, `problems` says why it cannot be used and how to fix that.
+    For each backend, `problems` says why it cannot be used and how to fix that. `works_with_open_network` is
+    True if one of them lacks only the means to filter the network.
     """
 
-    def __init__(self, problems: Sequence[str]) -> None:
+    def __init__(self, problems: Sequence[str], *, works_with_open_network: bool = False) -> None:
         lines = "".join(f"  {problem}\n" for problem in problems)
+        if works_with_open_network:
+            lines += f"{OPEN_NETWORK}\n"
         super().__init__(f"the sandbox is not available on this machine:\n{lines}{TURN_OFF}")
         self.problems = tuple(problems)
+        self.works_with_open_network = works_with_open_network
 
 
 class Sandbox:
@@ -61,7 +70,11 @@ class Sandbox:
             if problem is None:
                 return cls(backend)
             problems.append(f"{kind.name}: {problem}")
-        raise SandboxUnavailable(problems)
+        opened = replace(settings, network="open")
+        works = opened != settings and any(
+            kind(opened, say).problem() is None for kind in _candidates(opened)
+        )
+        raise SandboxUnavailable(problems, works_with_open_network=works)
 
     def hide(self, paths: Iterable[Path]) -> None:
         """Hide `paths`, such as the store's files, from sandboxed processes, even in a readable directory."""

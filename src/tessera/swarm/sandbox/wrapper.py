@@ -45,15 +45,14 @@ class Wrapper(Backend):
     def problem(self) -> str | None:
         """Return why the user's sandbox command (the `wrapper` setting) cannot be used, or None if it can.
 
-        Its executable must exist. It also cannot be combined with the `backend` or `network` setting of
-        `[sandbox]`.
+        Its executable must exist. It also cannot be combined with `backend`, or with a restricted network.
         """
         if self.settings.backend != "auto":
             return "it replaces the backend: remove either `wrapper` or `backend`"
-        if self.settings.network != "open":
-            return "Tessera cannot restrict its network: remove `network`, and use the wrapper's own options"
         if self._program is None:
             return f"cannot find {self.settings.wrapper[0]}: name a program on PATH, or give an absolute path"
+        if self.settings.network != "open":
+            return 'Tessera cannot restrict its network: set `network = "open"`, and use its own options'
         return None
 
     def confine(self, policy: Policy, argv: Sequence[str], env: Mapping[str, str]) -> Command:

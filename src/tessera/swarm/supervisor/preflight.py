@@ -14,6 +14,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import last_lines
+from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.config import FILE
 from tessera.swarm.git.command import GitError
@@ -180,6 +181,15 @@ class Preflight:
         try:
             with step(self._say, text, short, SILENT_SECONDS_MAX):
                 failure = checker.run(commit, should_stop, label="preflight")
+            if failure and failure.in_setup:
+                failure.blocked.ask_if_needed("the setup command failed", failure.output, is_stuck=True)
+        except HostsNeeded as needed:
+            if landing.preflight == "require":
+                raise
+            self._say(
+                f"warning: {needed}\nAgents start anyway. The first task that needs these hosts asks you"
+            )
+            return
         except Failed as error:
             failure = CheckFailure("the check does not finish", str(error))
         if failure is not None:

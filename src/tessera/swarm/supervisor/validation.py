@@ -35,12 +35,12 @@ _GITHUB_PUSH: Final = (
 )
 
 
-def require_programs(swarm: Swarm, say: Callable[[str], object]) -> None:
+def require_programs(swarm: Swarm, checkout: Checkout, say: Callable[[str], object]) -> None:
     """Raise `InvalidRequest` if an agent program or command that `swarm` uses is not installed.
 
     If a program needs an Agent Client Protocol adapter (an npm package), this installs the adapter.
     """
-    for warning in missing_access.warnings(swarm, os.environ):
+    for warning in missing_access.all_warnings(swarm, checkout, os.environ):
         say(f"warning: {warning}")
     for block in filter(None, (*swarm.agents, swarm.review.agent)):
         require_program(block, swarm, say)

@@ -15,6 +15,7 @@ from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.text.safe_text import last_lines
 from tessera.swarm import config
+from tessera.swarm.blocked_hosts import NONE_BLOCKED, BlockedHosts
 from tessera.swarm.config import Workspace
 from tessera.swarm.git import submodules
 from tessera.swarm.git.command import GitError, GitKilled
@@ -23,7 +24,7 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.processes import caches, included_files, known_secrets, ports, strays
 from tessera.swarm.processes.launcher import NO_VARIABLES, CommandResult, Launcher, never
-from tessera.swarm.sandbox import choice
+from tessera.swarm.sandbox import allowed_hosts, choice
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
 from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
@@ -39,7 +40,17 @@ _RECORDED: Final = ("TESSERA_TASK_ID", "TESSERA_QUEUE", "TESSERA_KIND", "TESSERA
 
 
 class SetupFailed(Exception):
-    """A worktree could not be prepared. The message names the step and its cause."""
+    """A worktree could not be prepared. The message names the step and its cause.
+
+    Attributes:
+        output: The end of the setup command's output.
+        blocked: What the sandbox blocked while that command ran.
+    """
+
+    def __init__(self, message: str, output: str = "", blocked: BlockedHosts = NONE_BLOCKED) -> None:
+        super().__init__(message)
+        self.output = output
+        self.blocked = blocked
 
     @property
     def cause(self) -> str:
@@ -73,6 +84,8 @@ class Workspaces:
         self.repository = repository
         self._say = say
         self._digest = hashlib.sha256(msgspec.json.encode(settings)).hexdigest()
+        if sandbox is not None and sandbox.settings.network == "packages":
+            allowed_hosts.remember(repository.checkout, settings, repository.clone.state)
 
     @classmethod
     def open(
@@ -104,6 +117,16 @@ class Workspaces:
             return Launcher(self.repository, self.settings, worktree)
         return SandboxLauncher(self.repository, self.settings, worktree, self.sandbox, access)
 
+    def blocked_hosts(self, worktree: Worktree, output: str = "") -> BlockedHosts:
+        """Return what the sandbox has blocked in `worktree` since the last call, given a failure's output."""
+        if self.sandbox is None:
+            return NONE_BLOCKED
+        entries = tuple(dict.fromkeys(self.sandbox.backend.take_blocked(worktree.path, output)))
+        if not entries or self.sandbox.settings.network != "packages":
+            return BlockedHosts(entries)
+        refused = allowed_hosts.read(self.repository.clone.state).refused
+        return BlockedHosts(entries, tuple(each for each in entries if each not in refused))
+
     def prepare(
         self,
         worktree: Worktree,
@@ -128,6 +151,9 @@ class Workspaces:
         try:
             worktree.configure(is_sandboxed=self.sandbox is not None)
             self._learn_secrets(worktree)
+            if self.sandbox is not None:  # a live session's program outlasts the user's answers
+                entries = allowed_hosts.for_settings(self.sandbox.settings, self.repository.clone.state)
+                self.sandbox.backend.allow(worktree.path, entries)
             if previous is not None and not again and self._is_current(previous):
                 return
             self._tear_down(worktree)
@@ -203,8 +229,10 @@ class Workspaces:
                 )
                 record = msgspec.structs.replace(record, servers=result.servers)
                 _write(worktree, record)
+            blocked = self.blocked_hosts(worktree, result.output)
             if not result.ok:
-                raise SetupFailed(self._failure("setup", settings.setup, result))
+                message = self._failure("setup", settings.setup, result, blocked.note)
+                raise SetupFailed(message, result.output, blocked)
         _write(worktree, msgspec.structs.replace(record, settings=self._digest))
 
     def _tear_down(self, worktree: Worktree) -> None:
@@ -247,7 +275,7 @@ class Workspaces:
         if not result.ok:
             self._say(confined._failure("teardown", command, result))
 
-    def _failure(self, setting: str, command: str, result: CommandResult) -> str:
+    def _failure(self, setting: str, command: str, result: CommandResult, note: str = "") -> str:
         """Return the error message for a failed `command`. `setting` is "setup" or "teardown"."""
         if result.timed_out:
             cause = f"did not finish within {self.settings.timeout_seconds:g} s ([workspace] timeout_seconds)"
@@ -259,7 +287,7 @@ class Workspaces:
             f":\n{last_lines(result.output, ERROR_CHARS_MAX)}" if result.output else " and printed nothing"
         )
         hint = "" if self.sandbox is None else choice.hint_for(result.output)
-        return f"the {setting} command `{command}` {cause}{output}{hint}"
+        return f"the {setting} command `{command}` {cause}{output}{note or hint}"
 
 
 def _read(worktree: Worktree) -> _Preparation | None:

@@ -1,24 +1,33 @@
-"""Tell the user what a sandboxed agent program needs to reach its model."""
+"""Tell the user what a sandboxed agent program needs to reach its model and its MCP servers."""
 
 from __future__ import annotations
 
 import json
 import os
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from tessera.agent_programs import PROGRAMS, claude, opencode
+from tessera.core.text.safe_text import visible
 from tessera.swarm.config import FILE, Swarm
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.hosts import AllowList
 from tessera.swarm.processes import program_settings
-from tessera.swarm.sandbox import variables
+from tessera.swarm.runners.launching import mcp_servers
+from tessera.swarm.sandbox import allowed_hosts, certificates, variables
 
 _PROXIES: Final = ("HTTPS_PROXY", "HTTP_PROXY", "https_proxy", "http_proxy")  # hidden if they have a password
 _AWS: Final = (
     *("AWS_PROFILE", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ROLE_ARN"),
     *("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"),
 )
+
+
+def all_warnings(swarm: Swarm, checkout: Checkout, environ: Mapping[str, str]) -> list[str]:
+    """Return the warnings about the agents' models and about their MCP servers."""
+    return [*warnings(swarm, environ), *of_mcp_servers(swarm, checkout, environ)]
 
 
 def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
@@ -39,21 +48,42 @@ def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
         )
     names, paths = _cloud_credentials(swarm, {**environ, **swarm.workspace.env})
     names += _PROXIES if sandbox.network == "open" else ()  # otherwise Tessera's own proxy connects
-    visible = {*variables.inherited(environ, sandbox.env), *swarm.workspace.env}
-    names = [name for name in dict.fromkeys(names) if name in environ and name not in visible]
+    passed = {*variables.inherited(environ, sandbox.env), *swarm.workspace.env}
+    names = [name for name in dict.fromkeys(names) if name in environ and name not in passed]
     readable = [Path(path).expanduser() for path in (*sandbox.read, *sandbox.write)]
     paths = [
         path
         for path in dict.fromkeys(paths)
         if os.path.exists(full := os.path.expanduser(path))
-        and not any(each.is_relative_to(full) for each in readable)
+        and not any(each.is_relative_to(full) or Path(full).is_relative_to(each) for each in readable)
     ]
-    settings = (("env", sandbox.env, names), ("read", sandbox.read, paths))
-    if lines := "".join(f"\n  {key} = {json.dumps([*old, *new])}" for key, old, new in settings if new):
+    if lines := _line("env", sandbox.env, names) + _line("read", sandbox.read, paths):
         yield (
-            "the sandbox hides credentials that the agents may need to reach their model. To share them with"
-            f" the agents and their commands, set under [sandbox] in {FILE}:{lines}"
+            "the sandbox hides credentials or certificates that the agents may need to reach their model. To"
+            f" share them with the agents and their commands, set under [sandbox] in {FILE}:{lines}"
         )
+
+
+def of_mcp_servers(swarm: Swarm, checkout: Checkout, environ: Mapping[str, str]) -> Iterator[str]:
+    """Yield a warning if the sandbox hides the files or blocks the hosts of the user's MCP servers."""
+    sandbox = swarm.sandbox
+    if not sandbox.enabled:
+        return
+    detected = allowed_hosts.preview(checkout, swarm.workspace) if sandbox.network == "packages" else ()
+    allowed = None if sandbox.network == "open" else AllowList.of([*detected, *sandbox.listed_hosts])
+    granted = [checkout.root / os.path.expanduser(path) for path in (*sandbox.read, *sandbox.write)]
+    if needs := list(mcp_servers.unmet(_executables(swarm), checkout, environ, granted, allowed)):
+        names = ", ".join(dict.fromkeys(visible(each.server) for each in needs))
+        lines = _line("read", sandbox.read, [path for each in needs for path in each.paths])
+        lines += _line("hosts", sandbox.hosts, [host for each in needs for host in each.hosts])
+        yield (
+            f"these MCP servers will not work in the sandbox: {names}. To let the agents and their commands"
+            f" use them, set under [sandbox] in {FILE}:{lines}"
+        )
+
+
+def _line(setting: str, old: Sequence[str], new: Sequence[str]) -> str:
+    return f"\n  {setting} = {json.dumps([*dict.fromkeys([*old, *new])], ensure_ascii=False)}" if new else ""
 
 
 def _executables(swarm: Swarm) -> set[str]:
@@ -71,7 +101,7 @@ def _needs_keychain(swarm: Swarm, environ: Mapping[str, str]) -> bool:
 
 
 def _cloud_credentials(swarm: Swarm, environ: Mapping[str, str]) -> tuple[list[str], list[str]]:
-    """Return the variables and paths in which the agents' cloud providers look for credentials."""
+    """Return the variables and paths with the agents' cloud credentials and client certificates."""
     names: list[str] = []
     paths: list[str] = []
     for block in filter(None, (*swarm.agents, swarm.review.agent)):
@@ -84,6 +114,9 @@ def _cloud_credentials(swarm: Swarm, environ: Mapping[str, str]) -> tuple[list[s
             if "//bedrock" in urls and not seen.get("AWS_BEARER_TOKEN_BEDROCK"):
                 names += _AWS
                 paths += ["~/.aws", *(seen.get(name, "") for name in _AWS if name.endswith("_FILE"))]
+            if program is claude.CLAUDE:
+                names += certificates.CLIENT_VARIABLES
+                paths += [seen.get(name, "") for name in certificates.CLIENT_VARIABLES]
             if "aiplatform" in urls:
                 names.append("GOOGLE_APPLICATION_CREDENTIALS")
                 paths.append(seen.get("GOOGLE_APPLICATION_CREDENTIALS", "~/.config/gcloud"))

@@ -15,7 +15,7 @@ from tessera.swarm import hosts, untrusted_files
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import environment, program_settings
 from tessera.swarm.runners.launching import login_kinds, program_logins, program_state
-from tessera.swarm.sandbox import toolchains
+from tessera.swarm.sandbox import certificates, toolchains
 from tessera.swarm.sandbox.launcher import SandboxLauncher
 from tessera.swarm.sandbox.policy import NO_ACCESS, Access
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -95,13 +95,14 @@ def user_environment(workspaces: Workspaces) -> dict[str, str]:
 
 
 def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str | None) -> Access:
-    """Return the environment variables and hosts that an agent program needs for its LLM providers."""
+    """Return the certificates, variables and hosts that an agent program needs for its LLM providers."""
     settings = program_settings.read(program, environ)
     seen = program_settings.variables(program, settings, environ)
     providers = list(program.providers(settings, seen, model))
     names = [name for provider in providers for name in provider.variables]
     urls = (environment.expand(url, seen) for provider in providers for url in provider.urls)
     return Access(
+        read=tuple(certificates.public(seen.get(name, "") for name in certificates.AUTHORITY_VARIABLES)),
         env=(*program.option_variables, *program.path_variables, *names),
         hosts=tuple(dict.fromkeys(filter(None, map(hosts.entry_for_url, urls)))),
     )

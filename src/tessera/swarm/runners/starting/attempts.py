@@ -220,7 +220,9 @@ class Attempts:
                 again=self.shared_worktree() is not None,
             )
         except SetupFailed as failure:
-            if not (has_work or call_in(context.lease.brief).after):
+            is_stuck = not (has_work or call_in(context.lease.brief).after)
+            failure.blocked.ask_if_needed("the setup command failed", failure.output, is_stuck=is_stuck)
+            if is_stuck:
                 raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
             introduction = "Your worktree's setup failed, perhaps because of its changes:"
             notes.append(task_prompt.quoted(introduction, failure.cause))

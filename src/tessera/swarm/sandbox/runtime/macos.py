@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -28,6 +28,9 @@ _RULES: Final = (
     f'(allow file-read* file-write* (require-all {_TERMINALS} (extension "com.apple.sandbox.pty")))',
 )
 _RESOLVER: Final = "/private/var/run/mDNSResponder"
+_LOCAL_PORTS: Final = (
+    "Not enforced on macOS: commands can reach your servers on localhost, and others can reach theirs."
+)
 # Without a template, the system's `mktemp` ignores TMPDIR, and uses a directory that the sandbox denies.
 _MKTEMP: Final = """\
 #!/bin/sh
@@ -56,7 +59,7 @@ class MacRuntime(Backend):
 
     def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
         super().__init__(settings, say)
-        self._proxies = LoopbackProxies(say)
+        self._proxies = LoopbackProxies(self._say_blocked)
 
     @cached_property
     def _package(self) -> Path:
@@ -70,6 +73,7 @@ class MacRuntime(Backend):
         """Return a command that runs `argv` under a Seatbelt profile for the policy."""
         grants = dict(policy.grants())
         is_open = policy.hosts is None
+        is_lenient = is_open or self.settings.network == "packages"
         if shutil.which("mktemp", path=env.get("PATH", "")) == "/usr/bin/mktemp":
             wrappers = self._wrappers(policy)
             grants[wrappers] = Mode.READ
@@ -80,9 +84,9 @@ class MacRuntime(Backend):
             grants,
             needsNetworkRestriction=True,  # otherwise every Unix socket is reachable, including Docker's
             allowUnixSockets=[*grants, *([_RESOLVER] if is_open else [])],
-            allowLocalBinding=is_open,  # this also opens every loopback port
-            enableWeakerNetworkIsolation=is_open,  # the system's certificate verifier, which fetches URLs
-            allowMachLookup=["com.apple.SystemConfiguration.*"] if is_open else [],
+            allowLocalBinding=is_lenient,  # this also opens every loopback port
+            enableWeakerNetworkIsolation=is_lenient,  # the system's certificate verifier, which fetches URLs
+            allowMachLookup=["com.apple.SystemConfiguration.*"] if is_lenient else [],
         )
         addresses = ["*:*"]
         if policy.hosts is not None:
@@ -102,6 +106,22 @@ class MacRuntime(Backend):
             program.chmod(0o755)
         return program.parent
 
+    def allow(self, directory: Path, entries: Collection[str]) -> None:
+        """Let the commands that already run in the worktree at `directory` reach the hosts in `entries`."""
+        self._proxies.allow(directory, entries)
+
+    def take_blocked(self, directory: Path, output: str) -> list[str]:
+        """Return and forget the hosts that were blocked in the worktree at `directory`."""
+        return self._proxies.take_blocked(directory)
+
+    def isolates_ports(self) -> bool:
+        """Return False on the default network, where commands may listen. That opens every loopback port."""
+        return self.settings.network not in ("open", "packages")
+
+    def warnings(self) -> list[str]:
+        """Return what the default network exposes on macOS."""
+        return [_LOCAL_PORTS] if self.settings.network == "packages" else []
+
     def release(self, directory: Path) -> None:
         """Stop the network proxy of the worktree at `directory`."""
         super().release(directory)
@@ -115,5 +135,6 @@ class MacRuntime(Backend):
             "Not enforced: other processes are visible, and a daemon can outlive its task, still confined.",
             "Network: open, including services on this machine."
             if self.settings.network == "open"
-            else "Network: only the agent's model and the listed hosts. Commands cannot listen on ports.",
+            else self._describe_hosts() + " Commands cannot listen on ports." * self.isolates_ports(),
+            *self.warnings(),
         ]

@@ -76,7 +76,7 @@ def _probe(backend: Backend, root: Path) -> str | None:
         port = listed.getsockname()[1]
         needed = _NEEDED | {"connect to an allowed port": ("tcp", port)}
         actions = needed | _FORBIDDEN
-        if not is_open:
+        if backend.isolates_ports():
             actions["connect to a port that `network` does not list"] = ("tcp", unlisted.getsockname()[1])
         allowed = policy.Policy(work, work, paths, links, None if is_open else (f"127.0.0.1:{port}",))
         try:

@@ -1,0 +1,136 @@
+"""Find the mirrors that the user's package managers are set to use, and copy those settings into a sandbox.
+
+The files may also hold credentials, so only the settings that are known to be harmless are copied.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import yaml
+
+# Relative to the home directory, each with the variable that moves it.
+IN_HOME: Final = {
+    ".npmrc": "NPM_CONFIG_USERCONFIG",
+    ".config/pnpm/rc": "",
+    ".yarnrc": "",
+    ".yarnrc.yml": "",
+    ".bunfig.toml": "",
+    ".config/pip/pip.conf": "PIP_CONFIG_FILE",
+    ".pip/pip.conf": "",
+    "Library/Application Support/pip/pip.conf": "",
+    ".config/uv/uv.toml": "UV_CONFIG_FILE",
+    ".cargo/config.toml": "",
+    ".config/go/env": "GOENV",
+    "Library/Application Support/go/env": "",
+}
+_CERTIFICATE_KEYS: Final = "cert|cafile|cainfo|httpsCaFilePath"
+_HARMLESS_KEY: Final = re.compile(
+    r"(@[\w.-]+:)?registry|npmRegistryServer|strict-ssl|unsafeHttpWhitelist|GOPROXY|GOSUMDB|GONOSUMDB|GOPRIVATE"
+    r"|(extra[-_])?index([-_]url)?|find[-_]links|trusted[-_]host|allow-insecure-host|native-tls|index-strategy"
+    rf"|python-install-mirror|url|name|default|explicit|replace-with|{_CERTIFICATE_KEYS}"
+)
+_ASSIGNMENT: Final = re.compile(r"""["']?(?P<key>(?:@[\w.-]+:)?[^\s=:"']+)["']?\s*[=:\s]\s*(?P<value>.*)""")
+_URL: Final = re.compile(r"""(?P<scheme>https?://)(?:[^/\s"']*@)?(?P<rest>[^\s"',|]+)""")
+# Some registries take a token as a query, or as a part of the path.
+_TOKEN: Final = re.compile(r"\?.*|/(?=[^/]*\d)(?=[^/]*[A-Za-z])\w{16,}[^/]*")
+_CREDENTIAL: Final = re.compile(r"(?im)^[^#;\n]*(_auth|token|password|npmAuth|://[^/\s]*@)")
+
+
+def in_home(env: Mapping[str, str], home: Path) -> dict[str, Path]:
+    """Return the user's settings files that exist, by their default path in the home directory."""
+    found = {}
+    for name, variable in IN_HOME.items():
+        path = home / name
+        if name.startswith(".config/") and env.get("XDG_CONFIG_HOME"):
+            path = Path(env["XDG_CONFIG_HOME"], name.removeprefix(".config/"))
+        elif name.startswith(".cargo/") and env.get("CARGO_HOME"):
+            path = Path(env["CARGO_HOME"], name.removeprefix(".cargo/"))
+        path = Path(env.get(variable) or env.get(variable.lower()) or path)
+        if text_of(path):
+            found[name] = path
+    return found
+
+
+def harmless_part(name: str, text: str) -> str:
+    """Return the settings in `text` that choose a registry, without credentials. `name` gives the format."""
+    with suppress(ValueError, yaml.YAMLError, RecursionError):
+        if name.endswith(".toml"):
+            return "".join(f"{pair}\n" for pair in _toml_pairs(_pruned(tomllib.loads(text))))
+        if name.endswith((".yml", ".yaml")):
+            document = yaml.safe_load(text)
+            return yaml.safe_dump(_pruned(document)) if isinstance(document, dict) else ""
+        return "".join(f"{line}\n" for line in _harmless_lines(text))
+    return ""
+
+
+def has_credentials(file: Path) -> bool:
+    """Return True if a settings file seems to hold a login, which its copy in a sandbox lacks."""
+    text = text_of(file)
+    return bool(_CREDENTIAL.search(text)) or _without_credentials(text) != text
+
+
+def certificates(text: str) -> list[str]:
+    """Return the paths of the CA certificates that a settings file names."""
+    return re.findall(rf"""(?m)^\s*(?:{_CERTIFICATE_KEYS})\s*[=:\s]\s*["']?([^"'\n]*[^"'\s])""", text)
+
+
+def text_of(file: Path) -> str:
+    """Return the text of a regular file, or nothing if it cannot be read."""
+    with suppress(OSError):
+        return file.read_text("utf-8-sig", errors="replace") if file.is_file() else ""
+    return ""
+
+
+def _harmless_lines(text: str) -> Iterator[str]:
+    is_kept = False
+    for line in text.splitlines():
+        content = line.strip()
+        if not content or content.startswith(("#", ";")):
+            continue
+        assignment = _ASSIGNMENT.match(content)
+        if content.startswith("["):
+            yield content
+            is_kept = False
+        elif line[0].isspace() and not re.match(r"[^\s?]+\s*=|\S+\s+\S", content):  # it continues a value
+            yield from [_without_credentials(line)] if is_kept else []
+        else:
+            is_kept = bool(assignment and _HARMLESS_KEY.fullmatch(assignment["key"]))
+            yield from [_without_credentials(content)] if is_kept else []
+
+
+def _pruned(table: dict[Any, Any]) -> dict[str, Any]:
+    kept = {}
+    for key, value in table.items():
+        if isinstance(value, dict) or _HARMLESS_KEY.fullmatch(str(key)):
+            kept[str(key)] = _cleaned(value)
+    return {key: value for key, value in kept.items() if value != {} and key != "env"}
+
+
+def _cleaned(value: Any) -> Any:
+    if isinstance(value, dict):
+        return _pruned(value)
+    if isinstance(value, list):
+        return [_cleaned(each) for each in value]
+    return value if isinstance(value, bool) else _without_credentials(str(value))
+
+
+def _without_credentials(text: str) -> str:
+    """Remove logins from URLs. A URL itself stays, or a public package could replace a private one."""
+    return _URL.sub(lambda url: url["scheme"] + _TOKEN.sub("", url["rest"]), text)
+
+
+def _toml_pairs(table: dict[str, Any]) -> list[str]:
+    return [f"{json.dumps(key)} = {_toml_value(value)}" for key, value in table.items()]
+
+
+def _toml_value(value: Any) -> str:
+    if isinstance(value, dict):
+        return f"{{{', '.join(_toml_pairs(value))}}}"
+    return f"[{', '.join(map(_toml_value, value))}]" if isinstance(value, list) else json.dumps(value)
