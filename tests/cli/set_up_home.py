@@ -4,6 +4,8 @@ import subprocess
 
 import pytest
 
+from tessera.swarm.sandbox import sandbox
+from tessera.swarm.sandbox.bubblewrap import Bubblewrap
 from tests.cli.conftest import Cli
 
 
@@ -21,6 +23,8 @@ def home(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setenv("TESSERA_WAKE_HOME", str(tmp_path / "run"))
     monkeypatch.setenv("TESSERA_WAKE_FIND", "none")
+    monkeypatch.setattr(sandbox, "_candidates", lambda _: [Bubblewrap])  # no test starts it
+    monkeypatch.setattr(Bubblewrap, "problem", lambda _: None)
     git("init", "--quiet", "api", cwd=tmp_path)
     monkeypatch.chdir(tmp_path / "api")
     git("commit", "--allow-empty", "-m", "Start")

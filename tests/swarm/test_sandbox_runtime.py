@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -59,7 +60,7 @@ def test_a_sandbox_that_leaks_is_refused(sandbox_exec):
 
     for leak in (*probes._FORBIDDEN, "a port that `network` does not list"):
         assert leak in str(refusal.value)
-    assert init.plan(None, ()).backend is None
+    assert init.plan(None, (), print).backend is None
 
 
 @pytest.mark.parametrize(
@@ -80,22 +81,34 @@ def test_a_single_leak_is_found_on_linux(monkeypatch):
         backend(backend=library.NAME)
 
 
-def test_a_missing_or_unsupported_version_is_refused(sandbox_exec, work, monkeypatch):
-    (work / "dist").mkdir()
-    monkeypatch.setenv("PATH", str(work / "dist"))
-    with pytest.raises(SandboxUnavailable, match=f"not installed.*{library.INSTALL}"):
+def test_the_supported_version_is_installed_on_demand(sandbox_exec, work, monkeypatch):
+    """npm is a stand-in that links the package, as a registry would provide it."""
+    package = library.find(print)
+    (programs := work / "dist").mkdir()
+    node = shutil.which("node")
+    monkeypatch.setenv("PATH", str(programs))
+    monkeypatch.setenv("XDG_DATA_HOME", str(work))
+    with pytest.raises(SandboxUnavailable, match="it needs Node"):
         backend()
 
-    (work / "dist/srt").touch(0o755)
+    (programs / "node").symlink_to(node)
+    (programs / "srt").touch(0o755)
     (work / "package.json").write_text(json.dumps({"name": library.PACKAGE, "version": "0.0.1"}))
-    with pytest.raises(SandboxUnavailable, match=f"0.0.1 is not supported.*{library.INSTALL}"):
+    (npm := programs / "npm").write_text("#!/bin/sh\necho offline >&2; exit 1")
+    npm.chmod(0o755)
+    with pytest.raises(SandboxUnavailable, match=f"could not install .*offline.*{library.INSTALL}"):
         backend()
-    assert library.INSTALL in (Path(__file__).parents[2] / "docs/reference/sandbox.md").read_text()
+
+    scope = '"$prefix/node_modules/@anthropic-ai"'
+    npm.write_text(f"#!/bin/sh\nfor prefix; do :; done\n/bin/mkdir -p {scope}\n/bin/ln -s {package} {scope}")
+    messages = []
+    assert library.find(messages.append).resolve() == library.find(messages.append).resolve() == package
+    assert [f"{library.PACKAGE}@{library.VERSION}" in each for each in messages] == [True]
 
 
 def test_macos_chooses_it_and_keeps_git_away_from_unnoticed_daemons(sandbox_exec, project, monkeypatch):
     monkeypatch.setattr(probes, "problem", lambda _: None)
-    assert init.plan(None, ()).backend == "sandbox-runtime"
+    assert init.plan(None, (), print).backend == "sandbox-runtime"
     repository = Repository(project.path, real_runtime())
     workspaces = Workspaces(repository, config.Workspace(), print, Sandbox.open(config.Sandbox(), print))
     worktree = repository.worktrees.begin("a", 1, repository.local_target())[0]

@@ -177,6 +177,7 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
             and `$$` is a dollar sign.
         copy: Git-ignored files to copy from your checkout, in gitignore syntax. Patterns in a
             `.worktreeinclude` file are added. An ignored directory is searched only if a pattern names it.
+        include: Patterns to use in place of those in `.worktreeinclude`. Default: that file's.
         caches: Persistent directories that all worktrees share concurrently. Each key is a cache's name.
             Its value is where to symlink the cache in the worktree, or `""` for no symlink. A variable holds
             each cache's path: `TESSERA_CACHE_` followed by the cache's name in capitals. Do not link
@@ -193,6 +194,7 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
     caches: dict[str, str] = {}
     ports: Annotated[int, Meta(ge=0, le=1_000)] = 10
     timeout_seconds: PositiveFloat = 1_800
+    include: tuple[NonBlank, ...] | None = None
 
     def __post_init__(self) -> None:
         for name, value in self.env.items():

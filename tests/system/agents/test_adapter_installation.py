@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.runners.launching import npm_packages
+from tessera.swarm.processes import npm_packages
 
 
 @pytest.fixture

@@ -602,6 +602,9 @@ sandbox = click.option(
     default=None,
     help="Confine agents.  [default: as in swarm.toml, or on]",
 )
+keep_settings = click.option(
+    "--keep-settings", is_flag=True, help="Keep the unsafe values that Tessera 0.8 wrote into swarm.toml."
+)
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."
 )

@@ -7,28 +7,29 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 from msgspec.structs import replace
 
 from tessera.agent_programs import TESTED, marker_in
-from tessera.cli.common import options
+from tessera.cli.common import confinement, options
 from tessera.cli.common.agent_files import confirm
+from tessera.cli.common.confinement import Proposal
 from tessera.cli.mcp import config_files
-from tessera.cli.team import leads, relocation, summary
-from tessera.cli.workers.init import installed_programs
+from tessera.cli.team import leads, relocation, settings_source, summary
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
 from tessera.swarm import config
 from tessera.swarm.git import repository as git_repository
+from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.clone import content_of
-from tessera.swarm.init import detection, sandbox, template
+from tessera.swarm.init import edits
 from tessera.swarm.runners.launching import missing_access
 from tessera.swarm.sandbox import allowed_hosts
 from tessera.swarm.supervisor import consent as consents
@@ -36,30 +37,38 @@ from tessera.swarm.supervisor import processes, team_service, undo, validation
 from tessera.team.started import restarts, stalls
 from tessera.team.started.records import Consent, Records
 
-AGENTS_PER_PROGRAM: Final = 3
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"
 
 
-def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> None:
+class Answers(NamedTuple):
+    """The flags with which the user answers questions in advance."""
+
+    yes: bool
+    no_sandbox: bool
+    open_network: bool
+    keep_settings: bool
+
+
+def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -> None:
     """Show what leads would be allowed and ask for consent, or else show the state of a complete set-up."""
     runtime = real_runtime()
     records = Records(_repository())
     earlier = records.consent()
     checkout = Checkout(_root(records, earlier), runtime)
-    path = checkout.root / config.FILE
     clients = leads.choose(records.repository, programs, is_set_up=earlier is not None)
-    kept = None if path.exists() else _agreed(earlier)  # a new file would be in the way of `git stash pop`
-    is_new = not (kept or path.exists())
-    draft, warnings = _draft(checkout, programs or installed_programs()) if is_new else ("", [])
-    swarm = kept or consents.with_budget(config.parse(draft.encode(), path) if draft else config.read(path))
-    _require_agents(swarm, programs)
+    source = settings_source.find(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
+    _require_agents(source.swarm, programs)
+    requested, proposal = _proposal(checkout, source.swarm, answers)
+    chosen = {**requested, **proposal.edits}
+    swarm = edits.applied(source.swarm, chosen)
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
     pending = leads.pending(records.repository, clients, url, key_file)
     is_here = earlier is not None and earlier.root == str(checkout.root)
     changed = consents.changes(earlier, swarm) if earlier else []
-    rows = summary.settings(swarm, checkout, is_own=bool(draft))
-    rows["settings"] = _KEPT if kept else ""
-    if is_here and not (draft or changed or pending.files or records.stopped.exists()):
+    rows = summary.settings(swarm, checkout, is_own=bool(source.draft))
+    rows["settings"] = _KEPT if source.is_from_consent else ""
+    files = [*([source.path] if source.draft or swarm != source.swarm else []), *pending.files]
+    if is_here and not (files or changed or proposal.needs_answer or records.refusal()):
         with _opened(records, key_file) as store:
             _resume(records, store)
             summary.show(f"A lead may start agents in {checkout.root}:", rows | summary.state(records, store))
@@ -69,27 +78,30 @@ def run(programs: list[str], url: str, key_file: str | None, *, yes: bool) -> No
             f"only the user can allow agents to be started, but {marker} shows that an agent runs this"
             " command. Run `tessera team` in a terminal of your own"
         )
-    rows |= summary.consequences(swarm, [*([path] if draft else []), *pending.files], changed)
+    rows |= summary.consequences(swarm, files, changed)
     summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
     for warning in missing_access.all_warnings(swarm, checkout, os.environ):
         click.echo(f"warning: {warning}", err=True)
-    if not yes:
+    if proposal.needs_answer:
+        chosen = {**requested, **proposal.ask("Allow this")}
+    elif not answers.yes:
         confirm("Allow this?")
     if earlier and not is_here:
         relocation.end_supervisor(records)
-    if draft:
-        path.write_text(draft, encoding="utf-8")
+    swarm = edits.applied(source.swarm, chosen)
+    created = source.save(chosen, earlier.created if earlier else "")
+    state_directory.confirm_settings(checkout)
     leads.install(records.repository, clients, url, key_file)
     _prepare(checkout, swarm, runtime)
     consent = consents.renewed(earlier, checkout.root, swarm)
     added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
     with _opened(records, key_file) as store:
         team_service.define_queue(store)
-        warnings += relocation.cancel_copies(records, checkout.root, store)
-        records.save(replace(consent, key_file=key_file, created=draft or consent.created, added_leads=added))
+        cancelled = relocation.cancel_copies(records, checkout.root, store)
+        records.save(replace(consent, key_file=key_file, created=created, added_leads=added))
         records.stopped.unlink(missing_ok=True)
         _resume(records, store)
-    _conclude(checkout, clients, consent, [*warnings, *pending.warnings])
+    _conclude(checkout, clients, consent, [*source.warnings, *cancelled, *pending.warnings])
 
 
 def remove(url: str, key_file: str | None, *, yes: bool) -> None:
@@ -137,10 +149,16 @@ def _root(records: Records, earlier: Consent | None) -> Path:
     return next((each for each in checkouts if (each / config.FILE).exists()), checkouts[0])
 
 
-def _agreed(earlier: Consent | None) -> config.Swarm | None:
-    with suppress(InvalidRequest):  # of another version
-        return consents.agreed(earlier) if earlier else None
-    return None
+def _proposal(checkout: Checkout, swarm: config.Swarm, answers: Answers) -> tuple[edits.Edits, Proposal]:
+    """Return the edits that the flags request, and what is left for the user to decide."""
+    requested = {
+        **(confinement.NO_SANDBOX if answers.no_sandbox else {}),
+        **(confinement.OPEN_NETWORK if answers.open_network else {}),
+    }
+    is_decided = answers.keep_settings or answers.no_sandbox  # without a sandbox, the rest protects nothing
+    unsafe = [] if is_decided else confinement.unconfirmed(checkout, swarm)
+    undecided = [each for each in unsafe if each.name not in requested]
+    return requested, confinement.propose(edits.applied(swarm, requested), undecided)
 
 
 def _resume(records: Records, store: Tessera) -> None:
@@ -153,24 +171,6 @@ def _resume(records: Records, store: Tessera) -> None:
         and (problem := restarts.start(records, os.environ, renews=True))
     ):
         click.echo(f"warning: no agent continues the work. {problem}", err=True)
-
-
-def _draft(checkout: Checkout, programs: list[str]) -> tuple[str, list[str]]:
-    """Return the `swarm.toml` that `tessera init` would write, with a budget, and the warnings about it."""
-    from tessera.swarm.init import forge
-
-    detected = detection.detect(checkout)
-    choices = template.Choices(
-        dict.fromkeys(programs), AGENTS_PER_PROGRAM, team_budget=consents.DEFAULT_BUDGET
-    )
-    found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
-    plan = sandbox.plan(None, detected.toolchains)
-    warnings = [
-        f"the sandbox hides the credentials in {name}. If installing packages needs them, uncomment"
-        f" `read` under [sandbox] in {config.FILE}, and run `tessera team` again"
-        for name in plan.registry_files
-    ]
-    return template.render(choices, detected, plan, found), warnings
 
 
 def _require_agents(swarm: config.Swarm, programs: list[str]) -> None:
@@ -192,7 +192,7 @@ def _prepare(checkout: Checkout, swarm: config.Swarm, runtime: Runtime) -> None:
         allowed_hosts.remember(checkout, swarm.workspace, repository.clone.state)
     try:
         for block in filter(None, (*swarm.agents, swarm.review.agent)):
-            validation.require_program(block, swarm, lambda text: click.echo(text, err=True))
+            validation.require_program(block, swarm, confinement.warn)
     except InvalidRequest as error:  # the other programs work, and the lead is told about this one
         click.echo(f"warning: {error.detail}", err=True)
 

@@ -1,7 +1,8 @@
-"""Describe what a lead may start, in about ten lines."""
+"""Describe what a lead may start, in about twelve lines."""
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -11,18 +12,22 @@ from typing import Final
 import click
 
 from tessera.core.errors import NotFound
+from tessera.core.grouping import group_by
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
 from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.library import Tessera
 from tessera.swarm.config import FILE, Agents, Swarm
 from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.processes import environment, included_files
 from tessera.swarm.runners.costs.task_costs import spent_on
+from tessera.swarm.runners.launching import login_kinds
 from tessera.swarm.sandbox import allowed_hosts
 from tessera.swarm.sandbox.sandbox import Sandbox
 from tessera.team.started.records import Records
 
 Rows = dict[str, str]
+FILES_NAMED_MAX: Final = 3  # of one ignored directory
 WEB_UI: Final = "tessera serve"
 
 
@@ -43,11 +48,13 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
     sandbox = Sandbox.open(swarm.sandbox, lambda _: None)
     return {
         "agents": f"up to {', '.join(map(_block, blocks))} at a time",
+        "logins": _logins(swarm, blocks),
         "budget": f"{daily}; beyond that, you are asked",
         "setup": swarm.workspace.setup or "",
         "check": _check(swarm),
         "sandbox": _sandbox(sandbox),
         "network": _network(swarm, sandbox, checkout),
+        "copies": _copies(swarm, checkout),
         "also": "" if is_own else "; ".join(_further(swarm, blocks)),
     }
 
@@ -87,6 +94,35 @@ def _block(block: Agents) -> str:
     return f"{block.count} x {block.runs}" + (f" ({details})" if details else "")
 
 
+def _logins(swarm: Swarm, blocks: list[Agents]) -> str:
+    env = dict(os.environ)
+    for name, value in swarm.workspace.env.items():
+        env[name] = environment.expand(value, env)
+    logins = []
+    for block in filter(None, (*blocks, swarm.review.agent)):
+        others = ((each.program or block.runs, each.model) for each in block.fallback)
+        for command, model in ((block.runs, block.model), *others):
+            name = Path(command.split()[0]).name
+            if text := login_kinds.login_of(name, env, model).text:
+                declined = " (not the key that you declined)" if login_kinds.withheld(name, env) else ""
+                logins.append(f"{name}: {text}{declined}")
+    return "; ".join(dict.fromkeys(logins))
+
+
+def _copies(swarm: Swarm, checkout: Checkout) -> str:
+    """List the ignored files that agents will get, and the patterns that may select more."""
+    selected = included_files.select(checkout, swarm.workspace)
+    names = [
+        each
+        for entry, files in group_by(sorted(selected), selected.__getitem__).items()
+        for each in (files if len(files) <= FILES_NAMED_MAX else [f"{len(files):,} files in {entry}"])
+    ]
+    patterns = included_files.patterns_of(checkout.root, swarm.workspace)
+    if others := [each for each in patterns if each.removeprefix("/") not in selected]:
+        names.append(f"any ignored file that matches {' '.join(others)}")
+    return ", ".join(names) and f"{', '.join(names)}; agents can read these"
+
+
 def _check(swarm: Swarm) -> str:
     if swarm.landing.check:
         return swarm.landing.check
@@ -117,7 +153,6 @@ def _further(swarm: Swarm, blocks: list[Agents]) -> Iterator[str]:
         "reviewer": [swarm.review.agent.runs] if swarm.review.agent else [],
         "teardown": [swarm.workspace.teardown] if swarm.workspace.teardown else [],
         "token_command": [swarm.forge.token_command] if swarm.forge and swarm.forge.token_command else [],
-        "copy": swarm.workspace.copy,
         "env": [*swarm.workspace.env, *sandbox.env],
         "read": sandbox.read,
         "write": sandbox.write,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -58,7 +59,7 @@ if TYPE_CHECKING:
     "--sandbox/--no-sandbox",
     "use_sandbox",
     default=None,
-    help="Confine agents, so that they need no approvals.  [default: on if this machine supports it]",
+    help="Confine agents, so that they need no approvals.  [default: on]",
 )
 @click.option("--print", "print_only", is_flag=True, help="Print the file instead of writing it.")
 def init(
@@ -112,7 +113,7 @@ def init(
             err=True,
         )
     detected = detection.detect(checkout)
-    plan = sandbox.plan(use_sandbox, detected.toolchains)
+    plan = sandbox.plan(use_sandbox, detected.toolchains, partial(click.echo, err=True))
     if issues is not None and not issues.strip():
         raise click.BadParameter(
             "the label is empty: name the issue label that the agents should work on", param_hint="--issues"
@@ -208,9 +209,10 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan, runtime: Runti
         "detected": ", ".join(f"{tool.name} ({tool.manifest})" for tool in detected.toolchains),
         "CI": ", ".join(sorted({tool.workflow for tool in detected.toolchains if tool.workflow})),
         "agents": ", ".join(f"{block.count} x {block.runs}" for block in swarm.agents),
-        "sandbox": f"on ({plan.backend}), with a closed network" if plan.backend else "off",
+        "sandbox": (plan.backend and f"on ({plan.backend}), with a closed network")
+        if plan.is_wanted
+        else "off",
         "setup": swarm.workspace.setup,
-        "copy": ", ".join(pattern.removeprefix("/") for pattern in swarm.workspace.copy),
         "check": swarm.landing.check,
         "forge": f"{swarm.forge.url} ({swarm.forge.kind})" if swarm.forge else None,
         "token": _token_note(swarm.forge, runtime) if swarm.forge else None,
@@ -224,14 +226,8 @@ def _sandbox_note(plan: SandboxPlan) -> str | None:
     There is a note if the sandbox is unavailable, or if it hides the user's registry credentials from
     the agents.
     """
-    if plan.problems:
-        return "\n".join(
-            [
-                "warning: the sandbox is not available, so agents will run with all of your permissions:",
-                *(f"  {problem}" for problem in plan.problems),
-                "Once one of these works, set `enabled = true` under [sandbox].",
-            ]
-        )
+    if plan.problem:
+        return f"warning: `tessera up` will start no agent, because {plan.problem}"
     if plan.registry_files:
         return (
             f"note: the sandbox hides the credentials in {', '.join(plan.registry_files)}. If installing"

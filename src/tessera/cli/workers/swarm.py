@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 @click.option("--input", "given", metavar="JSON", help="The arguments of that task, as a JSON object.")
 @click.option("--unit", is_flag=True, help="Print a systemd unit that runs this command, and exit.")
 @click.option("--launchd", is_flag=True, help="Print a launchd job for ~/Library/LaunchAgents, and exit.")
+@options.keep_settings
 @options.key_file
 @options.takes_url
 def up(
@@ -57,6 +58,7 @@ def up(
     given: str | None,
     unit: bool,
     launchd: bool,
+    keep_settings: bool,
 ) -> None:
     """Start the agents in `swarm.toml` and keep them running.
 
@@ -98,6 +100,7 @@ def up(
       tessera up --app migrate.py:migrate
       tessera up
     """
+    from tessera.cli.common import confinement
     from tessera.cli.workers import plan_apply, plan_files, plan_prompt
     from tessera.cli.workers.watched_plans import WatchedPlans
     from tessera.swarm import config
@@ -154,7 +157,7 @@ def up(
     console = Console(runtime)
     say = console.say
     checkout = Checkout(Path.cwd(), runtime)
-    swarm = config.read(checkout.root / config.FILE)
+    swarm = confinement.read_settings(checkout, checkout.root / config.FILE, keep=keep_settings)
     plan = None if tasks is None else read_plan(tasks, swarm.queues[0], checkout=checkout)
     listed = plan.tasks if plan else []
     validation.require_agents_for(listed, swarm)

@@ -97,10 +97,10 @@ class Clone:
     def set_sandboxed(self, is_on: bool) -> None:
         """Record whether the sandbox is enabled, for all of the repository's processes."""
         marker = self.state / state_directory.SANDBOX_FILE
-        if not is_on:
-            marker.unlink(missing_ok=True)
-        elif not marker.exists():
+        if is_on and not self.is_sandboxed:
             write_atomically(marker, b"{}")
+        elif self.is_sandboxed and not is_on:
+            marker.unlink(missing_ok=True)
 
     def refresh(self) -> None:
         """Copy the user's current git config, branches and tags into the clone, for agents to see.

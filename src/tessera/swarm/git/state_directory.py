@@ -22,6 +22,7 @@ from tessera.swarm.git.checkout import Checkout
 
 SANDBOX_FILE: Final = "sandbox.json"  # in the state directory; exists while the sandbox is on
 _POINTER: Final = "tessera/state"  # in the checkout's git directory
+_CONFIRMED: Final = "tessera/settings-confirmed"  # exists there, except after version 0.8 or earlier
 KEEPS_WORKTREES: Final = "keep-worktrees"  # a file in a state directory that must be self-contained
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
@@ -91,11 +92,30 @@ def areas(state: Path | None) -> list[Path]:
     return list(dict.fromkeys([worktrees_home() / state.name, state])) if state else []
 
 
+def was_used(checkout: Checkout) -> bool:
+    """Return True if agents have been set up in a checkout, even if their state is gone."""
+    return (checkout.git_dir / _POINTER).exists()
+
+
+def has_confirmed_settings(checkout: Checkout) -> bool:
+    """Return True if whatever a checkout's `swarm.toml` says is the user's choice."""
+    return (checkout.git_dir / _CONFIRMED).exists()
+
+
+def confirm_settings(checkout: Checkout) -> None:
+    """Record that a checkout's `swarm.toml` has no unsafe value that the user has not chosen."""
+    marker = checkout.git_dir / _CONFIRMED
+    marker.parent.mkdir(exist_ok=True)
+    marker.touch()
+
+
 def ensure(checkout: Checkout, runtime: Runtime) -> Path:
     """Return a checkout's state directory, creating it if necessary."""
     pointer = checkout.git_dir / _POINTER
     pointer.parent.mkdir(exist_ok=True)
     with locked(pointer.with_suffix(".lock")):
+        if not was_used(checkout):
+            confirm_settings(checkout)
         directory = find(checkout)
         if directory is None:
             name = f"{_UNSAFE.sub('-', checkout.root.name)[:32]}-{runtime.new_id('')[-8:].lower()}"
@@ -118,8 +138,8 @@ def remove(checkout: Checkout) -> None:
     with suppress(OSError):  # other checkouts use it
         worktrees_home().rmdir()
     pointer = checkout.git_dir / _POINTER
-    pointer.unlink(missing_ok=True)
-    pointer.with_suffix(".lock").unlink(missing_ok=True)
+    for file in (pointer, pointer.with_suffix(".lock"), checkout.git_dir / _CONFIRMED):
+        file.unlink(missing_ok=True)
     with suppress(OSError):  # the directory holds the store
         pointer.parent.rmdir()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import posixpath
 import re
 import shlex
 from collections.abc import Iterable, Sequence
@@ -16,7 +15,6 @@ from tessera.swarm.git import submodules
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.init import build_tools, cmake, evidence, javascript, python, workflows
 from tessera.swarm.init.toolchain import Directory, Toolchain
-from tessera.swarm.processes.included_files import ignored_among
 
 GAP_CHARS_MAX: Final = 100
 _DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
@@ -25,7 +23,6 @@ _SUBMODULES: Final = Toolchain(
 )
 _NOT_PROJECTS: Final = re.compile(r"\..*|docs?|examples?|samples?|bench(marks?)?|tests?|vendor|third.party")
 _MANIFESTS: Final = ("package.json", "pyproject.toml", "requirements.txt", "Cargo.toml", "go.mod")
-_LOCAL_FILES: Final = (".env*", ".npmrc", ".claude/settings.local.json", "CLAUDE.local.md")
 
 
 class Detected(Struct, frozen=True):
@@ -36,7 +33,6 @@ class Detected(Struct, frozen=True):
     check: str | None
     test_commands: tuple[str, ...]  # ways to run tests other than the check
     env: dict[str, str]
-    copy: tuple[str, ...]  # patterns of ignored files
     uncommitted: tuple[str, ...]  # manifests that agents' worktrees would lack
     remote: str | None
     signs: bool
@@ -70,7 +66,6 @@ def detect(checkout: Checkout) -> Detected:
         check=_in_sequence(command for toolchain in toolchains for command in toolchain.check),
         test_commands=tuple(command for toolchain in toolchains for command in toolchain.test_commands),
         env=env,
-        copy=_local_files(checkout, root),
         uncommitted=tuple(tool.manifest for tool in toolchains if tool.manifest not in root.committed),
         remote=_remote(checkout),
         signs=git.is_enabled("commit.gpgSign"),
@@ -126,26 +121,6 @@ def _moved_to(directory: str, toolchain: Toolchain) -> Toolchain:
 
 def _in_sequence(commands: Iterable[str]) -> str | None:
     return " && ".join(commands) or None
-
-
-def _local_files(checkout: Checkout, root: Directory) -> tuple[str, ...]:
-    """Return patterns for the git-ignored files, such as `.env`, to copy into each worktree.
-
-    The search covers the repository root and each directory with a manifest such as `package.json`.
-
-    Files for production are skipped, because tests should not need them and agents could read them.
-    """
-    directories = {"", *(head for head, name in map(posixpath.split, root.files) if name in _MANIFESTS)}
-    candidates = sorted(
-        file.relative_to(root.path)
-        for directory in directories
-        for pattern in _LOCAL_FILES
-        for file in (root.path / directory).glob(pattern)
-        if file.is_file() and "prod" not in file.name and not file.parent.is_symlink()
-    )
-    return tuple(
-        re.sub(r"[][*?\\]", r"\\\g<0>", f"/{name}") for name in ignored_among(checkout.git, candidates)
-    )
 
 
 def _remote(checkout: Checkout) -> str | None:

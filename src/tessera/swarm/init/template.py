@@ -19,7 +19,7 @@ from tessera.swarm.init.sandbox import SandboxPlan
 _WIDTH: Final = 100
 _COMMENT_COLUMN: Final = 28
 _HEADER: Final = """\
-# The agents that `tessera up` starts, and how their work lands.
+# The agents that work on this repository, and how their work lands.
 # program: claude, codex, opencode, gemini, or any command that speaks the Agent Client Protocol.
 # Other settings for agents: model, prompt, task_usd, timeout_seconds, live, queues, fallback.
 """
@@ -76,7 +76,7 @@ def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Fo
         agents.append(
             _section("[[agents]]", _setting("command", choices.command), _setting("count", choices.count))
         )
-    workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.backend else "")
+    workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.is_wanted else "")
     landing = [_landing(choices, detected), _REVIEW, *([_forge(choices, forge)] if forge else [])]
     budgets = [_BUDGET, *([_team_budget(choices.team_budget)] if choices.team_budget else [])]
     return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, *landing, _PROVENANCE, *budgets])
@@ -91,12 +91,11 @@ def _team_budget(budget: Budget) -> str:
 
 
 def _sandbox(plan: SandboxPlan) -> str:
-    if plan.backend is None:
-        why = "it was not available where this file was created" if plan.problems else "agents ask instead"
+    if not plan.is_wanted:
         return _section(
             "[sandbox]",
             "# Confines agents, setup, hooks and the check to their worktree.",
-            _setting("enabled", False, why),
+            _setting("enabled", False, "agents ask instead"),
         )
     read = "your registry settings, with any credentials" if plan.registry_files else "more paths to read"
     return _section(
@@ -130,7 +129,7 @@ def _workspace(choices: Choices, detected: Detected) -> str:
         "[workspace]",
         "# Prepares each new worktree, for an agent or for the check.",
         _setting("setup", setup, example="make install"),
-        _setting("copy", detected.copy or None, "ignored files to copy from your checkout", example=[".env"]),
+        _setting("copy", None, "ignored files to copy, which agents can then read", example=[".env"]),
         *(_setting(f"env.{name}", value) for name, value in detected.env.items()),
     )
 
@@ -146,10 +145,8 @@ def _landing(choices: Choices, detected: Detected) -> str:
             "preflight", "require" if is_detected else None, "start no agent if the check already fails"
         ),
         _setting("timeout_seconds", 1_800, "for one run of the check"),
-        _setting("gates", True, "hold back weakened checks, secrets and dependency directories"),
         _setting("into", choices.into, "the branch that work lands in"),
         _setting("strategy", "squash", 'one commit per task; or "merge" or "rebase"'),
-        _setting("hooks", True, "run the repository's commit hooks"),
         _setting("sign", detected.signs or None, "sign the commits that land"),
         _setting("max_file_mb", 10, "reject larger files"),
         _setting("push", choices.push, "follow this remote and push each landing", example=detected.remote),

@@ -21,6 +21,7 @@ from typing import Final
 from tessera.core.locations.open_stores import open_stores
 from tessera.core.locations.store_urls import DEFAULT_STORE
 from tessera.swarm import untrusted_files
+from tessera.swarm.config import Workspace
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import Git, joined
 from tessera.swarm.git.state_directory import homes
@@ -30,18 +31,40 @@ FILE: Final = ".worktreeinclude"
 _NEVER_COPIED: Final = frozenset({".git", CONTROL_DIRECTORY})
 
 
-def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> None:
+def in_file(root: Path) -> tuple[str, ...]:
+    """Return the patterns in a checkout's `.worktreeinclude`."""
+    file = root / FILE
+    lines = os.fsdecode(file.read_bytes()).removeprefix("\ufeff").splitlines() if file.is_file() else []
+    return tuple(line for line in lines if line.strip() and not line.startswith("#"))
+
+
+def patterns_of(root: Path, settings: Workspace) -> list[str]:
+    """Return all the patterns that select files to copy from a checkout."""
+    return [*(in_file(root) if settings.include is None else settings.include), *settings.copy]
+
+
+def select(checkout: Checkout, settings: Workspace) -> dict[str, str]:
+    """Return the files that a worktree would get now, each with the ignored path that covers it."""
+    patterns = patterns_of(checkout.root, settings)
+    return _select(checkout, patterns, _private_paths(checkout.root)) if patterns else {}
+
+
+def left_out(checkout: Checkout, settings: Workspace) -> list[str]:
+    """Return the checkout's ignored `.env` files that a worktree does not get."""
+    found = select(checkout, Workspace(copy=(".env*", "!.env*/"), include=()))
+    return sorted(found.keys() - select(checkout, settings).keys())
+
+
+def copy(checkout: Checkout, worktree: Worktree, settings: Workspace) -> None:
     """Copy selected git-ignored files, such as `.env`, from the user's `checkout` to `worktree`.
 
-    `.worktreeinclude` and `patterns` select the files, which stay ignored in the worktree. Files that git
-    tracks there are never overwritten. An earlier copy is overwritten only if the original is newer.
+    The files stay ignored in the worktree. Files that git tracks there are never overwritten. An earlier copy
+    is overwritten only if the original is newer.
     """
-    file = checkout.root / FILE
-    lines = os.fsdecode(file.read_bytes()).removeprefix("\ufeff").splitlines() if file.is_file() else []
-    if not (lines or patterns):
+    if not patterns_of(checkout.root, settings):
         return
     private = _private_paths(checkout.root)
-    selected = _select(checkout, [*lines, *patterns], private)
+    selected = select(checkout, settings)
     worktree.record_copied_files(selected)  # including any that an earlier attempt has added
     tracked = set(worktree.git.fields("ls-files", "-z")) if selected else set()
     names = [name for name in selected if name not in tracked]
@@ -51,7 +74,7 @@ def copy(checkout: Checkout, worktree: Worktree, patterns: Sequence[str]) -> Non
     for name in names:
         if make_parents(worktree.path, name):
             with suppress(FileNotFoundError):  # the user deleted it meanwhile
-                _copy_file(checkout, worktree, name, patterns, private)
+                _copy_file(checkout, worktree, name, settings.copy, private)
 
 
 def outside_links(worktree: Worktree) -> list[str]:

@@ -19,6 +19,7 @@ FORGE_WARNING: Final = (
 HINT: Final = (
     "The command ran in a sandbox, with a private home directory and few environment variables."
     f" If it needs more, extend `read`, `write`, `env` or `hosts` under [sandbox] in {config.FILE}."
+    " To give it an ignored file such as .env, list that in `copy` under [workspace]."
 )
 _DENIAL: Final = re.compile(
     r"(?im:permission denied|not permitted|read-only file system|no such file|(:|command) not found$"

@@ -259,6 +259,11 @@ class Preflight:
                 "The check runs in a fresh worktree, without ignored files such as .venv, node_modules or"
                 f" .env. {remedy}, or list files in `copy`, under [workspace] in {FILE}."
             )
+        if missing := included_files.left_out(self._repository.checkout, self._workspaces.settings):
+            return (
+                f"The check runs without your {', '.join(missing)}. If it needs that, and agents may read it,"
+                f" add it to `copy` under [workspace] in {FILE}."
+            )
         if self._repository.checkout.git.run("--no-optional-locks", "status", "--porcelain", "-uno"):
             return "The check runs on the committed files only, without your uncommitted changes."
         return None

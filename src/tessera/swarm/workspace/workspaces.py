@@ -209,7 +209,7 @@ class Workspaces:
         record = _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
         if not worktree.is_disposable:
-            included_files.copy(repository.checkout, worktree, settings.copy)
+            included_files.copy(repository.checkout, worktree, settings)
         self._learn_secrets(worktree)
         if worktree.name != CHECK_WORKTREE:
             agent_settings.copy(repository, worktree)

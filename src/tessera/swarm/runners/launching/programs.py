@@ -18,8 +18,7 @@ from tessera.agent_programs.opencode import OPENCODE
 from tessera.agent_programs.record import Adapter, Settings
 from tessera.core.errors import InvalidRequest
 from tessera.swarm.permissions.rules import TOOL_SERVER
-from tessera.swarm.processes import program_settings
-from tessera.swarm.runners.launching import npm_packages
+from tessera.swarm.processes import npm_packages, program_settings
 from tessera.swarm.runners.launching.choices import Choice
 from tessera.swarm.runners.launching.program_access import user_environment
 from tessera.swarm.workspace.workspaces import Workspaces

@@ -1,4 +1,4 @@
-"""Find Anthropic's sandbox-runtime, and have it translate a policy into a command line.
+"""Find or install Anthropic's sandbox-runtime, and have it translate a policy into a command line.
 
 Tessera runs that command line itself. The `srt` command cannot leave the network open, shares a writable
 directory among all sandboxes, and exits with 0 if its command is terminated.
@@ -10,12 +10,14 @@ import json
 import shlex
 import shutil
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from typing import Final, Literal
 
+from tessera.core.errors import InvalidRequest
+from tessera.swarm.processes import npm_packages
 from tessera.swarm.sandbox.policy import Mode
 
 NAME: Final = "sandbox-runtime"
@@ -32,17 +34,19 @@ console.log(await library[`wrapCommandWithSandbox${system}`](options));
 """
 
 
-def find() -> Path:
-    """Return the package's directory. Raise `OSError` if the supported version is not installed."""
-    problem = "it is not installed"
+def find(say: Callable[[str], object]) -> Path:
+    """Return the supported version's directory, installing it if necessary. Raise `OSError` on failure."""
     for directory in _candidates():
         with suppress(OSError, ValueError, KeyError):
             manifest = json.loads((directory / "package.json").read_bytes())
-            if manifest["name"] == PACKAGE:
-                if manifest["version"] == VERSION:
-                    return directory
-                problem = f"version {manifest['version']} is not supported"
-    raise OSError(f"{problem}: with Node 20.11 or later, run `{INSTALL}`")
+            if (manifest["name"], manifest["version"]) == (PACKAGE, VERSION):
+                return directory
+    if (node := shutil.which("node")) is None:
+        raise OSError("it needs Node 20.11 or later, with npm (https://nodejs.org)")
+    try:
+        return npm_packages.install(PACKAGE, VERSION, say, node) / PACKAGE
+    except InvalidRequest as error:
+        raise OSError(f"{error.detail.rstrip()}. To install it yourself, run `{INSTALL}`") from None
 
 
 def _candidates() -> Iterator[Path]:

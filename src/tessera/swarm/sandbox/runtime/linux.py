@@ -23,7 +23,7 @@ class LinuxRuntime(Bubblewrap):
 
     @cached_property
     def _package(self) -> Path:
-        return library.find()
+        return library.find(self.say)
 
     def problem(self) -> str | None:
         """Return why sandbox-runtime is unusable or unsafe on this machine, or None if it works."""

@@ -1,0 +1,75 @@
+"""Find the settings that `tessera team` asks consent for: in `swarm.toml`, the last consent, or a draft."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from tessera.cli.common.confinement import warn
+from tessera.cli.workers.init import installed_programs
+from tessera.core.errors import InvalidRequest
+from tessera.swarm import config
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.git.clone import content_of
+from tessera.swarm.init import detection, edits, sandbox, template
+from tessera.swarm.supervisor import consent as consents
+from tessera.team.started.records import Consent
+
+AGENTS_PER_PROGRAM: Final = 3
+
+
+@dataclass(frozen=True)
+class Source:
+    """A team's settings. `draft` is the text of a new `swarm.toml`, which has not been written yet."""
+
+    path: Path
+    swarm: config.Swarm
+    draft: str = ""
+    warnings: Sequence[str] = ()
+    is_from_consent: bool = False
+
+    def save(self, chosen: edits.Edits, created: str) -> str:
+        """Write the draft and the edits. Return the updated `created`, the text that Tessera generated."""
+        if self.draft:
+            created = edits.in_text(self.draft, chosen)
+            self.path.write_text(created, encoding="utf-8")
+        elif edits.applied(self.swarm, chosen) != self.swarm and not self.is_from_consent:
+            if content_of(self.path) == created.encode():
+                created = edits.in_text(created, chosen)
+            edits.write(self.path, chosen)
+        return created
+
+
+def find(checkout: Checkout, earlier: Consent | None, programs: list[str], *, no_sandbox: bool) -> Source:
+    """Return a checkout's settings. The other arguments matter only if it has no `swarm.toml`."""
+    path = checkout.root / config.FILE
+    if path.exists():
+        return Source(path, consents.read(checkout.root))
+    if earlier:  # a new file would be in the way of `git stash pop`
+        with suppress(InvalidRequest):  # the consent is of another version
+            return Source(path, consents.agreed(earlier), is_from_consent=True)
+    return _drafted(checkout, programs or installed_programs(), no_sandbox=no_sandbox)
+
+
+def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> Source:
+    """Return the settings that `tessera init` would write."""
+    from tessera.swarm.init import forge
+
+    detected = detection.detect(checkout)
+    choices = template.Choices(
+        dict.fromkeys(programs), AGENTS_PER_PROGRAM, team_budget=consents.DEFAULT_BUDGET
+    )
+    found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
+    plan = sandbox.plan(False if no_sandbox else None, detected.toolchains, warn)
+    warnings = [
+        f"the sandbox hides the credentials in {name}. If installing packages needs them, uncomment"
+        f" `read` under [sandbox] in {config.FILE}, and run `tessera team` again"
+        for name in plan.registry_files
+    ]
+    path = checkout.root / config.FILE
+    draft = template.render(choices, detected, plan, found)
+    return Source(path, consents.with_budget(config.parse(draft.encode(), path)), draft, warnings)
