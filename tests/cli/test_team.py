@@ -90,7 +90,7 @@ def test_a_second_run_shows_the_state_and_removal_restores_the_files(run, home):
     first = run("team", input="y\n").stdout
     assert "Have opencode review my changes" in first
     assert "in a browser: tessera serve" in first
-    assert config.read(Path("swarm.toml")).budgets["team-agents"] == consent.DEFAULT_BUDGET
+    assert config.read(Path("swarm.toml")).budget == config.DailyBudget()
     assert "mcp__tessera" in Path(".claude/settings.local.json").read_text()
     assert git("status", "--porcelain") == "?? swarm.toml\n"
 
@@ -196,6 +196,8 @@ def test_an_agent_cannot_consent(run, home, monkeypatch, variable):
         ("count = 2", "count = 1  # fewer", None),
         ("task_usd = 5.0", "task_usd = 2.0\ntask_tokens = 9", None),
         ("day_usd = 8.0", "day_usd = 1.0\nusd = 3.0", None),
+        ("[landing]", "[budget]\nday_usd = 5.0\n[landing]", None),
+        ("[landing]", "[budget]\nday_usd = 21.0\n[landing]", "budget.day_usd"),
         ("count = 2", "count = 3", "agents.count"),
         ("task_usd = 5.0", "", "agents.task_usd"),
         ("day_usd = 8.0", "", "budgets.team-agents.day_usd"),
@@ -220,6 +222,31 @@ def test_only_tighter_limits_need_no_new_consent(run, monkeypatch, old, new, cha
         assert approved().swarm == before
         assert f"changed:  {changed} in swarm.toml" in run("team", "--yes").stdout
     assert approved()[1:] == (consent.read(Path.cwd()), "")
+
+
+def test_a_consent_of_0_8_keeps_its_meaning_with_the_daily_budget(run):
+    Path("swarm.toml").write_text(SETTINGS.replace("day_usd = 8.0", "day_usd = 80.0"))
+    run("team", "--yes")
+    earlier = approved().consent
+    del earlier.settings["budget"]
+    earlier.settings["budgets"]["team-agents"]["day_tokens"] = 50_000_000
+
+    assert consent.changes(earlier, consent.read(Path.cwd())) == []
+    assert consent.agreed(earlier).budgets == {"team-agents": config.Budget(day_usd=80)}
+
+
+@pytest.mark.parametrize(
+    ("budget", "row"),
+    [("", "50,000,000 tokens"), ("day_usd = 5.0", "$5.00 at list prices and 50,000,000 tokens")],
+)
+def test_a_subscription_has_no_default_dollars_and_shows_list_prices(run, monkeypatch, budget, row):
+    monkeypatch.setenv("CLAUDE_CODE_OAUTH_TOKEN", "made-up")
+    Path("swarm.toml").write_text(
+        f'[[agents]]\nprogram = "claude"\n[sandbox]\nenabled = false\n[budget]\n{budget}'
+    )
+
+    assert f"budget:   {row} a day;" in run("team", "--yes").stdout
+    assert approved().consent.agents[0].is_subscription
 
 
 def test_a_lower_limit_applies_beside_an_edit_that_does_not(run):

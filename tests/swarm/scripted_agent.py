@@ -12,6 +12,7 @@ import contextlib
 import itertools
 import json
 import os
+import select
 import socket
 import subprocess
 import sys
@@ -55,6 +56,19 @@ def spend(session: str, usd: float) -> None:
         file.seek(0)
         cost = {"amount": sum(map(float, file)), "currency": "USD"}
     update(session, "usage_update", used=10, size=100, cost=cost)
+
+
+def burn(session: str, usd: float) -> bool:
+    """Spend `usd` at each of this task's ticks. Return False if the turn is cancelled."""
+    tick = SESSIONS / f"tick-{os.environ['TESSERA_TASK_ID']}"
+    (SESSIONS / f"burning-{os.environ['TESSERA_TASK_ID']}").touch()
+    while not (SESSIONS / "enough").exists():
+        if select.select([sys.stdin], [], [], 0.02)[0]:
+            return False
+        if tick.exists():
+            tick.unlink()
+            spend(session, usd)
+    return True
 
 
 def may_run(session: str, command: str) -> str:
@@ -171,6 +185,11 @@ def turn(session: str, prompt: str, model: str) -> str:
             sys.exit("the client has disconnected")  # a further step could not be completed
         elif word == "cost":  # spend dollars
             spend(session, float(rest))
+        elif word == "burn":  # spend dollars at every tick, until the file `enough` exists
+            save(file, [f"{word} {rest}", *steps])
+            if not burn(session, float(rest)):
+                return "cancelled"
+            save(file, steps)
         elif word == "await":
             while not (SESSIONS / rest).exists():
                 time.sleep(0.05)

@@ -24,6 +24,8 @@ from tessera.swarm.forge_address import Address
 from tessera.swarm.permissions.rules import Rules
 
 FILE: Final = "swarm.toml"
+DEFAULT_DAY_USD: Final = 20.0
+DEFAULT_DAY_TOKENS: Final = 50_000_000  # most tokens are cached input
 DEFAULT_QUEUE: Final = SWARM_QUEUE
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
 _NETWORK_CHOICES: Final = 'Must be "packages", "open", "none" or a list of hosts, such as ["pypi.org"]'
@@ -149,8 +151,22 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         return list(dict.fromkeys(filter(None, (self.queue, *self.queues)))) or [DEFAULT_QUEUE]
 
 
+class DailyBudget(Struct, frozen=True, forbid_unknown_fields=True):
+    """The `[budget]` section: what all of a repository's agents and reviewers may use per day (UTC).
+
+    Attributes:
+        day_usd: The dollars per day. Default: 20, which does not limit a subscription. If you set it, a
+            subscription's work counts at list prices.
+        day_tokens: The tokens per day. Default: 50 million, or 2.5 million for each dollar of a higher
+            `day_usd`.
+    """
+
+    day_usd: PositiveFloat | None = None
+    day_tokens: PositiveInt | None = None
+
+
 class Budget(Struct, frozen=True, forbid_unknown_fields=True):
-    """A queue's spending limits, per day (UTC) and in total. A person must approve spending more.
+    """A queue's spending limits, per day (UTC) and in total. One above the default of `[budget]` replaces it.
 
     Attributes:
         day_usd: The dollars that the queue may spend per day.
@@ -442,7 +458,8 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
         review: Who must approve a branch.
         forge: Issues and pull requests.
         provenance: Signed records of merges.
-        budgets: Spending limits, by queue. `team-agents` is the queue of the agents that a lead starts.
+        budget: The repository's daily budget.
+        budgets: Further limits, by queue. `team-agents` is the queue of the agents that a lead starts.
         port: The port of the web UI; 0 picks a free one. Default: `TESSERA_PORT` or 8787, if it is free.
     """
 
@@ -453,6 +470,7 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
     review: Review = Review()
     forge: Forge | None = None
     provenance: Provenance = Provenance(publish=False)
+    budget: DailyBudget = DailyBudget()
     budgets: dict[Name, Budget] = {}
     port: Annotated[int, Meta(ge=0, le=65_535)] | None = None
 

@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from tessera.swarm.config import Agents, Budget, Forge, Landing, Provenance, Review, Sandbox, Workspace
+from tessera.swarm.config import (
+    Agents,
+    Budget,
+    DailyBudget,
+    Forge,
+    Landing,
+    Provenance,
+    Review,
+    Sandbox,
+    Workspace,
+)
 
 
 class WorkerSpec(Struct, frozen=True):
@@ -17,7 +27,9 @@ class WorkerSpec(Struct, frozen=True):
     argv: tuple[str, ...] = ()  # runs in place of `agents.command`, without a shell
     resumes: tuple[Agents, ...] = ()  # other programs whose unfinished conversations this worker continues
     lands: bool = True  # enqueue a landing for each finished branch
+    budget: DailyBudget = DailyBudget()
     budgets: dict[str, Budget] = {}  # by queue
+    slots: int = 4  # how many of the repository's agents may run at once; a guess without a supervisor
     workspace: Workspace = Workspace()
     landing: Landing = Landing()  # `landing.into` is also the branch from which tasks start
     is_supervised: bool = False  # `tessera up` would restart the worker, so it reports problems instead

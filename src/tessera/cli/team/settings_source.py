@@ -60,9 +60,7 @@ def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> So
     from tessera.swarm.init import forge
 
     detected = detection.detect(checkout)
-    choices = template.Choices(
-        dict.fromkeys(programs), AGENTS_PER_PROGRAM, team_budget=consents.DEFAULT_BUDGET
-    )
+    choices = template.Choices(dict.fromkeys(programs), AGENTS_PER_PROGRAM)
     found = forge.detect(checkout, detected.remote, os.environ) if detected.remote else None
     plan = sandbox.plan(False if no_sandbox else None, detected.toolchains, warn)
     warnings = [

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -20,6 +20,7 @@ from tessera.library import Tessera
 from tessera.swarm.config import FILE, Agents, Swarm
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.processes import environment, included_files
+from tessera.swarm.runners.costs.allowance import daily_limits, is_subscription
 from tessera.swarm.runners.costs.task_costs import spent_on
 from tessera.swarm.runners.launching import login_kinds
 from tessera.swarm.sandbox import allowed_hosts
@@ -42,14 +43,12 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
 
     Raise `InvalidRequest` if they ask for a sandbox that this machine cannot enforce.
     """
-    budget = swarm.budgets[TEAM_QUEUE]
-    daily = f"${amount_text(budget.day_usd or 0)} and {budget.day_tokens:,} tokens a day"
     blocks = [block for block in swarm.agents if block.is_startable]
     sandbox = Sandbox.open(swarm.sandbox, lambda _: None)
     return {
         "agents": f"up to {', '.join(map(_block, blocks))} at a time",
         "logins": _logins(swarm, blocks),
-        "budget": f"{daily}; beyond that, you are asked",
+        "budget": f"{_budget(swarm, blocks)}; beyond that, you are asked",
         "setup": swarm.workspace.setup or "",
         "check": _check(swarm),
         "sandbox": _sandbox(sandbox),
@@ -87,6 +86,28 @@ def state(records: Records, store: Tessera) -> Rows:
         tokens = f", {used.tokens:,} tokens" if used.tokens else ""
         rows["today"] = measured_text(used.usd, used.dollars, unmeasured=True) + tokens
     return rows | {"log": _short(records.log) if records.log.exists() else "", "web UI": WEB_UI}
+
+
+def _budget(swarm: Swarm, blocks: list[Agents]) -> str:
+    """Describe the lowest daily limits of the agents that a lead starts."""
+    included = [is_subscription(block.executable, block.model) for block in blocks]
+    own = swarm.budgets[TEAM_QUEUE]
+    chosen = own.day_usd or own.usd, own.day_tokens or own.tokens
+    daily_usd, daily_tokens = daily_limits(swarm.budget, *chosen, is_included=all(included))
+    prices = ""
+    if any(included):
+        prices = " at list prices" if swarm.budget.day_usd or chosen[0] else " (not for subscriptions)"
+
+    def amounts(usd: Iterable[float | None], tokens: Iterable[int | None]) -> str:
+        texts = [f"${amount_text(each)}{prices}" for each in sorted(filter(None, usd))[:1]]
+        texts += [f"{each:,} tokens" for each in sorted(filter(None, tokens))[:1]]
+        return " and ".join(texts)
+
+    periods = {
+        "a day": amounts([daily_usd, own.day_usd], [daily_tokens, own.day_tokens]),
+        "in total": amounts([own.usd], [own.tokens]),
+    }
+    return ", ".join(f"{text} {period}" for period, text in periods.items() if text)
 
 
 def _block(block: Agents) -> str:

@@ -79,6 +79,8 @@ def plan(
     from tessera.swarm.planning import drafts, prompt
     from tessera.swarm.planning.planner import Planner
     from tessera.swarm.plans import reading
+    from tessera.swarm.runners.costs.allowance import Allowance, is_subscription
+    from tessera.swarm.runners.costs.ledger import Ledger
     from tessera.swarm.runners.launching.choices import choices_of
     from tessera.swarm.supervisor.progress import say
 
@@ -106,7 +108,9 @@ def plan(
         say(f"sandbox: {workspaces.sandbox.backend.name}")
     elif block.command is not None:
         say("warning: without a sandbox, a plain command runs with all of your permissions")
-    draft = Planner(block, workspaces, partial(drafts.validate, swarm), say).run(goal, commit)
+    is_included = is_subscription(block.executable, block.model)
+    allowance = Allowance(Ledger(checkout.root, real_runtime()), swarm.budget, is_included, 2, None, {})
+    draft = Planner(block, allowance, workspaces, partial(drafts.validate, swarm), say).run(goal, commit)
     if draft is None:
         say("interrupted: no plan was written")
         raise click.exceptions.Exit(INTERRUPTED)

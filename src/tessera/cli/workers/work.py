@@ -258,11 +258,9 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     "--day-usd",
     type=click.FloatRange(min=0, min_open=True),
     metavar="DOLLARS",
-    help="Agent cost limit per queue and day.",
+    help="Cost limit per queue and day.",
 )
-@click.option(
-    "--day-tokens", type=click.IntRange(min=1), metavar="N", help="Agent token limit per queue and day."
-)
+@click.option("--day-tokens", type=click.IntRange(min=1), metavar="N", help="Token limit per queue and day.")
 @click.option(
     "--budget",
     multiple=True,
@@ -345,6 +343,13 @@ def work(
     if agents["agent"] is None and not agents["worktree"]:
         if agents["sandbox"]:
             raise click.UsageError("--sandbox works only in a git worktree: add --worktree or --agent")
+        if agents["task_usd"] or agents["task_tokens"]:
+            raise click.UsageError(
+                "--task-usd and --task-tokens apply only with --worktree or --agent. To limit a plain"
+                " command's task, pass --budget-usd or --budget-tokens to `tessera enqueue`"
+            )
+        has_budget = agents["day_usd"] or agents["day_tokens"] or agents["budget"]
+        polling: dict[str, Any] = {"wait_seconds": 0} if has_budget else {}  # a long poll could outlast it
         runner = Worker(
             queues,
             store,
@@ -352,11 +357,18 @@ def work(
             parallel=parallel,
             poll_seconds=poll_seconds,
             grace_seconds=GRACE_SECONDS + 1,
+            **polling,
             listener=reporter,
             effect_classes=effect_classes or None,
             addresses=addresses,
             runtime=runtime,
         )
+        if has_budget:
+            from tessera.cli.workers import queue_budgets
+
+            queue_budgets.enforce(
+                runner, store, queues, agents, worker or default_name(), poll_seconds, runtime
+            )
         command_worker.run(runner, params, shutdown, breaker, runtime, is_watched=_is_watched())
     elif timeout:
         raise click.UsageError(

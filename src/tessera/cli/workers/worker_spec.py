@@ -101,7 +101,8 @@ def for_agents(
         resumes=resumes,
         lands=flags.land,
         addresses=addresses,
-        budgets=_budgets(flags, queues),
+        budgets=budgets_of(flags, queues),
+        slots=parallel + 3,  # other workers may run in this repository
         poll_seconds=poll_seconds,
         **sections(flags.repository, flags.config, flags.sandbox, into=flags.base),
     )
@@ -113,6 +114,7 @@ class Sections(TypedDict):
     They are passed to `WorkerSpec` as keyword arguments.
     """
 
+    budget: config.DailyBudget
     workspace: Workspace
     landing: Landing
     sandbox: Sandbox
@@ -139,6 +141,7 @@ def sections(
     review, forge = (swarm.review, swarm.forge) if swarm else (Review(), None)
     provenance = swarm.provenance if swarm else config.Provenance(publish=False)
     return Sections(
+        budget=swarm.budget if swarm else config.DailyBudget(),
         workspace=workspace,
         landing=landing,
         sandbox=sandbox,
@@ -154,7 +157,8 @@ def _sandbox_of(directory: Path) -> Sandbox:
     return config.read(file).sandbox if file and file.exists() else Sandbox()
 
 
-def _budgets(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:
+def budgets_of(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:
+    """Return the budget that the flags give each queue."""
     limits: dict[str, dict[str, object]] = {
         queue: {"day_usd": flags.day_usd, "day_tokens": flags.day_tokens} for queue in queues
     }

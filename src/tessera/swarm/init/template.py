@@ -10,8 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.features.user_tasks.names import TEAM_QUEUE
-from tessera.swarm.config import DEFAULT_QUEUE, Budget, Forge
+from tessera.swarm.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, Forge
 from tessera.swarm.init.detection import Detected
 from tessera.swarm.init.forge import is_unencrypted
 from tessera.swarm.init.sandbox import SandboxPlan
@@ -36,8 +35,9 @@ _PROVENANCE: Final = """\
 publish = true              # share each landing's signed statement on the branch tessera-provenance
 """
 _BUDGET: Final = f"""\
-[budgets.{DEFAULT_QUEUE}]
-# day_usd = 50.0            # ask before spending more in one day
+[budget]                    # for all agents and reviewers; beyond it, you are asked
+# day_usd = {DEFAULT_DAY_USD}            # by default, a subscription is limited only by tokens
+# day_tokens = {DEFAULT_DAY_TOKENS:_}
 """
 
 
@@ -54,7 +54,6 @@ class Choices(Struct, frozen=True):
     pull_requests: bool = False
     issues: str | None = None  # a label
     command: str | None = None  # a shell command that works as an agent
-    team_budget: Budget | None = None  # for the agents that a lead starts
 
 
 def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Forge | None = None) -> str:
@@ -78,16 +77,7 @@ def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Fo
         )
     workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.is_wanted else "")
     landing = [_landing(choices, detected), _REVIEW, *([_forge(choices, forge)] if forge else [])]
-    budgets = [_BUDGET, *([_team_budget(choices.team_budget)] if choices.team_budget else [])]
-    return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, *landing, _PROVENANCE, *budgets])
-
-
-def _team_budget(budget: Budget) -> str:
-    return _section(
-        _with_comment(f"[budgets.{TEAM_QUEUE}]", "of the agents that a lead starts"),
-        _setting("day_usd", budget.day_usd),
-        _setting("day_tokens", budget.day_tokens, "also counts for programs that report no dollars"),
-    )
+    return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, *landing, _PROVENANCE, _BUDGET])
 
 
 def _sandbox(plan: SandboxPlan) -> str:

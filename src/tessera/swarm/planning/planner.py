@@ -8,7 +8,7 @@ import shlex
 import signal
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -23,7 +23,9 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import PLAN_WORKTREE
 from tessera.swarm.planning import prompt
 from tessera.swarm.read_only import throwaway
-from tessera.swarm.read_only.agent import Agent, AgentError, OverBudget
+from tessera.swarm.read_only.agent import Agent, AgentError, OverBudget, ShareUsedUp
+from tessera.swarm.runners.costs.allowance import Allowance
+from tessera.swarm.runners.costs.shares import Share
 from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
 
@@ -37,6 +39,7 @@ class Planner:
 
     Attributes:
         block: The `[[agents]]` block of `swarm.toml` that configures the agent.
+        allowance: The repository's daily budget.
         workspaces: Prepares the agent's worktree and sandbox.
         validate: Called as `validate(draft_path, is_last_attempt)`. Raises `InvalidRequest` to reject the
             draft.
@@ -44,6 +47,7 @@ class Planner:
     """
 
     block: Agents
+    allowance: Allowance
     workspaces: Workspaces
     validate: Callable[[Path, bool], object]
     say: Callable[[str], object]
@@ -55,28 +59,35 @@ class Planner:
         the agent. Raise `InvalidRequest` if the agent fails or writes `ROUNDS_MAX` invalid drafts.
         """
         try:
-            return asyncio.run(self._run(goal, commit))
+            with closing(Share(self.allowance, "", self.block.program, can_resume=False)) as share:
+                if share.usd == 0:
+                    raise ShareUsedUp("the daily budget is spent, or reserved for running agents")
+                return asyncio.run(self._run(goal, commit, share))
         except asyncio.CancelledError:
             return None
         except OverBudget as error:
             raise InvalidRequest(f"{error}. To raise the budget, pass --task-usd or --task-tokens") from error
+        except ShareUsedUp as error:
+            raise InvalidRequest(
+                f"{error}. To allow more, raise the limits under [budget] in swarm.toml"
+            ) from error
         except (AgentError, SetupFailed) as error:
             raise InvalidRequest(str(error)) from error
 
-    async def _run(self, goal: str, commit: str) -> Path:
+    async def _run(self, goal: str, commit: str, share: Share) -> Path:
         task = asyncio.current_task()
         assert task is not None
         for number in _SIGNALS:  # a second signal must not interrupt the cleanup
             asyncio.get_running_loop().add_signal_handler(number, lambda: task.cancelling() or task.cancel())
         with self._worktree(commit) as worktree, TemporaryDirectory(SCRATCH_PREFIX) as scratch:
-            agent = throwaway.start_agent(self.block, self.workspaces, worktree, scratch, self.say)
+            agent = throwaway.start_agent(self.block, share, self.workspaces, worktree, scratch, self.say)
             try:
                 return await self._converse(agent, goal)
             finally:
-                closing = asyncio.ensure_future(agent.close())
-                while not closing.done():
+                ending = asyncio.ensure_future(agent.close())
+                while not ending.done():
                     with suppress(asyncio.CancelledError):  # the outcome is already decided
-                        await asyncio.shield(closing)
+                        await asyncio.shield(ending)
                 used = total_of((run.cost_usd, run.usage) for run in agent.runs)
                 if used.usd or used.tokens:
                     dollars = f"{used.dollars}, " if used.usd else ""

@@ -15,9 +15,10 @@ from tessera.core.text.safe_text import shortened
 from tessera.features.queue.limits.models import Budget
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import ALL, ALLOW, REFUSE, Request, Rules
-from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget
+from tessera.swarm.read_only.agent import AgentError, CannotRun, OverBudget, ShareUsedUp
 from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.swarm.runners.acp_client.conversation import Conversation
+from tessera.swarm.runners.costs.shares import USED_UP, Share
 from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.costs.turn_usage import TurnUsage
 from tessera.swarm.runners.launching.choices import Choice
@@ -42,6 +43,7 @@ class AcpAgent:
         self,
         choice: Choice,
         budget: Budget,
+        share: Share,
         workspaces: Workspaces,
         worktree: Worktree,
         scratch: Path,
@@ -51,6 +53,8 @@ class AcpAgent:
         """Start the agent program, with its temporary files in `scratch`. Raise `CannotRun` on failure."""
         self._name = choice.name
         self._budget = budget
+        self._share = share
+        self._must_stop = False
         self._worktree = worktree
         self._say = say
         self._last_line = ""
@@ -62,7 +66,7 @@ class AcpAgent:
         if workspaces.sandbox is None:
             program = _read_only(program)
             self._rules = Rules(read_only=True)
-        self._usage = TurnUsage(program, lambda run: request_for_more(budget, run))
+        self._usage = TurnUsage(program, lambda run: request_for_more(budget, run) or share.exceeded_by(run))
         with_plugin = with_usage_plugin(program, scratch, workspaces)
         access = Access(read=(scratch,))
         try:
@@ -87,10 +91,13 @@ class AcpAgent:
         Raise `AgentError` if the agent program fails or stops early, or if its budget is spent.
         """
         conversation = self._conversation
+        charging = asyncio.ensure_future(self._keep_charging())
         try:
             if not conversation.session_id:
                 await conversation.start()
-                await conversation.open(self._worktree.path, (), None, 0, usd_max=self._budget.usd)
+                await conversation.open(
+                    self._worktree.path, (), None, 0, usd_max=self._share.cap(self._budget.usd)
+                )
                 await conversation.configure()
             self._require_budget()
             turn = await conversation.ask(prompt)
@@ -99,6 +106,8 @@ class AcpAgent:
         except ProgramError as error:
             self._require_budget()
             raise AgentError(f"{self._name} failed: {error}", error.account_error) from error
+        finally:
+            charging.cancel()
         if turn.stop_reason != "end_turn":
             self._require_budget()
             raise AgentError(f"{self._name} stopped ({turn.stop_reason}): {shortened(turn.answer, 200)}")
@@ -106,10 +115,20 @@ class AcpAgent:
     async def close(self) -> None:
         """Cancel any prompt in progress, and terminate the agent program."""
         await self._conversation.close()
+        await asyncio.to_thread(self._share.report_run, self._usage.run)
+
+    async def _keep_charging(self) -> None:
+        while not self._must_stop:
+            await self._usage.updated.wait()
+            self._usage.updated.clear()
+            self._must_stop = await asyncio.to_thread(self._share.report_run, self._usage.run)
+        await self._conversation.stop_spending(USED_UP)
 
     def _require_budget(self) -> None:
         if request_for_more(self._budget, self._usage.run) is not None:
             raise OverBudget("the agent has used up its budget")
+        if self._must_stop or self._share.exceeded_by(self._usage.run):
+            raise ShareUsedUp("the agent has used up what remains of the daily budget")
 
     async def _decide(self, request: Request) -> str:
         if await asyncio.to_thread(self._rules.allow, request, str(self._worktree.path)):

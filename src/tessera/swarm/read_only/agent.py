@@ -34,6 +34,10 @@ class OverBudget(AgentError):
     """The agent has spent its budget."""
 
 
+class ShareUsedUp(AgentError):
+    """The repository's or the queue's budget leaves nothing more for the agent."""
+
+
 class Agent(Protocol):
     """An agent that reads a repository and answers prompts about it, such as a code reviewer."""
 

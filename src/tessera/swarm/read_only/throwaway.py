@@ -10,12 +10,14 @@ from tessera.swarm.config import Agents
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes.launcher import NO_VARIABLES
 from tessera.swarm.read_only.agent import Agent, CommandAgent
+from tessera.swarm.runners.costs.shares import Share
 from tessera.swarm.runners.launching.choices import choices_of
 from tessera.swarm.workspace.workspaces import Workspaces
 
 
 def start_agent(
     block: Agents,
+    share: Share,
     workspaces: Workspaces,
     worktree: Worktree,
     scratch: Path,
@@ -33,5 +35,12 @@ def start_agent(
     from tessera.swarm.read_only.acp_agent import AcpAgent  # deferred: its SDK takes a second to load
 
     return AcpAgent(
-        choice, Budget(block.task_usd, block.task_tokens, 0, 0, None), workspaces, worktree, scratch, say, env
+        choice,
+        Budget(block.task_usd, block.task_tokens, 0, 0, None),
+        share,
+        workspaces,
+        worktree,
+        scratch,
+        say,
+        env,
     )

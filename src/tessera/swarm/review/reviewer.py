@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import closing
 from functools import cache
 from typing import Final
 
@@ -20,11 +21,13 @@ from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.read_only import throwaway
-from tessera.swarm.read_only.agent import Agent, AgentError, CannotRun, OverBudget
+from tessera.swarm.read_only.agent import Agent, AgentError, CannotRun, OverBudget, ShareUsedUp
 from tessera.swarm.review import isolation, prompt
 from tessera.swarm.review.preview import Preview
 from tessera.swarm.runners.agent_limits.accounts import Accounts
 from tessera.swarm.runners.agent_limits.approvals import Approvals
+from tessera.swarm.runners.costs.allowance import Allowance, is_subscription
+from tessera.swarm.runners.costs.shares import Share
 from tessera.swarm.runners.costs.spending import budget_of, request_for_more
 from tessera.swarm.runners.costs.task_costs import ModelJob
 from tessera.swarm.runners.handler import PROGRESS_CHARS_MAX
@@ -51,7 +54,7 @@ class GaveUp(Exception):
 
 
 class Limited(Exception):
-    """The agent's account has reached its usage limit."""
+    """The agent's account has reached its usage limit, or the agent has used up its share of a budget."""
 
 
 class Reviewer:
@@ -79,21 +82,17 @@ class Reviewer:
         self._runtime = runtime
         self._accounts = Accounts(store, say, runtime)
         self._approvals = Approvals(store, spec.name, say, runtime)
-        self._budgets = spec.budgets
+        is_included = is_subscription(choice.name, choice.model)
+        self._allowance = Allowance.of(spec, store, runtime, is_included=is_included)
 
     def seconds_until_available(self, queue: str) -> float:
         """Return the seconds to wait before the reviewer agent can run, or 0 if it can run now.
 
-        The reviewer must wait while its account is at a usage limit, or while the budget of `queue` is spent.
+        The reviewer must wait while its account is at a usage limit, or while no budget is left for `queue`.
         """
         if seconds := self._choice.wait_seconds(self._accounts.paused()):
             return min(seconds, PAUSE_WAIT_SECONDS_MAX)
-        budget = self._budgets.get(queue)
-        return (
-            BUDGET_WAIT_SECONDS
-            if budget and not self._approvals.may_spend(queue, budget, has_work=True)
-            else 0
-        )
+        return 0 if self._approvals.may_start(self._allowance, queue, has_work=True) else BUDGET_WAIT_SECONDS
 
     def review(self, candidate: Candidate, preview: Preview, save: Callable[[Verdict], object]) -> None:
         """Have the reviewer agent judge the trial merge `preview`, and pass its verdict to `save`.
@@ -102,7 +101,7 @@ class Reviewer:
             AgentError: The program failed, and may succeed next time.
             Blocked: The program or its sandbox cannot start, or it needs a login or credit.
             GaveUp: The time or the budget is spent, or no verdict could be parsed after several tries.
-            Limited: The reviewer's account has reached its usage limit, and has been paused.
+            Limited: The reviewer's account has reached its usage limit, or no budget is left for now.
             Stopped: The worker is shutting down.
         """
         context = candidate.context
@@ -113,9 +112,15 @@ class Reviewer:
         recorder.add("notice", f"Review of {preview.review.short_commit} by {self.name}")
         try:
             request = self._prepare(candidate, preview, review_id)
-            asyncio.run(self._run(context, preview, review_id, request, save))
+            program = self._block.program and self._choice.name
+            with closing(Share(self._allowance, candidate.task.queue, program, can_resume=False)) as share:
+                if share.usd == 0:
+                    raise Limited
+                asyncio.run(self._run(context, preview, review_id, request, share, save))
         except (CannotRun, SandboxUnavailable, OSError) as error:
             raise Blocked(Kind.PROGRAM, recorder.redact(f"the reviewer cannot start: {error}")) from error
+        except ShareUsedUp as error:
+            raise Limited from error
         except OverBudget as error:
             raise GaveUp(_OVER_BUDGET) from error
         except AgentError as error:
@@ -162,6 +167,7 @@ class Reviewer:
         preview: Preview,
         review_id: str,
         request: str,
+        share: Share,
         save: Callable[[Verdict], object],
     ) -> None:
         redact = recording.current().redact
@@ -176,7 +182,13 @@ class Reviewer:
         with TemporaryDirectory(SCRATCH_PREFIX) as scratch:
             context.progress(f"{self.name} is reviewing")
             agent = throwaway.start_agent(
-                self._block, self._workspaces, preview.worktree, scratch, report, isolation.without_store()
+                self._block,
+                share,
+                self._workspaces,
+                preview.worktree,
+                scratch,
+                report,
+                isolation.without_store(),
             )
             jobs = _Jobs(context, agent)
             status = "incomplete"

@@ -27,6 +27,7 @@ from tessera.swarm.runners.acp_client.acp_process import AcpProcess, CannotStart
 from tessera.swarm.runners.acp_client.conversation import Conversation, Turn
 from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.costs.shares import USED_UP, Share
 from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.costs.task_costs import ModelJob
 from tessera.swarm.runners.costs.turn_usage import TurnUsage
@@ -52,7 +53,6 @@ from tessera.worker import Context, Failed, Park, Unfit
 from tessera.worker.command_handler import lease_environment
 
 RESERVED_SECONDS: Final = 60.0  # at the end of a lease, for stopping the agent and releasing the task
-USAGE_INTERVAL_SECONDS: Final = 2.0  # the least time between two records of a turn's usage
 _READING: Final = ("read", "search", "fetch")  # a sandbox limits these
 
 
@@ -104,12 +104,13 @@ class AcpHandler(TaskHandler):
         worktree: Worktree,
         prompt: str,
         budget: Budget,
+        share: Share,
         approvals: Approvals,
     ) -> Report | Park | Request | None:
         agent = self._agent(saved)
         job = ModelJob(context)
         turn = None
-        usage = TurnUsage(agent.program, partial(request_for_more, budget))
+        usage = TurnUsage(agent.program, lambda run: request_for_more(budget, run) or share.exceeded_by(run))
         asker = Asker(
             context,
             worktree,
@@ -144,7 +145,7 @@ class AcpHandler(TaskHandler):
                 following = await asyncio.to_thread(ending.after_turn, turn.answer)
                 if isinstance(following, str):
                     prompt = following
-                    step = request_for_more(budget, usage.run)
+                    step = request_for_more(budget, usage.run) or share.exceeded_by(usage.run)
                 else:
                     step = following
             return turn
@@ -169,7 +170,7 @@ class AcpHandler(TaskHandler):
                     usage,
                 )
                 try:
-                    usd_max = None if budget.usd is None else budget.usd - budget.spent_usd
+                    usd_max = share.cap(None if budget.usd is None else budget.usd - budget.spent_usd)
                     is_resumed = await self._open(conversation, context, saved, usd_max, tools)
                     # The provider may still reject the login, and each new report would wake the lead.
                     await asyncio.to_thread(blockers.resolve, context, keep=blockers.Kind.PROGRAM)
@@ -180,16 +181,18 @@ class AcpHandler(TaskHandler):
                     saved.session = conversation.session_id
                     saved.model = conversation.model
                     await asyncio.to_thread(saved.save, context)
-                    turn = await _run_turn(conversation, context, converse(prompt), job, mailbox)
+                    turn = await _run_turn(conversation, context, converse(prompt), job, share, mailbox)
                     saved.model = conversation.model  # some programs resolve an alias only during the turn
                 finally:
                     if conversation.has_worked:
                         saved.continues = ""
                     await conversation.close()
-                    await asyncio.to_thread(_record_end, conversation, job, turn)
+                    await asyncio.to_thread(_record_end, conversation, job, share, turn)
         except CannotStart as error:  # a set-up problem, not the task's fault
             raise Unfit(str(error)) from InvalidRequest(str(error))
         await asyncio.to_thread(missing_login.resolve, context)
+        if step is USED_UP or (turn is not None and turn.over_budget is USED_UP):
+            return None
         if turn is not None and turn.over_budget is not None:
             return turn.over_budget
         if asker.pending is not None:
@@ -229,7 +232,12 @@ class AcpHandler(TaskHandler):
 
 
 async def _run_turn(
-    conversation: Conversation, context: Context, turns: Awaitable[Turn], job: ModelJob, mailbox: Mailbox
+    conversation: Conversation,
+    context: Context,
+    turns: Awaitable[Turn],
+    job: ModelJob,
+    share: Share,
+    mailbox: Mailbox,
 ) -> Turn | None:
     """Wait for the agent's `turns`, record their usage, and return the last one.
 
@@ -237,7 +245,7 @@ async def _run_turn(
     """
     turn = asyncio.ensure_future(turns)
     interrupted = asyncio.ensure_future(context.told())
-    recording = asyncio.ensure_future(_keep_recording(conversation, job))
+    recording = asyncio.ensure_future(_keep_recording(conversation, job, share))
     watching = asyncio.ensure_future(mailbox.watch(conversation.interrupt))
     resolving = asyncio.ensure_future(_resolve_login(conversation, context))
     try:
@@ -253,19 +261,21 @@ async def _resolve_login(conversation: Conversation, context: Context) -> None:
     await asyncio.to_thread(missing_login.resolve, context)
 
 
-async def _keep_recording(conversation: Conversation, job: ModelJob) -> None:
+async def _keep_recording(conversation: Conversation, job: ModelJob, share: Share) -> None:
     while True:
         await conversation.updated.wait()
         conversation.updated.clear()
         await asyncio.to_thread(job.note, conversation.run)
-        await asyncio.sleep(USAGE_INTERVAL_SECONDS)
+        if await asyncio.to_thread(share.report_run, conversation.run):
+            await conversation.stop_spending(USED_UP)
 
 
-def _record_end(conversation: Conversation, job: ModelJob, turn: Turn | None) -> None:
+def _record_end(conversation: Conversation, job: ModelJob, share: Share, turn: Turn | None) -> None:
     """Record a turn's final token usage and cost, even if the turn failed or was interrupted."""
     run = conversation.run
     if turn is not None or conversation.has_worked or run.cost_usd:
         job.note(run, "completed" if turn is not None and turn.stop_reason == "end_turn" else "incomplete")
+        share.report_run(run)
 
 
 def _turn_seconds(lease: Lease) -> float:

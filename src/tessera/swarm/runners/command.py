@@ -21,6 +21,8 @@ from tessera.swarm import blockers
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.costs.command_costs import run_within
+from tessera.swarm.runners.costs.shares import Share
 from tessera.swarm.runners.handler import Settings, TaskHandler
 from tessera.swarm.runners.launching import named_programs
 from tessera.swarm.runners.launching.program_access import program_access
@@ -53,6 +55,7 @@ class ShellCommandHandler(TaskHandler):
         worktree: Worktree,
         prompt: str,
         budget: Budget,
+        share: Share,
         approvals: Approvals,
     ) -> Report | Park | None:
         launcher = self._workspaces.launcher(worktree)
@@ -85,7 +88,8 @@ class ShellCommandHandler(TaskHandler):
             handler.on_account_error = partial(_raise, saved.program)
             try:
                 start = partial(self._start, worktree, tools.access + granted.access + named)
-                answer = await handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
+                command = handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
+                answer = await run_within(share, context, command)
             except Failed as failure:
                 await asyncio.to_thread(blockers.resolve, context)
                 self._hint_at_sandbox(str(failure))

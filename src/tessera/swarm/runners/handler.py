@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
@@ -38,6 +39,7 @@ from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.committing import results
+from tessera.swarm.runners.costs.shares import Share
 from tessera.swarm.runners.costs.spending import budget_of, request_for_more
 from tessera.swarm.runners.launching import missing_login
 from tessera.swarm.runners.launching.program_access import refresh_login
@@ -60,6 +62,7 @@ from tessera.worker.patient_store import wait_out_outages
 PROGRESS_CHARS_MAX: Final = 200
 RELEASE_SECONDS_MAX: Final = 10  # the pause holds a task back for longer, and the user can end that
 _SILENT: Final = " and printed nothing"  # ends the error of a command without output
+BUDGET_WAIT_SECONDS: Final = 1
 _AGAIN: Final = object()  # in place of an outcome: the agent has yet to read a message
 
 
@@ -149,9 +152,10 @@ class TaskHandler(ABC):
         worktree: Worktree,
         prompt: str,
         budget: Budget,
+        share: Share,
         approvals: Approvals,
     ) -> Report | Park | Request | None:
-        """Run the agent on `prompt`. `budget` has the task's spending so far.
+        """Run the agent on `prompt`. `budget` has the task's spending so far, and `share` the day's room.
 
         Returns:
             The agent's report if it finished or gave up. `Park` or a `Request` if it needs a person's answer.
@@ -293,13 +297,20 @@ class TaskHandler(ABC):
                 f"the task's budget is used up, and a person denied the request to spend {over_budget.what}."
                 " To allow more, raise `task_usd` or `task_tokens` under [[agents]]"
             )
+        if over_budget is not None:
+            return await asyncio.to_thread(self._ask, context, saved, over_budget)
         await asyncio.to_thread(refresh_login, self._workspaces, saved.program)
         watchdog = Watchdog(
             context, saved, self._block, _title(context), self._settings.runtime, self._settings.say
         )
+        choice = self._chooser.choice_of(saved) or self._settings.limits.choices[0]
+        share = await asyncio.to_thread(self._settings.limits.share, context.lease.queue, choice)
+        if share is None:
+            return Release(BUDGET_WAIT_SECONDS)
         try:
-            async with watchdog.watching():
-                reply = over_budget or await self._work(context, saved, worktree, prompt, budget, approvals)
+            with closing(share):
+                async with watchdog.watching():
+                    reply = await self._work(context, saved, worktree, prompt, budget, share, approvals)
         except Failed as failure:
             if note := await asyncio.to_thread(self._blocked_note, worktree, str(failure)):
                 raise Failed(f"{failure}{note}", retry=failure.retry) from None

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from math import inf
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -20,13 +21,17 @@ from tessera.core.locations.repository_store import repository_of
 from tessera.core.system.atomic_write import write_atomically
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm import config
-from tessera.swarm.config import FILE, Budget, Swarm
+from tessera.swarm.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, Swarm
 from tessera.team.started.records import Consent, Records, Startable, team_id
 
-DEFAULT_BUDGET: Final = Budget(day_usd=20.0, day_tokens=50_000_000)  # most tokens are cached input
 NAMES_SHOWN_MAX: Final = 5
 # Lowering one of these needs no new consent. None means that there is no limit.
 _LIMITS: Final = ("count", "task_usd", "task_tokens", "timeout_seconds", *Budget.__struct_fields__)
+# Without one of these, the default daily budget applies, so setting a higher one raises it.
+_DEFAULTS: Final = {
+    **dict.fromkeys(("day_usd", "usd"), DEFAULT_DAY_USD),
+    **dict.fromkeys(("day_tokens", "tokens"), DEFAULT_DAY_TOKENS),
+}
 _OTHER_VERSION: Final = "The consent was stored by another version. To renew it, run `tessera team`."
 
 
@@ -44,14 +49,9 @@ def read(root: Path) -> Swarm:
 
 
 def with_budget(swarm: Swarm) -> Swarm:
-    """Return the settings with only the team's budget, which always has daily limits."""
+    """Return the settings with only the team's queue under `budgets`, by default like the first queue."""
     own = swarm.budgets.get(TEAM_QUEUE) or swarm.budgets.get(swarm.queues[0]) or Budget()
-    budget = replace(
-        own,
-        day_usd=own.day_usd or DEFAULT_BUDGET.day_usd,
-        day_tokens=own.day_tokens or DEFAULT_BUDGET.day_tokens,
-    )
-    return replace(swarm, budgets={TEAM_QUEUE: budget}, port=None)
+    return replace(swarm, budgets={TEAM_QUEUE: own}, port=None)
 
 
 def startable(swarm: Swarm) -> list[Startable]:
@@ -90,9 +90,14 @@ def original_of(consent: Consent, root: Path) -> Records | None:
 def agreed(consent: Consent) -> Swarm:
     """Return the settings of a consent, with the defaults of any that a later version has added."""
     try:
-        return msgspec.convert(_without_nulls(consent.settings), Swarm)
+        swarm = msgspec.convert(_without_nulls(consent.settings), Swarm)
     except msgspec.ValidationError:
         raise InvalidRequest(_OTHER_VERSION) from None
+    if "budget" in consent.settings:
+        return swarm
+    own = swarm.budgets.get(TEAM_QUEUE, Budget())  # 0.8 stored the defaults as limits of the team's queue
+    defaults = {name: None for name in ("day_usd", "day_tokens") if getattr(own, name) == _DEFAULTS[name]}
+    return replace(swarm, budgets={TEAM_QUEUE: replace(own, **defaults)})
 
 
 def changes(consent: Consent, swarm: Swarm) -> list[str]:
@@ -151,7 +156,8 @@ def _with_lower_limits(agreed: Any, current: Any, name: str = "") -> Any:
         return [
             _with_lower_limits(each, next(edited.get(_identity(each), iter(())), each)) for each in agreed
         ]
-    is_lower = name in _LIMITS and isinstance(current, int | float) and (agreed is None or current <= agreed)
+    highest = _DEFAULTS.get(name, inf) if agreed is None else agreed
+    is_lower = name in _LIMITS and isinstance(current, int | float) and current <= highest
     return current if is_lower else agreed
 
 

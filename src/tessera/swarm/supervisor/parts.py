@@ -31,6 +31,8 @@ def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
             tuple(block.all_queues),
             block,
             resumes=_resumable_by(block, swarm),
+            budget=swarm.budget,
+            slots=_slots(swarm),
             budgets={queue: swarm.budgets.get(queue, Budget()) for queue in block.all_queues},
             workspace=swarm.workspace,
             sandbox=swarm.sandbox,
@@ -59,6 +61,8 @@ def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
         worker_name(f"landing-{swarm.queues[0]}", root),
         str(root),
         tuple(swarm.queues),
+        budget=swarm.budget,
+        slots=_slots(swarm),
         budgets=swarm.budgets,
         workspace=swarm.workspace,
         sandbox=swarm.sandbox,
@@ -106,6 +110,11 @@ def is_free(port: int) -> bool:
     except OSError:
         return False
     return True
+
+
+def _slots(swarm: Swarm) -> int:
+    """Return into how many shares a budget is divided. One is for reviews."""
+    return sum(block.count for block in swarm.agents) + 1
 
 
 def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:

@@ -14,6 +14,7 @@ from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.config import Agents
 from tessera.swarm.runners.agent_limits import account_pauses
+from tessera.swarm.runners.costs.allowance import Allowance
 from tessera.swarm.runners.launching.choices import choices_of
 
 
@@ -23,6 +24,7 @@ class Route(NamedTuple):
     address: str
     worker: str
     block: Agents | None
+    allowance: Allowance | None = None
 
 
 class Obstacles:
@@ -47,7 +49,7 @@ class Obstacles:
         """Return the question whose answer a working route waits for, if any."""
         for asked in self._questions if route.block and route.worker not in self._broken else ():
             is_own = (asked.purpose, asked.asked_by) == ("failures", route.worker)
-            if is_own or asked.subject.get("queue") == TEAM_QUEUE:
+            if is_own or asked.subject.get("queue") == TEAM_QUEUE or "repository" in asked.subject:
                 return asked
         return None
 

@@ -99,7 +99,7 @@ def _requeue(model: Model, sources: list[Task], restarted: list[Task]) -> dict[T
         from_scratch = source in restarted
         if not from_scratch:
             task.inputs = list(source.inputs)
-            task.parks = len(source.inputs)
+            task.parks = len(source.inputs) if source.suspended_in is None else source.parks
             task.checkpoint = source.checkpoint
             task.steps = {key: step | {"inherited": True} for key, step in source.steps.items()}
             task.step_blobs = dict(source.step_blobs)

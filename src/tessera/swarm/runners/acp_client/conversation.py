@@ -402,9 +402,13 @@ class Conversation:
             case "plan":
                 done = sum(entry.status == "completed" for entry in update.entries)
                 self._progress(None, done / len(update.entries) if update.entries else None)
-        over = await self._usage.observe(update)
-        if over and not self._is_cancelled:
-            self._over_budget = over
+        if over := await self._usage.observe(update):
+            await self.stop_spending(over)
+
+    async def stop_spending(self, request: Request) -> None:
+        """Cancel the turn because a budget is spent. The turn then ends with `request`."""
+        if not self._is_cancelled:
+            self._over_budget = request
             await self._cancel()
 
     async def ext_method(self, method: str, params: dict[str, Any]) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """Stop agents from claiming tasks after a provider's usage limit, a spent budget or repeated failures.
 
-Usage limits and budgets are tracked in the store, so they apply to every worker that shares it.
+Usage limits and queues' budgets are tracked in the store, so they apply to every worker that shares it.
 """
 
 from __future__ import annotations

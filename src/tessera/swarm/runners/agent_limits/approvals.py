@@ -6,10 +6,11 @@ parked (waiting for input) until a person answers.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
+from tessera import models
 from tessera.core import old_markers
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX
@@ -20,7 +21,8 @@ from tessera.features.user_tasks.names import LIMITS_QUEUE
 from tessera.library import Tessera
 from tessera.swarm.config import Budget
 from tessera.swarm.permissions.rules import ALLOW, ANSWER_SCHEMA
-from tessera.swarm.runners.costs.spending import reached_limit
+from tessera.swarm.runners.costs.allowance import Allowance
+from tessera.swarm.runners.costs.spending import queue_budgets, reached_limit
 
 QUEUE: Final = LIMITS_QUEUE
 _KIND: Final = "budget"
@@ -43,27 +45,62 @@ class Approvals:
             if QUEUE not in {queue.name for queue in store.queues()}:
                 store.define_queue(QUEUE)
 
-    def may_spend(self, queue: str, budget: Budget, *, has_work: bool = False) -> bool:
-        """Return True if a queue is within its budget. Otherwise ask for more, without waiting.
+    def may_start(self, allowance: Allowance, queue: str, *, has_work: bool = False) -> bool:
+        """Return True if an agent of `queue` can get a share. If a budget is spent, ask for more.
 
         The question is posted only if the queue has ready tasks or `has_work` is True.
         """
-        today = rfc3339(self._runtime.now_us())[:10]
-        for period, day, usd, tokens in (
-            ("day", today, budget.day_usd, budget.day_tokens),
-            ("total", None, budget.usd, budget.tokens),
+        own = allowance.of_queue(queue)
+        if not (
+            self._is_within(queue, own, has_work) and self._is_within_day(allowance, queue, own, has_work)
         ):
-            state = (usd or tokens) and self._store.check_budget(
-                "queue", queue, period=period, usd=usd, tokens=tokens
-            )
-            if state and (limit := reached_limit(state)):
-                self._within_budget.discard(queue)
+            self._within_budget.discard(queue)
+            return False
+        self._withdraw_obsolete(queue, allowance)
+        return allowance.share_usd(queue, allowance.ledger.read(), own) > 0
+
+    def may_spend(self, queue: str, budget: Budget, *, has_work: bool = False) -> bool:
+        """Like `may_start`, for a worker without a repository."""
+        if not self._is_within(queue, queue_budgets(self._store, queue, budget), has_work):
+            self._within_budget.discard(queue)
+            return False
+        self._withdraw_obsolete(queue, None)
+        return True
+
+    def _is_within(self, queue: str, own: Mapping[str, models.Budget], has_work: bool) -> bool:
+        for period, state in own.items():
+            if limit := reached_limit(state):
+                day = rfc3339(self._runtime.now_us())[:10] if period == "day" else None
                 self._ask_for_more(queue, day, limit, has_work)
                 return False
-        if queue not in self._within_budget:
-            self._withdraw_obsolete(queue)
-            self._within_budget.add(queue)
         return True
+
+    def _is_within_day(
+        self, allowance: Allowance, queue: str, own: Mapping[str, models.Budget], has_work: bool
+    ) -> bool:
+        """Check the repository's daily budget, and enter an approval in its ledger."""
+        ledger = allowance.ledger
+        day = ledger.read()
+        state = allowance.of_day(day, own)
+        if (limit := reached_limit(state)) is None:
+            return True
+        prices = " at list prices" if limit["unit"] == "USD" and state.spent_usd > day.usd else ""
+        if self.is_allowed(
+            f"daily:{ledger.id}:{day.date}:{limit['exceeded']}-{limit['unit']}",
+            f"May this repository's agents use more than {limit['exceeded']} {limit['unit']}{prices} on"
+            f" {day.date} (UTC)? To change the daily budget, edit [budget] in swarm.toml.",
+            {"scope": "repository", "repository": ledger.id, "day": day.date, **limit},
+            None if has_work else queue,
+        ):
+            with ledger.changing() as latest:
+                state = allowance.of_day(latest, own)
+                if reached_limit(state) == limit:  # otherwise another worker was first
+                    latest.granted_usd = state.spent_usd if limit["unit"] == "USD" else latest.granted_usd
+                    latest.granted_tokens = (
+                        state.spent_tokens if limit["unit"] != "USD" else latest.granted_tokens
+                    )
+            return self._is_within_day(allowance, queue, own, has_work)
+        return False
 
     def is_allowed(self, task_id: str, text: str, subject: Subject, queue: str | None = None) -> bool:
         """Poll for a person's approval, posting the question `text` on the first call.
@@ -102,17 +139,19 @@ class Approvals:
             None if has_work else queue,
         )
 
-    def _withdraw_obsolete(self, queue: str) -> None:
-        """Withdraw the questions about a queue's budget, and this worker's questions about repeated failures.
+    def _withdraw_obsolete(self, queue: str, allowance: Allowance | None) -> None:
+        """Once a queue has room again, withdraw its budgets' questions, and this worker's about failures.
 
         Withdrawing approves nothing. If the approval is needed later, the question is asked again.
         """
+        if queue in self._within_budget:
+            return
+        self._within_budget.add(queue)
         with suppress(Forbidden, NotFound):
             for asked in self._store.questions(queue=QUEUE, open=True).questions:
-                if asked.subject.get("queue") == queue or (asked.purpose, asked.asked_by) == (
-                    "failures",
-                    self.worker,
-                ):
+                is_own = (asked.purpose, asked.asked_by) == ("failures", self.worker)
+                is_daily = allowance is not None and allowance.is_held_by(asked.subject)
+                if is_own or is_daily or asked.subject.get("queue") == queue:
                     with suppress(InvalidState):  # another worker answered first
                         self._store.answer(asked.question_id, None, withdraw=True)
             self._process_queue()

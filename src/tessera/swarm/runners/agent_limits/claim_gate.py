@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import cache
 from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.swarm.config import Budget
 from tessera.swarm.runners.agent_limits import failure_streak
 from tessera.swarm.runners.agent_limits.accounts import Accounts
 from tessera.swarm.runners.agent_limits.approvals import Approvals
-from tessera.swarm.runners.launching.choices import choices_of
+from tessera.swarm.runners.costs.allowance import Allowance, is_subscription
+from tessera.swarm.runners.costs.shares import Share
+from tessera.swarm.runners.launching.choices import Choice, choices_of
 from tessera.swarm.spec import WorkerSpec
 
 POLL_SECONDS: Final = 1.0  # how long a decision is reused, unless the worker polls more often
@@ -38,7 +40,12 @@ class AgentLimits:
         self._runtime = runtime
         self._approvals = Approvals(store, spec.name, say, runtime)
         self._failures = failure_streak.FailureStreak(self._approvals, runtime)
-        self._budgets = {queue: spec.budgets.get(queue, Budget()) for queue in spec.queues}
+        self._allowance = cache(
+            lambda choice: Allowance.of(
+                spec, store, runtime, is_included=is_subscription(choice.name, choice.model)
+            )
+        )
+        self._is_capped = spec.agents.program is not None and not spec.agents.live
         self._poll_seconds = min(POLL_SECONDS, spec.poll_seconds)
         self._lock = asyncio.Lock()
         self._open_queues: list[str] = []
@@ -60,6 +67,17 @@ class AgentLimits:
         self._generation += 1
         self._valid_until_us = 0
 
+    def share(self, queue: str, choice: Choice) -> Share | None:
+        """Return what an agent may spend on a task of `queue`. Without room, ask for more and return None."""
+        allowance = self._allowance(choice)
+        if not self._approvals.may_start(allowance, queue, has_work=True):
+            return None
+        share = Share(allowance, queue, choice.name if self._is_capped else None, can_resume=True)
+        if share.usd == 0:  # another agent was faster
+            share.close()
+            return None
+        return share
+
     def has_fallback(self, scope: str) -> bool:
         """Return True if another choice could take over now from the account or model `scope`."""
         paused = self.accounts.paused()
@@ -75,6 +93,7 @@ class AgentLimits:
 
     def _poll(self) -> list[str]:
         paused = self.accounts.paused()
-        if all(choice.wait_seconds(paused) for choice in self.choices) or self._failures.blocks_claims():
+        choice = next((each for each in self.choices if not each.wait_seconds(paused)), None)
+        if choice is None or self._failures.blocks_claims():
             return []
-        return [queue for queue, budget in self._budgets.items() if self._approvals.may_spend(queue, budget)]
+        return [queue for queue in self.queues if self._approvals.may_start(self._allowance(choice), queue)]

@@ -8,13 +8,15 @@ from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.purposes import Subject
 from tessera.features.queue.jobs.token_counts import tokens_in
-from tessera.features.queue.limits.models import Budget, is_reached
+from tessera.features.queue.limits.models import Budget, counted_usd, is_reached
 from tessera.features.queue.models import TaskView
 from tessera.features.user_tasks.calls import CALL_KIND
 from tessera.library import Tessera
+from tessera.swarm import config
 from tessera.swarm.config import Agents
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.permissions.rules import Request
+from tessera.swarm.runners.costs.task_costs import price_of
 from tessera.worker import Context
 from tessera.worker.agent_runs import AgentRun
 
@@ -36,9 +38,20 @@ def budget_of(context: Context, block: Agents, *, is_shared: bool = False) -> Bu
     return store.check_budget(scope, first, usd=block.task_usd, tokens=block.task_tokens, shared_with=others)
 
 
-def reached_limit(budget: Budget, usd: float = 0, tokens: int = 0) -> Subject | None:
-    """Return the limit that is reached after spending `usd` and `tokens` more, as a question's subject."""
-    if is_reached(budget.usd, budget.spent_usd + usd):
+def queue_budgets(store: Tessera, queue: str, budget: config.Budget) -> dict[str, Budget]:
+    """Return the state of each budget that is set for a queue, by its period: `day`, and then `total`."""
+    limits = (("day", budget.day_usd, budget.day_tokens), ("total", budget.usd, budget.tokens))
+    return {
+        period: store.check_budget("queue", queue, period=period, usd=usd, tokens=tokens)
+        for period, usd, tokens in limits
+        if usd or tokens
+    }
+
+
+def reached_limit(budget: Budget, usd: float | None = 0, tokens: int = 0) -> Subject | None:
+    """Return the limit that is reached after using `tokens` more for `usd`, as a question's subject."""
+    unpriced = budget.unpriced_tokens + (tokens if usd is None else 0)
+    if is_reached(budget.usd, counted_usd(budget.spent_usd + (usd or 0), unpriced, budget.tokens)):
         exact = f"{budget.usd:.6f}"
         return {"exceeded": exact[:-4] + exact[-4:].rstrip("0"), "unit": "USD"}
     if is_reached(budget.tokens, budget.spent_tokens + tokens):
@@ -48,7 +61,9 @@ def reached_limit(budget: Budget, usd: float = 0, tokens: int = 0) -> Subject | 
 
 def request_for_more(budget: Budget, run: AgentRun | None = None) -> Request | None:
     """Return a request for more if a task's budget is spent. `run` began after the budget was read."""
-    usd, tokens = (run.cost_usd or 0, tokens_in(json_text(run.usage))) if run else (0, 0)
+    if budget.usd is None and budget.tokens is None:
+        return None
+    usd, tokens = (price_of(run), tokens_in(json_text(run.usage))) if run else (0, 0)
     limit = reached_limit(budget, usd, tokens)
     if limit is None:
         return None

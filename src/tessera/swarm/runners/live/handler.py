@@ -20,6 +20,7 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners.checkpoint import Checkpoint
+from tessera.swarm.runners.costs.shares import Share
 from tessera.swarm.runners.costs.spending import request_for_more
 from tessera.swarm.runners.handler import Settings, TaskHandler
 from tessera.swarm.runners.launching import missing_login
@@ -140,13 +141,14 @@ class LiveHandler(TaskHandler):
         worktree: Worktree,
         prompt: str,
         budget: Budget,
+        share: Share,
         approvals: Approvals,
     ) -> Report | Request | None:
         ending = Ending(context, saved, worktree)
         await asyncio.to_thread(ending.begin)
         with self._session.tools.serving(context, ending.receive):
             task = LiveTask(self._session, context, self._settings, ending, saved)
-            return await self._watch(task, context, saved, prompt, budget)
+            return await self._watch(task, context, saved, prompt, budget, share)
 
     async def _watch(
         self,
@@ -155,6 +157,7 @@ class LiveHandler(TaskHandler):
         saved: Checkpoint,
         prompt: str,
         budget: Budget,
+        share: Share,
     ) -> Report | Request | None:
         session = self._session
         answer = None
@@ -174,7 +177,8 @@ class LiveHandler(TaskHandler):
                     saved.model = session.activity.model or saved.model
                     return answer
                 over_budget = request_for_more(budget, task.run)
-                if over_budget is not None and session.activity.status == "busy":
+                must_stop = await asyncio.to_thread(share.report_run, task.run)
+                if (over_budget or must_stop) and session.activity.status == "busy":
                     return over_budget
             return None
         except ProgramError:
@@ -183,6 +187,7 @@ class LiveHandler(TaskHandler):
             raise
         finally:
             await asyncio.to_thread(task.end, is_finished=answer is not None)
+            await asyncio.to_thread(share.report_run, task.run)
             await asyncio.to_thread(session.end_commands, earlier_commands)
 
 
