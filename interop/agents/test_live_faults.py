@@ -23,7 +23,7 @@ def swarm(request: pytest.FixtureRequest) -> Iterator[Swarm]:
     home = Home(model)
     home.env["TESSERA_PORT"] = "0"
     try:
-        home.run("tessera", "init", "--agent", request.param, "--count", "1", "--live")
+        home.run("tessera", "init", "--agent", request.param, "--count", "1", "--live", "--check", "true")
         with tessera.open(str(home.project / "tessera.db")) as store:
             store.define_queue("tasks", heartbeat_seconds=4, miss_limit=10, backoff_base_seconds=0)
             yield Swarm(home, store, request.param)

@@ -65,7 +65,12 @@ def test_it_asks_once_in_about_ten_lines_and_changes_nothing_before(run, home):
     before = files(home)
     result = run("team", input="n\n", code=1)
 
-    for text in ("3 x claude, 3 x opencode", "$20.00 and 50,000,000 tokens a day", "not tested", "sandbox:"):
+    for text in (
+        "3 x claude, 3 x opencode",
+        "$20.00 and 50,000,000 tokens a day",
+        "you approve each",
+        "sandbox:",
+    ):
         assert text in result.stdout
     assert "to approve each, set `person = true` under [review]" in result.stdout
     for text in ("uncommitted", "your current branch", "after you close the terminal", "~/.claude.json"):

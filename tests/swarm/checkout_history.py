@@ -63,7 +63,9 @@ def run_lander(path, env, seed, is_updating):
 
     TargetBranch.fast_forward = announced
     sys.addaudithook(disturb)
-    landing = Landing(into="main", strategy=rng.choice(["merge", "squash", "rebase"]), gates=False)
+    landing = Landing(
+        check="true", into="main", strategy=rng.choice(["merge", "squash", "rebase"]), gates=False
+    )
     spec = WorkerSpec(
         "lander", path, (QUEUE,), landing=landing, poll_seconds=0.05, sandbox=Sandbox(enabled=False)
     )

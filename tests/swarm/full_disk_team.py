@@ -21,7 +21,7 @@ def main(directory):
     filler = directory / "filler"
     reason = f"The disk that holds {project.path} is full. Free some space."
     with Team(project) as team:
-        team.set_up(landing={"check": "true"})
+        team.set_up(landing={"check": "exit 0"})
         lead = team.lead()
         task_id = lead.change("await go", "write a a")
         lead.until(task_id, "is working")

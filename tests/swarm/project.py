@@ -31,7 +31,7 @@ IDENTITY = {
     "GIT_CONFIG_SYSTEM": "/dev/null",
 }
 NO_SANDBOX = {"enabled": False}  # `make test` needs none, and the scripted agent uses the test's files
-LANDING: dict[str, Any] = {"gates": False}
+LANDING: dict[str, Any] = {"gates": False, "check": "true"}
 _READ_ONLY = frozenset(
     {
         "cat-file",
@@ -131,14 +131,15 @@ class Project:
     def write_config(self, *agents: Mapping[str, object], **settings: Any) -> None:
         """Write `swarm.toml`. Each mapping is an `[[agents]]` block, and each keyword a section or setting.
 
-        The default is one scripted agent. The queue of a block defaults to `fixes`. The sandbox and the gates
-        are off unless the test turns them on.
+        The default is one scripted agent. The queue of a block defaults to `fixes`. The sandbox, the gates,
+        the check and the default review are off unless the test turns them on.
         """
         blocks = [
             block if "queues" in block else {"queue": "fixes", **block}
             for block in agents or [{"program": AGENT}]
         ]
         settings = {"sandbox": NO_SANDBOX, **settings, "landing": LANDING | settings.get("landing", {})}
+        settings["review"] = {"by_default": False, **settings.get("review", {})}
         lines = (f"{key} = {_toml(value)}" for key, value in {"agents": blocks, **settings}.items())
         self.write("swarm.toml", "\n".join(lines))
 
@@ -150,7 +151,11 @@ class Project:
         )
 
     def unconfined(self, args: Sequence[str]) -> list[str]:
-        """Add `--no-sandbox` to a worker's arguments, unless a flag or a file decides about the sandbox."""
+        """Add `--no-sandbox` to a worker's arguments, and `--check true`, unless a flag or a file decides."""
+        if args[0] == "land" and not (
+            {"--check", "--config"} & set(args) or (self.path / "swarm.toml").exists()
+        ):
+            args = [*args, "--check", "true"]
         uses_worktrees = args[0] == "land" or (args[0] == "work" and {"--agent", "--worktree"} & set(args))
         is_decided = {"--sandbox", "--config"} & set(args) or (self.path / "swarm.toml").exists()
         return [args[0], "--no-sandbox", *args[1:]] if uses_worktrees and not is_decided else list(args)

@@ -56,7 +56,7 @@ def test_the_rest_of_a_batch_lands_and_the_cancellation_can_be_undone(project, c
     finish(project, independent(3))
     outputs = []
     before(Checker, "run", lambda: outputs.append(project.run(*CANCEL, "t001", "--json")))
-    land(project, check="true")
+    land(project, check="exit 0")
     result = json.loads(outputs[0])
     assert result["cancelled"] == ["t001"]
     assert project.files() == ["README", "t000.txt", "t002.txt"]

@@ -181,7 +181,7 @@ def test_a_worker_drains_and_resumes(project: Project, cli: InProcess) -> None:
 
 def test_up_ends_and_continues_after_a_retry(project: Project, cli: InProcess) -> None:
     script = "case $TESSERA_TASK_ID in a) exit 1;; b) cp a.txt b.txt;; *) touch a.txt;; esac"
-    project.write_config({"command": script}, landing={"check": "true"})
+    project.write_config({"command": script}, landing={"check": "exit 0"})
     project.task("a")
     project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", title="Do b", depends_on=["a"])
     output = cli.run("up", "--drain", code=1)

@@ -23,7 +23,7 @@ def test_one_task_from_start_to_landing(project, cli, tmp_path):
     wrapper.parent.mkdir()
     wrapper.write_text(f'#!/bin/sh\necho "$*" >> {log}\nPATH=${{PATH#*:}} exec {shutil.which("git")} "$@"\n')
     wrapper.chmod(0o700)
-    project.write_config({"command": "touch a"}, landing={"check": "true"})
+    project.write_config({"command": "touch a"}, landing={"check": "exit 0"})
     project.task("a")
     with mock.patch.dict(project.env, PATH=f"{wrapper.parent}:{os.environ['PATH']}"):
         cli.run("up", "--drain")

@@ -191,7 +191,7 @@ def test_shallow_and_partial_clones(project: Project, swarm: Swarm, origin: Path
     project.git("push", "--quiet", "origin", "main")
     swarm.task("a", "cp history.txt a.txt")
 
-    swarm.drain(push="origin", check="true")
+    swarm.drain(push="origin", check="exit 0")
 
     assert project.git("-C", str(origin), "show", "main:a.txt") == "three"
     assert (swarm.checkout / "a.txt").read_text() == "three\n"
@@ -271,12 +271,12 @@ def test_a_waiting_task_continues_after_the_checkout_moves(project: Project, swa
 def test_a_copy_of_the_checkout_is_independent(project: Project, swarm: Swarm, tmp_path: Path) -> None:
     """Work lands in the checkout in which the swarm runs, and never in the other one."""
     swarm.task("a", ADD_FILE)
-    swarm.drain(check="true")
+    swarm.drain(check="exit 0")
     copy = shutil.copytree(project.path, tmp_path / "copy", symlinks=True)
     swarm.checkout = copy
     swarm.task("b", "echo one > b.txt")
 
-    swarm.drain(check="true")
+    swarm.drain(check="exit 0")
 
     assert sorted(file.name for file in copy.glob("*.txt")) == ["a.txt", "b.txt"]
     assert project.files() == ["README", "a.txt"]

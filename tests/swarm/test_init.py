@@ -364,7 +364,7 @@ def test_detection(
     swarm = repository.swarm
     assert (swarm.workspace.setup, swarm.landing.check) == (setup, check)
     assert swarm.landing.preflight == ("require" if check else "warn")
-    assert ("branches will land unchecked" in output) == (check is None)
+    assert ("each change will wait for your approval" in output) == (check is None)
     assert check is None or Rules(swarm.agents[0].allow).allow(Request("execute", check), "/")
     assert str(repository.path) not in (repository.path / config.FILE).read_text()
 

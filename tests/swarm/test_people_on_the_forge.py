@@ -95,7 +95,7 @@ def test_a_comment_that_is_edited_meanwhile_reaches_the_agent_before_the_merge(u
 def test_a_comment_during_the_last_check_stops_the_merge(unprotected, monkeypatch):
     swarm = unprotected
     team = unprotected.team
-    swarm.landing["check"] = "true"
+    swarm.landing["check"] = "exit 0"
     swarm.task("a", "touch a")
     pull = swarm.reach("a", "CI")
     team.push("main", {"later": ""})

@@ -192,7 +192,7 @@ def test_the_remote_is_compared_and_followed(project: Project, cli: InProcess, t
 
 
 def test_nothing_passes_without_a_check(project: Project, cli: InProcess) -> None:
-    project.write_config(COMMAND)
+    project.write_config(COMMAND, landing={"check": ""})
     for _ in range(2):
         output = cli.run("up", "--drain")
         assert "nothing was tested" in output

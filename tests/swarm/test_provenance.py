@@ -211,7 +211,7 @@ def test_batch_and_crash(
 
     monkeypatch.setattr(Destination, "advance", crash_after_advance)
     monkeypatch.setattr(Path, "unlink", crash_after_signing)
-    landings.land(project, check="true", strategy=strategy)
+    landings.land(project, check="exit 0", strategy=strategy)
     attester.Attester(
         Repository(project.path, real_runtime()), print, real_runtime(), publishes=False
     ).retry()
@@ -285,7 +285,7 @@ def test_work_that_was_found(project: Project, cli: InProcess) -> None:
     """A person's commit does not verify just because it has a task's work, and claims no check."""
     landings.finish(project, {"a": {"a.txt": "same"}, "b": {"a.txt": "same", "b.txt": "two"}})
     project.git("merge", "--quiet", "--ff-only", "tessera/b/1")
-    landings.land(project, check="true", strategy="squash")
+    landings.land(project, check="exit 0", strategy="squash")
     assert [(facts["method"], facts.get("check")) for facts in predicates(project)] == [("found", None)]
     assert "has no record of making it" in cli.run("verify", "main", code=1)
 

@@ -262,7 +262,7 @@ def test_a_branch_that_the_remote_rejects_does_not_take_its_batch_along(
     project.store.define_queue(LANDINGS, backoff_base_seconds=0)
     finish(project, {"leak": {"secret.txt": "agent"}, **BRANCH})
 
-    land(project, push="origin", check="true")
+    land(project, push="origin", check="exit 0")
 
     assert remote.files() == {"a.txt"}
     assert project.store.task("land:leak").state == "dead"

@@ -376,7 +376,7 @@ def test_the_author_cannot_approve(
         ("questions", "answer", question.question_id, json.dumps(answer)),
         ("resume", "land:one", json.dumps(answer)),
     ):
-        assert "an agent cannot decide" in cli.run(*command, code=1)
+        assert "only the user can answer" in cli.run(*command, code=1)
     with monkeypatch.context() as patch:  # an MCP server may get the worktree but no variables
         patch.chdir(Path(project.env.pop("TESSERA_WORKTREE")).parent)
         with tessera.open(url, key=maintainer) as store, pytest.raises(Forbidden, match="an agent cannot"):

@@ -32,7 +32,7 @@ def test_a_task_lands_without_a_second_runtime(project, swarm, monkeypatch):
     swarm.workspace = {"setup": "sleep 600 &"}
     swarm.task("a", "touch a")
     monkeypatch.setattr(runtime, "Runtime", record)
-    swarm.drain(check="true")
+    swarm.drain(check="exit 0")
     assert project.files() == ["README", "a"]
     assert creators == {"tests.swarm.shell_swarm"}
 
@@ -75,7 +75,7 @@ def test_a_batch_waits_for_more_branches(store, world, tasks, per_second, second
         store.define_queue(queue)
     for _ in range(tasks):
         store.enqueue(queue="fixes", kind="code", brief={})
-    spec = WorkerSpec("lander", "/", ("fixes",), landing=config.Landing(check="true"))
+    spec = WorkerSpec("lander", "/", ("fixes",), landing=config.Landing(check="exit 0"))
     gathering = turns.Turns(spec, store, world.runtime(), batch_size=32)
     gathering.wait_for_more(lambda: 1 + per_second * world.elapsed_us // SECOND_US)
     assert world.elapsed_us / SECOND_US == pytest.approx(seconds, abs=1.5 * turns.GATHER_POLL_SECONDS)

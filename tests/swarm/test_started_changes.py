@@ -106,7 +106,7 @@ def test_a_reviewers_findings_go_back_to_the_authors_conversation(team, project,
     unreviewed = lead.result(lead.change("write b b", to="scripted"))
 
     assert re.search(r"Approved by .*, reviewer agent\.", text)
-    assert "Not reviewed." in unreviewed
+    assert "Not reviewed. swarm.toml turns the default review off." in unreviewed
     assert project.files() == ["README", "a", "b"]
     rounds = [team.project.store.handover(each).checkpoint for each in (reviewed, f"again1:{reviewed}")]
     assert rounds[0]["session"] == rounds[1]["session"]

@@ -49,7 +49,7 @@ def test_a_terminal_gets_few_lines_and_the_report_while_it_waits(project, cli):
         {"command": f"sh -c '{agent}'"},
         sandbox={"enabled": False},
         workspace={"setup": "true"},
-        landing={"check": "true", "gates": True},
+        landing={"check": "exit 0", "gates": True},
         provenance={"publish": False},
     )
     project.task("a")

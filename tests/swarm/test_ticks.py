@@ -82,7 +82,7 @@ def test_a_plan_in_another_checkout_is_ticked_in_its_own_repository(
     project: Project, tmp_path: Path, place: str
 ) -> None:
     project.commit("PLAN.md", "- [ ] Alpha")
-    project.write_config({"command": "touch alpha"}, landing={"tick": True, "check": "true"})
+    project.write_config({"command": "touch alpha"}, landing={"tick": True, "check": "exit 0"})
     other = tmp_path / "other"
     if place == "worktree":
         project.git("worktree", "add", "--quiet", "--detach", str(other))
@@ -113,7 +113,7 @@ def test_work_that_is_already_in_the_target_is_ticked_too(project: Project) -> N
     assert "[x] Beta" in (project.path / "untracked.md").read_text()
 
 
-@pytest.mark.parametrize("check", ["true", "! grep -F '[x] Login' PLAN.md"])
+@pytest.mark.parametrize("check", ["exit 0", "! grep -F '[x] Login' PLAN.md"])
 def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     project: Project, swarm: Swarm, check: str
 ) -> None:
@@ -126,7 +126,7 @@ def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     swarm.work({"tick": True}, command="touch form")
     messages += swarm.land(tick=True, check=check)
 
-    box = "x" if check == "true" else " "
+    box = "x" if check == "exit 0" else " "
     assert (project.path / "PLAN.md").read_text() == f"- [{box}] Login\n  - [x] Form\n"
     assert ("could not tick the box of 'Login': the check fails" in messages) == (box == " ")
     assert project.status() == []

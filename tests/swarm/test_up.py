@@ -132,7 +132,7 @@ def test_down_finish(project: Project) -> None:
     command = "cat > prompt.txt; until test -e $SCRIPTED_SESSIONS/go; do sleep 0.05; done; echo $GREETING"
     (project.path / "swarm.toml").write_text(
         f'[[agents]]\ncommand = "{command}"\nqueues = ["tasks", "fixes"]\nprompt = "--Be brief."\n'
-        '[workspace.env]\nGREETING = "Wrote it."\n',
+        '[workspace.env]\nGREETING = "Wrote it."\n[landing]\ncheck = "true"\n',
         encoding="utf-8-sig",
     )
     project.task("first", "the first one")

@@ -18,7 +18,7 @@ from tests.swarm.started_team import SCRIPTED
 
 pytestmark = pytest.mark.costly
 
-LANDING = {"check": "true", "strategy": "squash"}
+LANDING = {"check": "exit 0", "strategy": "squash"}
 
 
 def has_no_workers(team):
@@ -161,7 +161,7 @@ def test_work_continues_when_git_removes_the_settings(team, project, command):
     assert "Needs attention\nNothing." in project.run("status")
     (team.sessions / "go").touch()
 
-    assert "It passed the check `true`" in lead.result(task_id)
+    assert "It passed the check `exit 0`" in lead.result(task_id)
     assert project.store.task(task_id).attempts == 1
 
 

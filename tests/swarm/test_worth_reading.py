@@ -80,7 +80,7 @@ def test_each_branch_of_a_batch_has_its_own_lines_even_without_gates(project: Pr
     project.commit("test_a.py", PY)
     finish(project, {"a": {"test_a.py": PY.replace("3", "4")}, "b": {"b": "text"}})
 
-    messages = land(project, check="true")
+    messages = land(project, check="exit 0")
 
     assert f"), worth reading:\n  {CHANGES}: test_a.py (test_add)\n    -    assert" in messages
     assert outcome(project, "a")["worth_reading"] == [UPDATED]

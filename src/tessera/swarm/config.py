@@ -270,7 +270,8 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
 
     Attributes:
         check: The shell command that must pass, in a prepared worktree, before work lands. `tessera init`
-            writes your test command.
+            writes your test command. `"true"` states that there are no tests. Default: none, so each change
+            waits for your approval, unless a pull request's CI or a person on the forge judges it.
         into: The target branch, which is created if it is missing. Default: the checked-out branch.
         push: The name or URL of a remote to fetch the target branch from and push it to.
         force: Force-push the target branch after you rewrite its history. Only commits that were once on
@@ -308,6 +309,11 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
         if self.force and self.push is None:
             raise ValueError('`force` needs a remote: set push = "origin" under [landing]')
 
+    @property
+    def tests(self) -> str | None:
+        """The check, unless it is missing or only states that there are no tests."""
+        return None if (self.check or "").strip() in ("", "true") else self.check
+
 
 class Review(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[review]` section: who must approve a branch before it lands.
@@ -325,6 +331,8 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
         task_usd: The budget in dollars for reviewing one commit.
         task_tokens: The budget in tokens for reviewing one commit.
         account: The account whose usage limit applies. Default: the program's name.
+        by_default: Whether an agent reviews a change that a lead delegates, if no reviewer is named. It is
+            another program that is logged in, or else the author's program in a fresh conversation.
     """
 
     person: bool = False
@@ -338,6 +346,7 @@ class Review(Struct, frozen=True, forbid_unknown_fields=True):
     task_usd: PositiveFloat | None = None
     task_tokens: PositiveInt | None = None
     account: Account | None = None
+    by_default: bool = True
 
     def __post_init__(self) -> None:
         if self.program and self.command:

@@ -30,6 +30,7 @@ from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
 from tessera.swarm.lifecycle import sharing, tasks, workflow_budget
 from tessera.swarm.processes import known_secrets
+from tessera.swarm.review import unchecked
 from tessera.swarm.review.loader import review_stage
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
@@ -104,6 +105,9 @@ def create_worker(
 
     if not spec.addresses:
         lane_of(None)
+    if not (spec.addresses or unchecked.is_missing(spec.landing, spec.forge)):
+        for queue in spec.queues:
+            unchecked.release(store, tasks.queue_for(queue))
     worker = Worker(
         [tasks.define_queue_for(store, queue) for queue in spec.queues],
         store,

@@ -83,7 +83,7 @@ def sample_job(directory: Path) -> Iterator[SampleJob]:
     with closing(project.store), Team(project) as team:
         review = {"name": "reviewer", "command": str(_script(team, "reviewer", _REVIEW))}
         blocks = _author(team, "sonnet", _EXPORT, 0.06), _author(team, "haiku", _THEME, 0.02)
-        team.set_up(*blocks, review, landing={"check": "true", "strategy": "squash", "gates": True})
+        team.set_up(*blocks, review, landing={"check": "exit 0", "strategy": "squash", "gates": True})
         lead, writer, tester = (_join(team, name) for name in ("claude", "codex", "opencode"))
         ids = {
             "export": lead.change(title="Add CSV export", to="sonnet", review="reviewer"),

@@ -22,7 +22,7 @@ def team(tmp_path, monkeypatch):
 
 def test_an_approval_an_answer_and_a_retry_each_end_in_a_commit(team, browser):
     project = team.project
-    team.set_up(landing={"check": "true"})
+    team.set_up(landing={"check": "exit 0"})
     project.store.define_queue("team-agents", max_attempts=1)
     lead = team.lead()
     approved = lead.change("write approved a", title="Approved", ask_user=True)

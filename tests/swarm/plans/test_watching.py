@@ -336,7 +336,7 @@ def hold_agents(project):
     """Configure an agent that saves its prompt, once the returned file exists."""
     gate = project.path.with_name("gate")
     script = f"until [ -e {gate} ]; do sleep 0.1; done; cat > $TESSERA_TASK_ID.txt"
-    project.write_config({"command": f"sh -c '{script}'"}, landing={"check": "true", "tick": True})
+    project.write_config({"command": f"sh -c '{script}'"}, landing={"check": "exit 0", "tick": True})
     project.write("tasks.md", PLAN)
     return gate
 

@@ -101,7 +101,19 @@ class LiveScenes:
             cls.program, ".config/opencode/opencode.json"
         )
         try:
-            home.run("tessera", "init", "--agent", cls.program, "--count", "1", "--live", "--setup", SETUP)
+            home.run(
+                "tessera",
+                "init",
+                "--agent",
+                cls.program,
+                "--count",
+                "1",
+                "--live",
+                "--setup",
+                SETUP,
+                "--check",
+                "true",
+            )
             set_sandbox(home, "enabled = false")
             home.trust_worktree(f"live.{cls.program}-1")
             config = home.project / "swarm.toml"

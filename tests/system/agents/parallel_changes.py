@@ -22,6 +22,7 @@ class Features(Team):
     def __init__(self, author: str) -> None:
         super().__init__()
         self.author = author
+        self.review: str | None = "codex"
         self.features: tuple[str, ...] = FEATURES
         self.command: Callable[[str, str], str] = lambda feature, _: f"echo 'X = 1' > {feature}.py"
         self.home.write("api/Makefile", "test:\n\ttest ! -e broken\n")
@@ -53,8 +54,8 @@ class Features(Team):
 
     def _delegate_all(self) -> Steps:
         for feature in self.features:
-            fields = {"text": f"Add {feature}", "to": self.author, "worktree": "change", "review": "codex"}
-            yield Call("delegate", fields)
+            fields = {"text": f"Add {feature}", "to": self.author, "worktree": "change"}
+            yield Call("delegate", fields | ({"review": self.review} if self.review else {}))
         yield Say("Waiting.")
 
     def _write(self, command: str) -> Steps:

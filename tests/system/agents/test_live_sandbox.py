@@ -43,7 +43,7 @@ def sandboxed(program: str, sandbox: str, *options: str) -> Iterator[Swarm]:
     with closing(Model(say("Understood."))) as model, closing(Home(model)) as home:
         home.env |= {"TESSERA_PORT": "0", "DUMMY_SECRET": "leaked"}
         home.env["PATH"] += f":{RUNTIME_PROGRAMS}"
-        home.run("tessera", "init", "--agent", program, "--count", "1", *options)
+        home.run("tessera", "init", "--agent", program, "--count", "1", "--check", "true", *options)
         set_sandbox(home, SANDBOXES[sandbox])
         with tessera.open(str(home.project / "tessera.db")) as store:
             store.define_queue("tasks")

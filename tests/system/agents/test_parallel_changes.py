@@ -7,6 +7,7 @@ from contextlib import closing
 import pytest
 
 from tests.system.agents import homes
+from tests.system.agents.leads import TASK
 from tests.system.agents.parallel_changes import FEATURES, GOAL, Features
 from tests.system.agents.terminals import Terminal
 from tests.system.agents.waiting import until
@@ -42,6 +43,23 @@ def test_three_changes_arrive_in_one_wake(lead, author):
         prompt = "".join(team.of_role("author")[0].prompts)
         assert "You lack the sender's uncommitted changes to:\n- tax.py" in prompt
         assert len(team.wakes()) == 1
+
+
+@pytest.mark.parametrize("reviewer", ["codex", "claude"])
+def test_a_change_is_reviewed_unasked_by_a_program_that_works(reviewer):
+    with Features("claude") as team:
+        team.features = ("red",)
+        team.review = None
+        if reviewer == "claude":  # Codex's provider now needs a key that is not set
+            settings = team.home.path / ".codex/config.toml"
+            settings.write_text(re.sub(r'env_key = "\w+"', 'env_key = "MISSING_KEY"', settings.read_text()))
+        team.home.run("tessera", "init", "--agent", "claude", "--agent", "codex")
+        team.start("claude")
+        team.terminal.enter("Add red.")
+
+        assert f"Approved by {reviewer}, reviewer agent." in team.wake()
+        (review,) = team.of_role("reviewer")
+        assert not any(prompt.startswith(TASK) for prompt in review.prompts)
 
 
 @pytest.mark.slow

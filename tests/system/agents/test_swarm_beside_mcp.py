@@ -52,7 +52,9 @@ def test_an_agent_has_its_tools_and_the_projects_settings(own_home: Home, tmp_pa
     )
     with serving(tmp_path / "other.db") as other, tessera.open(str(home.project / "tessera.db")) as store:
         home.run("tessera", "mcp", "install", program, "--store", other.url, "--yes")
-        home.run("tessera", "init", "--no-sandbox", "--count", "1", "--agent", *agent.split())
+        home.run(
+            "tessera", "init", "--no-sandbox", "--check", "true", "--count", "1", "--agent", *agent.split()
+        )
         trusted = home.trust_worktree("live.claude-1") if agent == "claude --live" else set()
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={}, task_id="one")

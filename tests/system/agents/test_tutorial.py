@@ -53,7 +53,7 @@ class Reader(Features):
         for prompt in reversed(request.prompts):
             if WAKE in prompt:
                 break
-            if "have codex review" in prompt.lower():
+            if re.search("have codex review|add csv export", prompt, re.IGNORECASE):
                 return lambda: lead(prompt)
         return say("Here is the report.")
 
@@ -62,7 +62,8 @@ def lead(sentence):
     if "my changes" in sentence:
         yield Call("delegate", {"text": "Review my changes", "to": "codex", "worktree": "read"})
     for change in filter(sentence.__contains__, CHANGES):
-        yield Call("delegate", {"text": f"Add {change}", "worktree": "change", "review": "codex"})
+        named = {"review": "codex"} if "codex" in sentence.lower() else {}
+        yield Call("delegate", {"text": f"Add {change}", "worktree": "change", **named})
     yield Say("Waiting.")
 
 

@@ -108,7 +108,7 @@ def waiting(store: Tessera, queue: str | None = None) -> Entries:
                 task_id,
                 asked.question_id,
                 asked.queue.removesuffix(landing_tasks.QUEUE_SUFFIX),
-                asked.question.removeprefix(questions.PREFIX),
+                asked.question.removeprefix(questions.PREFIX).partition("\n")[0],
                 asked.subject.get("commit", ""),
                 asked.asked_at,
             )

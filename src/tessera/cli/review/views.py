@@ -46,7 +46,7 @@ def rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False)
     includes = "\n".join(map(display.one_line, review.includes))
     for heading, text, style in (
         (warning, "", "bold yellow"),
-        (review.escalation and f"You decide. {review.escalation}", "", "yellow"),
+        (review.why_person and f"You decide. {review.why_person}", "", "yellow"),
         (includes and "The diff includes unlanded work of other tasks:", includes, "yellow"),
         (review.description not in ("", review.title) and "The task:", review.description, "bold"),
         (review.earlier_comments and "Earlier comments:", "\n\n".join(review.earlier_comments), "bold"),

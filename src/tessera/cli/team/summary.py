@@ -20,6 +20,7 @@ from tessera.library import Tessera
 from tessera.swarm.config import FILE, Agents, Swarm
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.processes import environment, included_files
+from tessera.swarm.review import default_reviewers, unchecked
 from tessera.swarm.runners.costs.allowance import daily_limits, is_subscription
 from tessera.swarm.runners.costs.task_costs import spent_on
 from tessera.swarm.runners.launching import login_kinds
@@ -51,6 +52,7 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
         "budget": f"{_budget(swarm, blocks)}; beyond that, you are asked",
         "setup": swarm.workspace.setup or "",
         "check": _check(swarm),
+        "review": _review(swarm, blocks),
         "sandbox": _sandbox(sandbox),
         "network": _network(swarm, sandbox, checkout),
         "copies": _copies(swarm, checkout),
@@ -145,10 +147,18 @@ def _copies(swarm: Swarm, checkout: Checkout) -> str:
 
 
 def _check(swarm: Swarm) -> str:
-    if swarm.landing.check:
-        return swarm.landing.check
-    advice = "" if swarm.review.person else f"; to approve each, set `person = true` under [review] in {FILE}"
-    return f"none, so changes are not tested{advice}"
+    if unchecked.is_missing(swarm.landing):
+        return f'none, so you approve each change; set `check` in {FILE}, to "true" if there are no tests'
+    return swarm.landing.tests or "none, because you have stated that there are no tests"
+
+
+def _review(swarm: Swarm, blocks: list[Agents]) -> str:
+    person = "; you approve each change" if swarm.review.person else ""
+    if swarm.review.agent:
+        return f"every change, by {swarm.review.agent.runs}{person}"
+    if not swarm.review.by_default:
+        return f"by no agent, unless you ask for one{person}"
+    return default_reviewers.describe(blocks, os.environ) + person
 
 
 def _sandbox(sandbox: Sandbox | None) -> str:
@@ -171,7 +181,6 @@ def _further(swarm: Swarm, blocks: list[Agents]) -> Iterator[str]:
     found = {
         "fallback": [each.program for block in blocks for each in block.fallback if each.program],
         "allow": [rule for block in blocks for rule in block.allow],
-        "reviewer": [swarm.review.agent.runs] if swarm.review.agent else [],
         "teardown": [swarm.workspace.teardown] if swarm.workspace.teardown else [],
         "token_command": [swarm.forge.token_command] if swarm.forge and swarm.forge.token_command else [],
         "env": [*swarm.workspace.env, *sandbox.env],

@@ -50,7 +50,11 @@ if TYPE_CHECKING:
 )
 @click.option("--live", is_flag=True, help="Run agents in terminals that you can attach to.")
 @click.option("--setup", metavar="COMMAND", help="Prepares each worktree; '' for none.  [default: detected]")
-@click.option("--check", metavar="COMMAND", help="Must pass before a branch lands.  [default: detected]")
+@click.option(
+    "--check",
+    metavar="COMMAND",
+    help="Must pass before a branch lands; `true` if there are no tests.  [default: detected]",
+)
 @click.option("--into", metavar="BRANCH", help="The branch that work lands in.  [default: the current one]")
 @click.option("--push", metavar="REMOTE", help="Follow this remote, and push each landing to it.")
 @click.option("--pull-requests", is_flag=True, help="Land through pull requests on the remote's forge.")
@@ -238,6 +242,7 @@ def _sandbox_note(plan: SandboxPlan) -> str | None:
 
 def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[str]:
     """Yield the problems that the user should fix before running `tessera up`."""
+    from tessera.swarm.review import unchecked
     from tessera.swarm.runners.launching import missing_access
 
     yield from missing_access.all_warnings(swarm, checkout, os.environ)
@@ -250,8 +255,11 @@ def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[
             yield f"{program} is not installed, or not in the PATH"
     for name in dict.fromkeys(detected.uncommitted):
         yield f"{name} is not committed, so agents will not see it: commit it first"
-    if not swarm.landing.check:
-        yield "no tests found, so branches will land unchecked: set `check` in the [landing] section"
+    if unchecked.is_missing(swarm.landing, swarm.forge):
+        yield (
+            "no tests found, so each change will wait for your approval: set `check` in the [landing]"
+            ' section, to "true" if there are no tests'
+        )
     if swarm.landing.into is None:
         try:
             checkout.current_branch()

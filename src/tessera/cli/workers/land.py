@@ -56,7 +56,8 @@ def land(
     Ready branches are merged in a separate worktree. If the --check command passes there, the target branch
     is fast-forwarded to the result. A branch that conflicts or fails the check returns to the queue as a new
     task that explains the problem. The agent that takes this task continues from the branch. Nothing is
-    pushed without --push.
+    pushed without --push. Without a check, each branch waits for your approval; if there are no tests, pass
+    --check true.
 
     If the target branch is checked out, its files are updated too. Your uncommitted changes are never
     overwritten: the merge waits until you commit or stash them. Flags override the settings from --config.

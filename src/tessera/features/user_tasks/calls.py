@@ -43,6 +43,7 @@ class Change(Struct, frozen=True, omit_defaults=True):
     last_rename: int | None = (
         None  # when an earlier branch lost the name `target`; later renames are followed
     )
+    has_default_review: bool = False  # its lead has neither named a reviewer nor declined one
 
 
 class Call(Struct, frozen=True, omit_defaults=True):

@@ -168,6 +168,7 @@ class Checkpoint(Struct, frozen=True):
     pull_request: Publication | None = None
     advance: Advance | None = None
     lands_after: str = ""  # the title of a branch with the same files, for which the landing has waited
+    why_unreviewed: str = ""  # why a lead's change has no reviewer agent
 
 
 def outcome_in(output: Any) -> Outcome | None:

@@ -101,7 +101,6 @@ class Story(ExitStack):
                 text=f"{task['title']}\n{task['text']}",
                 worktree="change",
                 to="coder",
-                review="reviewer",
                 ask_user=asks_user and task is SCRIPT["tasks"][-1],
             )
             self.task_ids[task["title"]] = re.findall(r"Delegated as (\S+)\.", response)[0]

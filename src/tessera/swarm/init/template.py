@@ -25,10 +25,12 @@ _HEADER: Final = """\
 _ALLOW: Final = "# Needs no approval, in addition to reading and editing the worktree."
 _COMMITS: Final = ("git add", "git commit")
 _CACHE: Final = "downloads"
+_NO_CHECK: Final = '# Without one, you approve each change. If there are no tests, write: check = "true"'
 _REVIEW: Final = """\
 # [review]                  # who must approve a branch before it lands
 # person = true
-# program = "codex"         # a reviewer agent
+# program = "codex"         # a reviewer agent for every branch
+# by_default = false        # do not review a lead's change unless a reviewer is named
 """
 _PROVENANCE: Final = """\
 [provenance]
@@ -129,6 +131,7 @@ def _landing(choices: Choices, detected: Detected) -> str:
     return _section(
         "[landing]",
         "# Must pass on the merged result before a branch lands.",
+        None if choices.check or detected.check else _NO_CHECK,
         _setting("check", choices.check or detected.check, example="make test"),
         *(f"# Not covered: {gap}" for gap in detected.not_covered(choices.check or detected.check)),
         _setting(

@@ -120,7 +120,7 @@ class Checker:
         with self.worktree(commit) as worktree:
             on_start()
             failure = self._run_in(worktree, commit, should_stop, label)
-            if self._repository.landing.check:
+            if self._repository.landing.tests:
                 passed_trees.record(self._workspaces, commit, has_passed=failure is None)
         return failure
 
@@ -133,12 +133,12 @@ class Checker:
             submodules.check_out(worktree, commit, base=commit)
             with self._announced(label, "the setup", self._workspaces.settings.setup):
                 self._workspaces.prepare(worktree, should_stop=should_stop, again=True)
-            if not settings.check:
+            if not settings.tests:
                 return None
             launcher = self._workspaces.launcher(worktree)
-            with self._announced(label, "the check", settings.check):
+            with self._announced(label, "the check", settings.tests):
                 result = launcher.run(
-                    settings.check,
+                    settings.tests,
                     timeout=settings.timeout_seconds,
                     should_stop=should_stop,
                     label="check",
@@ -154,14 +154,14 @@ class Checker:
         finally:
             self._workspaces.release(worktree)
         if result.code in (-SIGKILL, 128 + SIGKILL) and not result.timed_out:  # a shell reports the second
-            raise Failed(f"`{settings.check}` was killed, perhaps because the machine ran out of memory")
+            raise Failed(f"`{settings.tests}` was killed, perhaps because the machine ran out of memory")
         if result.output:  # a check that fails silently is common, so the target branch is checked first
             blocked.ask_if_needed("the check failed", result.output)
         if result.timed_out:
-            headline = f"`{settings.check}` does not finish within {settings.timeout_seconds:g} seconds"
+            headline = f"`{settings.tests}` does not finish within {settings.timeout_seconds:g} seconds"
             return CheckFailure(headline, result.output, in_sandbox=in_sandbox, blocked=blocked)
         failed = CheckFailure(
-            f"`{settings.check}` fails", result.output, result.code, in_sandbox=in_sandbox, blocked=blocked
+            f"`{settings.tests}` fails", result.output, result.code, in_sandbox=in_sandbox, blocked=blocked
         )
         return failed if result.code else None
 

@@ -37,7 +37,7 @@ class Trial:
         self._git = repository.clone.git
         self._checker = checker
         self._candidate = candidate
-        self._check = repository.landing.check
+        self._check = repository.landing.tests
         self._tip = tip
         self._merged = merged
         self._gates = inspection_of(repository, candidate)
@@ -118,7 +118,7 @@ def pending(
     repository: Repository, checker: Checker, candidate: Candidate, tip: str, merged: str
 ) -> Trial | None:
     """Return the trial that `tip..merged` needs before the gates can decide, if any."""
-    if not (repository.landing.gates and repository.landing.check):
+    if not (repository.landing.gates and repository.landing.tests):
         return None
     trial = Trial(repository, checker, candidate, tip, merged)
     return trial if trial.is_needed else None
@@ -162,7 +162,7 @@ def without_additions(
 
 def last_verdict(repository: Repository, candidate: Candidate) -> verdicts.Verdict | None:
     """Return the verdict of the last round that needed one, or None if the gates cannot run the check."""
-    if not (repository.landing.gates and repository.landing.check):
+    if not (repository.landing.gates and repository.landing.tests):
         return None
     return next((each for each in reversed(_verdicts(candidate)) if each.inputs), verdicts.Verdict())
 
@@ -180,7 +180,7 @@ def inspection_of(repository: Repository, candidate: Candidate) -> Inspection:
     return Inspection(
         repository.clone.git,
         recording.of(candidate.context).redactor,
-        repository.landing.check,
+        repository.landing.tests,
         ci=repository.uses_pull_requests,
         failed=list(filter(repository.obtain, returned.failed if returned else ())),
         starts=[base for work in earlier for base in work.bases],

@@ -359,7 +359,7 @@ class MergeQueue:
     def _advance(self, batch: _Batch) -> None:
         group = list(batch.tips)
         base = batch.base.commit
-        check = self._repository.landing.check if batch.has_passed else None
+        check = self._repository.landing.tests if batch.has_passed else None
         for candidate, commit in batch.tips.items():
             only_ticks = candidate in self._unticked
             advance = advances.Advance(base, commit, batch.tip, check, only_ticks)
@@ -398,7 +398,7 @@ class MergeQueue:
 
         Raise `Stopped` if a branch is withdrawn, or the target changes from `base`.
         """
-        command = self._repository.landing.check
+        command = self._repository.landing.tests
         if not command:
             return None
         others = f" with {len(group) - 1} other branches" if len(group) > 1 else ""

@@ -88,7 +88,7 @@ class Turns:
         """
         started_us = changed_us = self._runtime.elapsed_us()
         count = waiting()
-        while 0 < count < self._batch_size and self._spec.landing.check and self._expects_more(count):
+        while 0 < count < self._batch_size and self._spec.landing.tests and self._expects_more(count):
             self._runtime.sleep(GATHER_POLL_SECONDS)
             now_us = self._runtime.elapsed_us()
             if count != (count := waiting()):

@@ -36,7 +36,7 @@ def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> La
         landed = msgspec.structs.replace(landed, dependency_files=tuple(names))
         if not any(map(check_settings.may_check, git.changed_files(before, after))):
             return landed
-        gates = Inspection(git, redactor, repository.landing.check)
+        gates = Inspection(git, redactor, repository.landing.tests)
         found = excerpts.between(gates, before, after, redactor, judging.last_verdict(repository, candidate))
     except GitError:  # the work has landed nevertheless
         found = (Excerpt("Could not be inspected", f"see git show {landed.landed[:12]}"),)

@@ -167,7 +167,7 @@ class Visit:
         Return a description of the failure, or None if the check passes. The check is skipped if `commit` has
         the same tree as the most recent commit that passed.
         """
-        command = self.services.repository.landing.check
+        command = self.services.repository.landing.tests
         tree = self.branches.tree(commit)
         if not command or (self.state.checked and self.state.checked.tree == tree):
             return None

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from tessera.core.documents import lenient
 from tessera.features.user_tasks.calls import Change, call_in
 from tessera.features.user_tasks.reviews.verdicts import review_in
+from tessera.features.user_tasks.stored import Checkpoint
+from tessera.swarm.config import Agents
+from tessera.swarm.lifecycle import checkpoint
+from tessera.swarm.review import default_reviewers, unchecked
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
@@ -33,33 +39,54 @@ def review_stage(
     say: Callable[[str], object],
     runtime: Runtime,
 ) -> Stage:
-    """Return the pre-merge step that enforces the `[review]` section of `swarm.toml`.
+    """Return the pre-merge step that enforces `[review]`, a lead's options and the default reviews.
 
     A review that has already begun is enforced even if this worker has no such section. Otherwise a worker
     with different settings could merge a commit that a person has rejected.
     """
-    loaded: dict[Review, Stage] = {}
+    lacks_check = unchecked.is_missing(spec.landing, spec.forge)
+    loaded: dict[tuple[Review, tuple[Agents, ...]], Stage] = {}
     loading = threading.Lock()
 
     def stage(candidate: Candidate) -> Outcome | None:
-        settings = _settings(spec, call_in(candidate.task.brief).change)
-        if not (settings.person or settings.agent or review_in(candidate.context.handover.checkpoint)):
+        change = call_in(candidate.task.brief).change
+        settings = replace(spec.review, person=spec.review.person or bool(change and change.needs_approval))
+        blocks = _reviewers(spec, candidate, change)
+        if change and not blocks:
+            checkpoint.save(candidate.context, "why_unreviewed", _why_unreviewed(spec, change))
+        if not (settings.person or blocks or lacks_check or review_in(candidate.context.handover.checkpoint)):
             return None
         with loading:
-            if settings not in loaded:
+            if (settings, blocks) not in loaded:
                 from tessera.swarm.review.stage import ReviewStage
 
                 own = replace(spec, review=settings)
-                loaded[settings] = ReviewStage(own, store, workspaces, destination, say, runtime)
-        return loaded[settings](candidate)
+                loaded[settings, blocks] = ReviewStage(
+                    own, blocks, store, workspaces, destination, say, runtime
+                )
+        return loaded[settings, blocks](candidate)
 
     return stage
 
 
-def _settings(spec: WorkerSpec, change: Change | None) -> Review:
-    """Return `[review]`, with what a lead has added for its change. A lead can take nothing away."""
-    if change is None:
-        return spec.review
-    block = None if spec.review.agent else spec.reviewers.get(change.lander)
-    chosen = {name: getattr(block, name) for name in _OF_BLOCK} if block else {}
-    return replace(spec.review, person=spec.review.person or change.needs_approval, **chosen)
+def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) -> tuple[Agents, ...]:
+    """Return the agents that may review, in the order of preference. A lead cannot replace `[review]`'s."""
+    if spec.review.agent or change is None:
+        return tuple(filter(None, [spec.review.agent]))
+    if change.lander in spec.reviewers:
+        blocks = [spec.reviewers[change.lander]]
+    elif spec.review.by_default and change.has_default_review:
+        saved = candidate.context.store.handover(candidate.task.task_id).checkpoint
+        author = lenient.convert(saved, Checkpoint) or Checkpoint()
+        blocks = default_reviewers.choose(spec.reviewers.values(), author, os.environ)
+    else:
+        blocks = []
+    return tuple(Agents(**{name: getattr(block, name) for name in _OF_BLOCK}) for block in blocks)
+
+
+def _why_unreviewed(spec: WorkerSpec, change: Change) -> str:
+    if not change.has_default_review:
+        return "It was delegated without a review."
+    if not spec.review.by_default:
+        return "swarm.toml turns the default review off."
+    return "The team has only commands, and so no reviewer."

@@ -10,7 +10,7 @@ Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
@@ -30,6 +30,8 @@ from tessera.features.user_tasks.reviews.verdicts import (
 )
 from tessera.library import Tessera
 from tessera.swarm import blockers
+from tessera.swarm.blockers import Blocked
+from tessera.swarm.config import Agents
 from tessera.swarm.git import provenance
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.destinations import Destination
@@ -37,7 +39,7 @@ from tessera.swarm.lifecycle import checkpoint
 from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.work import Cause, fitted
 from tessera.swarm.read_only.agent import AgentError
-from tessera.swarm.review import feedback, history, preview
+from tessera.swarm.review import feedback, history, preview, unchecked
 from tessera.swarm.review.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
@@ -55,13 +57,16 @@ class ReviewStage:
     def __init__(
         self,
         spec: WorkerSpec,
+        blocks: Sequence[Agents],
         store: Tessera,
         workspaces: Workspaces,
         destination: Destination,
         say: Callable[[str], object],
         runtime: Runtime,
     ) -> None:
+        """Create the stage. `blocks` are the reviewer agents, of which the first that can run is used."""
         self._settings = spec.review
+        self._lacks_check = unchecked.is_missing(spec.landing, spec.forge)
         self._workspaces = workspaces
         self._git = workspaces.repository.clone.git
         self._destination = destination
@@ -70,8 +75,7 @@ class ReviewStage:
         self._slots = threading.Semaphore(spec.review.count)
         self._checking_limits = threading.Lock()
         self._fetching = threading.Lock()
-        block = spec.review.agent
-        self._reviewer = Reviewer(block, spec, store, workspaces, say, runtime) if block else None
+        self._reviewers = [Reviewer(block, spec, store, workspaces, say, runtime) for block in blocks]
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
         """Get the branch `candidate` reviewed. Return None if it is approved or already merged.
@@ -91,6 +95,12 @@ class ReviewStage:
             return None
         if review is not None and (objection := self._objection(candidate, review)):
             return objection
+        if review and review.lacks_check and not (self._lacks_check or _answer(candidate.context, review)):
+            review = replace(review, lacks_check=False, was_asked=False)
+            if not (self._settings.person or self._reviewers or review.reviewer):
+                checkpoint.save(candidate.context, CHECKPOINT_KEY, None)
+                return None
+            _save(candidate.context, review)
         if review is None or self._needs_agent(review) or not self._git.is_ancestor(review.onto, onto):
             prepared = self._prepare(candidate, review)
             if not isinstance(prepared, Review):
@@ -105,7 +115,7 @@ class ReviewStage:
         return base.tip if base.tip and self._workspaces.repository.uses_pull_requests else base.commit
 
     def _needs_agent(self, review: Review) -> bool:
-        return self._reviewer is not None and not (review.verdict or review.escalation)
+        return bool(self._reviewers) and not (review.verdict or review.escalation)
 
     def _prepare(self, candidate: Candidate, saved: Review | None) -> Review | Outcome:
         """Save the branch's diff for review, and run the reviewer agent if its verdict is still needed."""
@@ -121,6 +131,7 @@ class ReviewStage:
                     review = replace(saved, onto=review.onto)
                 elif saved is not None:
                     review = replace(review, failures=saved.failures, was_asked=saved.was_asked)
+                    review = replace(review, lacks_check=saved.lacks_check)
                     review = replace(review, is_repeat=review.is_repeat or saved.was_asked)
                 if review.approvers and self._needs_agent(review):  # the settings have gained the agent
                     review = replace(review, approvers=(), was_asked=False)  # a person's answer still counts
@@ -128,8 +139,11 @@ class ReviewStage:
                 return self._ask_agent(candidate, new, review) if self._needs_agent(review) else review
 
     def _delay(self, candidate: Candidate) -> float:
+        return min((self._delay_of(reviewer, candidate) for reviewer in self._reviewers), default=0)
+
+    def _delay_of(self, reviewer: Reviewer, candidate: Candidate) -> float:
         with self._checking_limits:
-            return self._reviewer.seconds_until_available(candidate.task.queue) if self._reviewer else 0
+            return reviewer.seconds_until_available(candidate.task.queue)
 
     @contextmanager
     def _slot(self, context: Context) -> Iterator[None]:
@@ -143,14 +157,35 @@ class ReviewStage:
             self._slots.release()
 
     def _ask_agent(self, candidate: Candidate, new: preview.Preview, review: Review) -> Review | Postponed:
-        assert self._reviewer is not None
+        *preferred, last = self._reviewers
+        for reviewer in (each for each in preferred if not self._delay_of(each, candidate)):
+            try:
+                self._run(reviewer, candidate, new, review)
+            except (AgentError, Blocked, GaveUp, Limited) as error:
+                cause = one_line(recording.current().redact(str(error) or "it has reached its usage limit"))
+                self._say(f"{reviewer.name} cannot review, so another program does: {cause}")
+            else:
+                blockers.resolve(candidate.context)
+                return _saved(candidate) or review
+        if preferred and (seconds := self._delay_of(last, candidate)):
+            return Postponed(seconds)
+        return self._ask_last(last, candidate, new, review)
+
+    def _run(self, reviewer: Reviewer, candidate: Candidate, new: preview.Preview, review: Review) -> None:
+        review = replace(review, reviewer=reviewer.name)
+        self._say(f"{reviewer.name} is reviewing: {candidate.title}")
+        reviewer.review(
+            candidate, new, lambda verdict: _save(candidate.context, replace(review, verdict=verdict))
+        )
+
+    def _ask_last(
+        self, reviewer: Reviewer, candidate: Candidate, new: preview.Preview, review: Review
+    ) -> Review | Postponed:
+        """Run a reviewer that no other can replace, so that a person decides if it keeps failing."""
         context = candidate.context
-        review = replace(review, reviewer=self._reviewer.name)
-        self._say(f"{self._reviewer.name} is reviewing: {candidate.title}")
+        review = replace(review, reviewer=reviewer.name)
         try:
-            self._reviewer.review(
-                candidate, new, lambda verdict: _save(context, replace(review, verdict=verdict))
-            )
+            self._run(reviewer, candidate, new, review)
         except Limited:
             return Postponed(self._delay(candidate))
         except GaveUp as reason:
@@ -169,7 +204,8 @@ class ReviewStage:
         return _saved(candidate) or review
 
     def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
-        if review.approvers and (review.was_asked or not self._settings.person):
+        needs_person = self._settings.person or self._lacks_check
+        if review.approvers and (review.was_asked or not needs_person):
             return None
         review = replace(review, approvers=())  # the agent's approval was enough under earlier settings
         verdict = review.verdict
@@ -181,7 +217,7 @@ class ReviewStage:
                 return NeedsChanges(why, Cause.REVIEWER)
             escalation = f"The reviewer still requests changes after {rounds} round{'s' * (rounds != 1)}."
             review = replace(review, escalation=escalation)
-        if approvers and not (self._settings.person or review.was_asked or Cause.PERSON in candidate.causes):
+        if approvers and not (needs_person or review.was_asked or Cause.PERSON in candidate.causes):
             self._approve(candidate, review, approvers)
             return None
         return self._ask_person(candidate, review, approvers)
@@ -191,11 +227,13 @@ class ReviewStage:
         if answer is not None and answer[0].decision == APPROVE:
             self._approve(candidate, review, [*approvers, answer[1]])
             return None
+        if self._lacks_check and not (self._settings.person or review.was_asked):
+            review = replace(review, lacks_check=True)
         _save(candidate.context, replace(review, was_asked=True))
         command = questions.command_for(review.authors[0])
         notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"
-        if review.escalation:
-            notice += f"\n{one_line(review.escalation)}"
+        if review.why_person:
+            notice += f"\n{one_line(review.why_person)}"
         return NeedsApproval(
             questions.text_for(review),
             "review",

@@ -137,7 +137,7 @@ class Preflight:
         where = (
             f"{repository.target} on {repository.remote.label}" if repository.remote else repository.target
         )
-        self._say(f"branches land in {where}, after: {landing.check or 'no check'}")
+        self._say(f"branches land in {where}, after: {landing.tests or 'no check'}")
         area = repository.clone.areas[0]
         if visible_part(area) != area:
             self._say(
@@ -171,7 +171,7 @@ class Preflight:
         repository = self._repository
         landing = repository.landing
         target = repository.target
-        if landing.check and passed_trees.contains(self._workspaces, commit):
+        if landing.tests and passed_trees.contains(self._workspaces, commit):
             self._say(Detail(f"preflight: skipped, because this commit of {target} has passed before"))
             return
         text = f"preflight: creating a fresh worktree of {target}"
@@ -196,7 +196,11 @@ class Preflight:
             self._explain(failure)
             return
         if not landing.check:
-            self._say(f"warning: nothing was tested: set `check` under [landing] in {FILE}")
+            self._say(
+                "warning: nothing was tested, so a person approves each change unless CI checks it: set"
+                f' `check` under [landing] in {FILE}, to "true" if there are no tests'
+            )
+        if not landing.tests:
             return
         self._say(
             Detail(f"preflight: passed in {(self._runtime.elapsed_us() - started_us) / SECOND_US:.0f} s")

@@ -28,13 +28,14 @@ from tessera.swarm.config import Agents, Provenance, Swarm
 from tessera.swarm.git.clone import SNAPSHOT_REFS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import listing, other_clones, resolution
+from tessera.swarm.review import unchecked
 from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes
 from tessera.swarm.supervisor.queues import define_queues
 from tessera.swarm.supervisor.team_obstacles import Obstacles, Route
-from tessera.team.started.records import ANY, Consent, Records, Supervisor
+from tessera.team.started.records import ANY, DEFAULT_REVIEWER, Consent, Records, Supervisor
 from tessera.wake.reporting.presence import store_id, this_process
 
 RETRY_SECONDS: Final = 3  # after a first failure, such as a killed agent; a person is waiting for the result
@@ -53,6 +54,8 @@ class TeamService:
     def join(self, store: Tessera, swarm: Swarm, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
         """Return the settings of a swarm's agent workers, so that they also take the team's tasks."""
         define_queue(store)
+        if not unchecked.is_missing(swarm.landing):
+            unchecked.release(store, TEAM_LANDINGS)
         budgets = consents.with_budget(swarm).budgets
         # This withdraws the question about a budget that has been raised, for which no worker would start.
         Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_spend(TEAM_QUEUE, budgets[TEAM_QUEUE])
@@ -86,10 +89,14 @@ class TeamService:
             name=other_clones.worker_name("team-landing", root),
             forge=swarm.forge and replace(swarm.forge, pull_requests=None, issues=None),
             provenance=Provenance(publish=False),
-            addresses=(consent.lander(), *reviewers),
+            addresses=(consent.lander(), consent.lander(DEFAULT_REVIEWER), *reviewers),
             reviewers=reviewers,
         )
-        self._routes += (Route(to, spec.name, reviewers.get(to, swarm.review.agent)) for to in spec.addresses)
+        needed = {to: [reviewers.get(to, swarm.review.agent)] for to in spec.addresses}
+        programs = [block for block in reviewers.values() if block.program]
+        if programs and swarm.review.by_default and not swarm.review.agent:
+            needed[consent.lander(DEFAULT_REVIEWER)] = [*programs]
+        self._routes += (Route(to, spec.name, block) for to, blocks in needed.items() for block in blocks)
         return spec
 
     def report(self, store: Tessera, broken: Mapping[str, str]) -> set[str]:

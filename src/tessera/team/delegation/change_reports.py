@@ -59,7 +59,10 @@ def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed, verdict: 
     check = saved.advance and saved.advance.check
     yield f"It passed the check `{check}`." if check else "It is unchecked: Tessera ran no tests on it."
     review = saved.review
-    yield f"Approved by {' and '.join(review.approvers)}." if review and review.approvers else "Not reviewed."
+    if review and review.approvers:
+        yield f"Approved by {' and '.join(review.approvers)}."
+    else:
+        yield f"Not reviewed. {saved.why_unreviewed}".strip()
     if review and review.verdict and review.verdict.has_reasons:
         comments = (f"{each.place}: {each.text}" for each in review.verdict.comments)
         remarks = " ".join([review.verdict.comment, *comments])

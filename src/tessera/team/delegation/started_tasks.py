@@ -39,7 +39,12 @@ def options(session: JoinedSession, request: Delegate) -> Call | None:
     call = session.starter.prepare(request.worktree)
     change = call.change
     if change:
-        change = replace(change, lander=lander, needs_approval=request.ask_user or session.is_read_only())
+        change = replace(
+            change,
+            lander=lander,
+            needs_approval=request.ask_user or session.is_read_only(),
+            has_default_review=not request.review,
+        )
     return replace(call, change=change, runs_after_failures=bool(request.after and not request.needs))
 
 
@@ -75,7 +80,7 @@ def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | N
             continue
         target = Branches(session.member.directory).target_of(first.change)
         if (target and target != _target(call)) or (call and call.snapshot):
-            advice = " To have a change reviewed before it lands, set its review." if first.change else ""
+            advice = " To choose who reviews a change, set its review." if first.change else ""
             raise InvalidRequest(
                 f"the agent would get your files as they are now, without the changes of {task_id}",
                 next=f"Delegate this task once that one has ended.{advice}",

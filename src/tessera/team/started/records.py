@@ -22,6 +22,7 @@ from tessera.features.user_tasks.calls import Call
 from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
+DEFAULT_REVIEWER: Final = "*default"  # in place of a name, in the address of landings
 Worktree = Literal["read", "change"]
 TEAM_COMMAND: Final = "tessera team"
 _TEAM_ID_CHARS: Final = 6

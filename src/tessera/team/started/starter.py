@@ -16,7 +16,7 @@ from tessera.features.user_tasks.calls import Call
 from tessera.library import Tessera
 from tessera.team.started import restarts
 from tessera.team.started.launching import launch
-from tessera.team.started.records import ANY, Consent, Records, Start, Startable, Worktree
+from tessera.team.started.records import ANY, DEFAULT_REVIEWER, Consent, Records, Start, Startable, Worktree
 from tessera.team.started.stalls import Situation
 from tessera.wake.reporting.presence import Process, store_id
 
@@ -72,14 +72,16 @@ class Starter:
     def lander(self, review: str | None) -> str:
         """Return the address of the landings that `review` reviews. Raise an error if it cannot."""
         consent = self._consent()
-        if not review or normalized(review) == normalized(consent.reviewer):
+        if not review:
+            return consent.lander("" if consent.reviewer else DEFAULT_REVIEWER)
+        if normalized(review) == normalized(consent.reviewer):
             return consent.lander()
         if consent.reviewer:
             raise InvalidRequest(
                 f"review: the user's swarm.toml has {consent.reviewer} review every change",
                 next="Call again without review, and tell the user.",
             )
-        return consent.lander(_known_name(consent, "review", review))
+        return consent.lander("" if normalized(review) == "none" else _known_name(consent, "review", review))
 
     def has_branch(self, name: str) -> bool:
         """Return True if the lead's repository has a branch."""

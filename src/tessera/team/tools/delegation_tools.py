@@ -75,10 +75,10 @@ _TOOLS: Final = (
         needs="ids of tasks that must succeed first; the agent gets their results",
         after="like needs, but it runs even if they fail",
         part_of="only if you hold several tasks: the one that this is for",
-        worktree="change: for any edit. The agent starts from your branch's last commit, and Tessera tests "
-        "its work and commits it to your branch, resolving conflicts between parallel changes. read: for an "
-        "opinion or research on your files, including uncommitted changes. Its edits are discarded",
-        review="with change: the program that must approve it first, such as codex",
+        worktree="change: for any edit. The agent starts from your branch's last commit, and Tessera tests, "
+        "reviews and commits its work to your branch, resolving conflicts between parallel changes. read: "
+        "for an opinion or research on your files, including uncommitted changes. Its edits are discarded",
+        review="with change, only if the user chose: a reviewer such as codex, or none",
         ask_user="with change: the user sees the diff, and must approve it first",
     ),
     own_tool(

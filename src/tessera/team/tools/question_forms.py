@@ -110,7 +110,7 @@ def _review_lines(review: Review, width: int) -> Iterator[str]:
     title = redaction.for_process().redact(review.title)  # a shortened secret may not be recognized
     yield shortened(f"Review {review.short_commit} ({diff.size}): {title}", width)
     yield "Files: " + ", ".join(display.one_line(file.path) for file in diff.files)
-    yield from filter(None, (diff.truncation, display.one_line(review.escalation)))
+    yield from filter(None, (diff.truncation, display.one_line(review.why_person)))
     if review.includes:
         yield "The diff includes unlanded work of other tasks."
     for file in diff.files:

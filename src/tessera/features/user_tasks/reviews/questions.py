@@ -17,6 +17,7 @@ from tessera.features.user_tasks.reviews.verdicts import (
     APPROVE,
     COMMENT_CHARS_MAX,
     COMMENTS_MAX,
+    NO_CHECK,
     REJECT,
     REQUEST_CHANGES,
     Review,
@@ -28,7 +29,8 @@ PREFIX: Final = "Needs review: "
 
 def text_for(review: Review) -> str:
     """Return the text of the question that asks a person to decide `review`."""
-    return f"{PREFIX}{one_line(review.title)} ({review.diff.size}, commit {review.short_commit})"
+    text = f"{PREFIX}{one_line(review.title)} ({review.diff.size}, commit {review.short_commit})"
+    return f"{text}\n{NO_CHECK}" if review.lacks_check else text
 
 
 def subject_for(review: Review) -> Subject:

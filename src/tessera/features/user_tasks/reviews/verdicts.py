@@ -18,6 +18,11 @@ REQUEST_CHANGES: Final = "request-changes"
 COMMENTS_MAX: Final = 100
 COMMENT_CHARS_MAX: Final = 4_000
 COMMIT_CHARS_SHOWN: Final = 12
+NO_CHECK: Final = (
+    "Nothing has tested this change. To land changes without being asked, set `check` under [landing] in"
+    ' swarm.toml to your test command, or to "true" if there are no tests. Then run `tessera team` or'
+    " `tessera up` again. `tessera land` takes --check."
+)
 
 Decision = Literal["approve", "reject", "request-changes"]
 
@@ -126,6 +131,12 @@ class Review(Struct, frozen=True, omit_defaults=True):
     description: str = ""  # of the task
     earlier_comments: tuple[str, ...] = ()  # why each earlier round was sent back, oldest first
     revision: Revision | None = None
+    lacks_check: bool = False  # a person was asked because no check is set, and need not be once one is
+
+    @property
+    def why_person(self) -> str:
+        """Why a person decides, if no setting asks for that."""
+        return " ".join(filter(None, (self.escalation, self.lacks_check and NO_CHECK)))
 
     @property
     def diff(self) -> diffs.Diff:

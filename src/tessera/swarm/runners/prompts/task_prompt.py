@@ -203,8 +203,8 @@ def _of_change(change: Change) -> str:
 def _landing_rules(spec: WorkerSpec) -> str:
     lines = (
         spec.workspace.setup and "The project's setup command, which installs dependencies, has already run.",
-        spec.landing.check
-        and f"Run the check before you report. Your work is merged only if it passes: `{spec.landing.check}`",
+        spec.landing.tests
+        and f"Run the check before you report. Your work is merged only if it passes: `{spec.landing.tests}`",
         spec.landing.gates and gates.RULES,
     )
     return "".join(f"{line}\n" for line in lines if line)
