@@ -136,7 +136,7 @@ class Review(Struct, frozen=True, omit_defaults=True):
     @property
     def why_person(self) -> str:
         """Why a person decides, if no setting asks for that."""
-        return " ".join(filter(None, (self.escalation, self.lacks_check and NO_CHECK)))
+        return f"{self.escalation} {NO_CHECK}".strip() if self.lacks_check else self.escalation
 
     @property
     def diff(self) -> diffs.Diff:
