@@ -112,6 +112,7 @@ def test_no_secret_is_copied_unless_it_is_named_and_the_consent_lists_every_copy
 
     Path(".worktreeinclude").write_text("# Test data\nsamples/\n.env.*\n")
     FILE.write_text(FILE.read_text().replace('# copy = [".env"]', 'copy = ["/data/a"]'))
+    assert (approved().swarm.workspace.include, ".worktreeinclude" in approved().notice) == ((), True)
     copies = row(run("team", "--yes").stdout, "copies")
     assert (
         ".env.live, data/a, 1,200 files in samples/, any ignored file that matches samples/ .env.*;" in copies
@@ -132,9 +133,19 @@ def test_the_consent_names_each_programs_login(run, home, monkeypatch):
     assert key[-20:] not in shown
 
 
-@pytest.mark.parametrize("command", [("team", "--yes"), ("up", "--drain")])
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("team", "--yes"),
+        ("up", "--drain"),
+        ("plan", "Fix it"),
+        ("land", "tasks", "--worker", "w", "--drain"),
+        ("work", "tasks", "--drain", "--agent", "claude"),
+    ],
+)
 def test_without_a_terminal_earlier_settings_stop_the_command(run, command, monkeypatch):
     used_by_an_earlier_version()
+    run("enqueue", "tasks", "Fix it")
     error = run(*command, code=1).stderr
     for text in ('sandbox.network = "open"', 'workspace.copy = ["/.env"]', "--keep-settings"):
         assert text in error

@@ -173,28 +173,16 @@ def test_an_agent_cannot_turn_hooks_off(project: Project, swarm: Swarm) -> None:
 
 @pytest.mark.costly
 @pytest.mark.parametrize("hook", ["#!/bin/sh\nnode_modules/.bin/lint", "#!/missing/python"])
-def test_a_hook_that_cannot_start_only_warns_by_default(project: Project, swarm: Swarm, hook: str) -> None:
-    """Earlier releases ran no hooks, so a swarm without a setup command keeps working."""
-    project.write(".git/hooks/pre-commit", hook, executable=True)
-    swarm.task("a", "echo one > a.txt")
-
-    messages = swarm.drain()
-
-    assert "pre-commit" in messages
-    assert (project.files(), swarm.errors("a")) == (["README", "a.txt"], [])
-
-
-@pytest.mark.costly
-def test_a_required_hook_that_cannot_start_blocks_the_task(project: Project, swarm: Swarm) -> None:
+def test_a_hook_that_cannot_start_blocks_the_task(project: Project, swarm: Swarm, hook: str) -> None:
     """No failure is counted, and the agent's work lands after the hook is fixed."""
-    project.write(".git/hooks/pre-commit", "#!/bin/sh\nnode_modules/.bin/lint", executable=True)
+    project.write(".git/hooks/pre-commit", hook, executable=True)
     swarm.task("a", "echo one > a.txt", "true")
 
-    swarm.drain(hooks=True)
-    assert "node_modules/.bin/lint" in swarm.problem()
+    swarm.drain()
+    assert "the pre-commit hook fails even without" in swarm.problem()
     assert project.files() == ["README"]
     project.write(".git/hooks/pre-commit", "#!/bin/sh", executable=True)
-    swarm.drain(hooks=True)
+    swarm.drain()
 
     assert project.files() == ["README", "a.txt"]
 

@@ -127,7 +127,8 @@ def read_settings(checkout: Checkout, path: Path, *, keep: bool) -> config.Swarm
         if chosen := {} if keep else propose(swarm, unsafe).ask("Start"):
             edits.write(path, chosen)
             swarm = config.read(path)
-    state_directory.confirm_settings(checkout)
+    if unsafe or path.resolve() == (checkout.root / config.FILE).resolve():
+        state_directory.confirm_settings(checkout)
     return swarm
 
 

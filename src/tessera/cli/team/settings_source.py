@@ -70,4 +70,4 @@ def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> So
     ]
     path = checkout.root / config.FILE
     draft = template.render(choices, detected, plan, found)
-    return Source(path, consents.with_budget(config.parse(draft.encode(), path)), draft, warnings)
+    return Source(path, consents.for_team(config.parse(draft.encode(), path), checkout.root), draft, warnings)

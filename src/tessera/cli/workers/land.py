@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 )
 @options.swarm_config
 @options.sandbox
+@options.keep_settings
 @click.option("--push", metavar="REMOTE", help="Land on this remote's branch, then update the local branch.")
 @click.option("--force", is_flag=True, help="Push even if you have rewritten the local branch.")
 @options.worker
@@ -43,6 +44,7 @@ def land(
     repository: Path,
     config: str | None,
     sandbox: bool | None,
+    keep_settings: bool,
     push: str | None,
     force: bool,
     once: bool,
@@ -74,7 +76,7 @@ def land(
 
     try:
         sections = worker_spec.sections(
-            repository, config, sandbox, check=check, into=into, push=push, force=force
+            repository, config, sandbox, keep=keep_settings, check=check, into=into, push=push, force=force
         )
     except ValueError:
         raise click.UsageError("--force needs a remote: name the remote with --push") from None

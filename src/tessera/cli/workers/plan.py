@@ -43,6 +43,7 @@ INTERRUPTED: Final = 130
     "--task-usd", type=click.FloatRange(min=0, min_open=True), metavar="DOLLARS", help="Cost limit."
 )
 @click.option("--task-tokens", type=click.IntRange(min=1), metavar="N", help="Token limit.")
+@options.keep_settings
 @options.takes_url
 def plan(
     url: str,
@@ -51,6 +52,7 @@ def plan(
     output: Path | None,
     force: bool,
     agent: str | None,
+    keep_settings: bool,
     **overrides: Any,
 ) -> None:
     """Have an agent study the repository and write a plan.
@@ -72,6 +74,7 @@ def plan(
       tessera up PLAN.md
       tessera plan --from docs/design.md
     """
+    from tessera.cli.common.confinement import read_settings
     from tessera.core.errors import InvalidRequest
     from tessera.core.runtime import real_runtime
     from tessera.swarm import config
@@ -97,8 +100,10 @@ def plan(
         raise InvalidRequest(f"cannot write {output}: {output.parent} is not a writable directory")
     checkout = Checkout(Path.cwd())
     file = checkout.root / config.FILE
-    has_config = agent is None or file.exists()
-    swarm = config.read(file) if has_config else config.Swarm((config.Agents(program=agent),))
+    if agent is None or file.exists():
+        swarm = read_settings(checkout, file, keep=keep_settings)
+    else:
+        swarm = config.Swarm((config.Agents(program=agent),))
     block = _block(swarm, agent, overrides)
     workspaces = _workspaces(checkout.root, swarm, url, real_runtime())
     into = swarm.landing.into
@@ -117,7 +122,7 @@ def plan(
     drafts.publish(draft, output, replace=force)
     click.echo(drafts.tree(swarm, output))
     command = shlex.join(["tessera", "up", str(output)])
-    click.echo(f"Wrote {output}. Review it, then run: {'' if has_config else 'tessera init && '}{command}")
+    click.echo(f"Wrote {output}. Review it, then run: {'' if file.exists() else 'tessera init && '}{command}")
 
 
 def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents:

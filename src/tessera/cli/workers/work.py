@@ -231,6 +231,7 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
 )
 @options.swarm_config
 @options.sandbox
+@options.keep_settings
 @click.option("--base", metavar="BRANCH", help="Base of agents' branches.  [default: current]")
 @click.option("--prompt", default="", metavar="TEXT", help="Text to put before each agent's task.")
 @click.option(

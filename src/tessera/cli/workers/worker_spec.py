@@ -10,8 +10,8 @@ from typing import Any, TypedDict
 
 import msgspec
 
+from tessera.cli.common.confinement import read_settings
 from tessera.core.errors import InvalidRequest
-from tessera.core.locations.repository_store import repository_of
 from tessera.swarm import config
 from tessera.swarm.config import (
     ANSWER_WAIT_SECONDS,
@@ -23,6 +23,7 @@ from tessera.swarm.config import (
     Sandbox,
     Workspace,
 )
+from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.spec import WorkerSpec
 
 
@@ -37,6 +38,7 @@ class AgentFlags:
     repository: Path
     config: str | None
     sandbox: bool | None
+    keep_settings: bool
     base: str | None
     prompt: str
     allow: Sequence[str]
@@ -104,7 +106,7 @@ def for_agents(
         budgets=budgets_of(flags, queues),
         slots=parallel + 3,  # other workers may run in this repository
         poll_seconds=poll_seconds,
-        **sections(flags.repository, flags.config, flags.sandbox, into=flags.base),
+        **sections(flags.repository, flags.config, flags.sandbox, keep=flags.keep_settings, into=flags.base),
     )
 
 
@@ -124,16 +126,27 @@ class Sections(TypedDict):
 
 
 def sections(
-    repository: Path, file: str | None, use_sandbox: bool | None, **landing_flags: str | bool | None
+    repository: Path,
+    file: str | None,
+    use_sandbox: bool | None,
+    *,
+    keep: bool,
+    **landing_flags: str | bool | None,
 ) -> Sections:
     """Read the repository-wide settings from the `swarm.toml` at `file`, or use defaults if it is None.
 
     Without a `file`, `[sandbox]` still comes from the repository's `swarm.toml`. `use_sandbox` overrides its
     `enabled`. Each of `landing_flags` that is set overrides the `[landing]` setting of the same name.
+    `keep` is the value of `--keep-settings`.
     """
-    swarm = None if file is None else config.read(Path(file))
+    checkout = Checkout(repository.absolute())
+    path = Path(file) if file else checkout.root / config.FILE
+    found = None
+    if path.exists():
+        found = config.read(path) if use_sandbox is False else read_settings(checkout, path, keep=keep)
+    swarm = found if file else None
     workspace, landing = (swarm.workspace, swarm.landing) if swarm else (Workspace(), Landing())
-    sandbox = swarm.sandbox if swarm else _sandbox_of(repository)
+    sandbox = found.sandbox if found else Sandbox()
     if use_sandbox is not None:
         sandbox = msgspec.structs.replace(sandbox, enabled=use_sandbox)
     overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}
@@ -149,12 +162,6 @@ def sections(
         forge=forge,
         provenance=provenance,
     )
-
-
-def _sandbox_of(directory: Path) -> Sandbox:
-    repository = repository_of(directory.absolute())
-    file = repository and repository.root / config.FILE
-    return config.read(file).sandbox if file and file.exists() else Sandbox()
 
 
 def budgets_of(flags: AgentFlags, queues: Sequence[str]) -> dict[str, Budget]:

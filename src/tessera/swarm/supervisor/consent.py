@@ -22,6 +22,7 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm import config
 from tessera.swarm.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, Swarm
+from tessera.swarm.processes import included_files
 from tessera.team.started.records import Consent, Records, Startable, team_id
 
 NAMES_SHOWN_MAX: Final = 5
@@ -45,7 +46,19 @@ class Approved(NamedTuple):
 
 def read(root: Path) -> Swarm:
     """Read a checkout's settings, as they apply to the agents that a lead starts."""
-    return with_budget(config.read(root / FILE))
+    return for_team(config.read(root / FILE), root)
+
+
+def for_team(swarm: Swarm, root: Path) -> Swarm:
+    """Return the settings of the checkout `root` in the form in which the user agrees to them."""
+    return _with_included(with_budget(swarm), root)
+
+
+def _with_included(swarm: Swarm, root: Path) -> Swarm:
+    """Make `.worktreeinclude` part of the settings, so that a later pattern needs consent too."""
+    if swarm.workspace.include is not None:
+        return swarm
+    return replace(swarm, workspace=replace(swarm.workspace, include=included_files.in_file(root)))
 
 
 def with_budget(swarm: Swarm) -> Swarm:
@@ -73,6 +86,7 @@ def renewed(earlier: Consent | None, root: Path, swarm: Swarm) -> Consent:
         team=team,
         settings=msgspec.to_builtins(swarm),
         agents=startable(swarm),
+        is_confirmed=True,
         reviewer=swarm.review.agent.executable if swarm.review.agent else "",
     )
 
@@ -90,7 +104,7 @@ def original_of(consent: Consent, root: Path) -> Records | None:
 def agreed(consent: Consent) -> Swarm:
     """Return the settings of a consent, with the defaults of any that a later version has added."""
     try:
-        swarm = msgspec.convert(_without_nulls(consent.settings), Swarm)
+        swarm = _with_included(msgspec.convert(_without_nulls(consent.settings), Swarm), Path(consent.root))
     except msgspec.ValidationError:
         raise InvalidRequest(_OTHER_VERSION) from None
     if "budget" in consent.settings:
@@ -174,4 +188,4 @@ def _differences(agreed: Any, current: Any, path: tuple[str, ...] = ()) -> Itera
         for before, after in zip(agreed, current, strict=True):
             yield from _differences(before, after, path)
     elif agreed != current:
-        yield ".".join(path)
+        yield included_files.FILE if path == ("workspace", "include") else ".".join(path)

@@ -19,6 +19,7 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.host_name import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.features.user_tasks.calls import Call
+from tessera.team.started import unsafe_settings
 from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
@@ -33,6 +34,10 @@ _NOT_ALLOWED: Final = (
 _MOVED: Final = (
     "This repository has moved, or is a copy. To start agents in it, run `tessera team` in its new location,"
     " and restart the lead there."
+)
+_UNSAFE: Final = (
+    "Tessera 0.8 set this team up with settings that are not safe. Its work waits until you decide on them:"
+    " run `tessera team`."
 )
 _STOPPED: Final = "The agents were stopped with `tessera down`. To let them continue, run `tessera team`."
 
@@ -56,6 +61,7 @@ class Consent(msgspec.Struct, frozen=True):
     created: str = ""  # the text of the `swarm.toml` that `tessera team` wrote, if it did
     added_leads: list[str] = []  # the programs that had no set-up before
     reviewer: str = ""  # the program that `swarm.toml` has review every change
+    is_confirmed: bool = False  # False if version 0.8 stored it, which chose unsafe settings by itself
 
     def address(self, name: str) -> str:
         """Return the recipient that stands for a block, a program or `ANY`."""
@@ -122,7 +128,9 @@ class Records:
         consent = self.consent()
         if consent is None:
             return _NOT_ALLOWED if self.repository.state.parent.exists() else _MOVED
-        return "" if self.belongs(Path(consent.root)) else _MOVED
+        if not self.belongs(Path(consent.root)):
+            return _MOVED
+        return _UNSAFE if not consent.is_confirmed and unsafe_settings.find(consent.settings) else ""
 
     def refusal(self) -> str:
         """Return why no agent may start, with the remedy, or "" if the user allows it."""

@@ -1,4 +1,4 @@
-"""A release's consent still holds, and the tasks that its lead had delegated finish."""
+"""A release's consent opens, and the tasks that its lead had delegated finish."""
 
 import json
 from pathlib import Path
@@ -23,11 +23,12 @@ def test_a_stopped_team_finishes(archive, tmp_path):
     repository = Repository(tmp_path)
 
     with repository.team(), tessera.open(repository.path / STORE) as store:
+        repository.run("team", "--yes", "--no-sandbox")  # the settings have no [sandbox], which meant none
         commit = repository.git("rev-parse", f"tessera/{ids['asking']}/1").strip()
         repository.run("answer", ids["asking"], "approve", "--commit", commit)
         until(lambda: {task.state for task in store.tasks().tasks} == {"done"})
 
         assert repository.git("ls-tree", "--name-only", "main").split() == FILES
-        assert repository.git("status", "--porcelain") == ""
+        assert repository.git("status", "--porcelain") == " M swarm.toml\n"
         assert "Looked" in str(store.results(ids["reading"])[-1].output)
         assert store.verify().findings == []
