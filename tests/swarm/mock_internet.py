@@ -34,7 +34,9 @@ class Internet(http.server.ThreadingHTTPServer):
         self.port = self.server_address[1]
         self.env = {
             **dict.fromkeys(("http_proxy", "https_proxy"), f"http://127.0.0.1:{self.port}"),
-            **dict.fromkeys(("SSL_CERT_FILE", "PIP_CERT", "NODE_EXTRA_CA_CERTS"), str(file)),
+            **dict.fromkeys(
+                ("SSL_CERT_FILE", "PIP_CERT", "REQUESTS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS"), str(file)
+            ),
             "no_proxy": "127.0.0.1,localhost",
         }
 

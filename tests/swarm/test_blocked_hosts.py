@@ -1,5 +1,7 @@
 """The default network is closed. A failure that it causes is shown, and one answer lets the work continue."""
 
+import re
+
 import pytest
 
 from tessera.core.runtime import real_runtime
@@ -154,6 +156,15 @@ def test_a_check_does_not_reuse_the_users_server(project, swarm, internet):
     assert ((project.path / "page").read_text(), project.store.questions().questions) == ("repaired\n", [])
 
 
+def test_the_mirror_in_an_ignored_npmrc_works_without_its_token(project, swarm, internet):
+    project.commit(".gitignore", ".npmrc")
+    project.write(".npmrc", "registry=http://mirror.test/\n//mirror.test/:_authToken=a-dummy-secret")
+    swarm.task("a", "cp ~/.npmrc seen; curl -fsS http://mirror.test")
+    swarm.drain()
+    seen = (project.path / "seen").read_text()
+    assert (seen.endswith("registry=http://mirror.test/\n"), internet.reached) == (True, {"mirror.test"})
+
+
 def test_an_answer_reaches_a_program_that_is_already_running(project):
     repository = Repository(project.path, real_runtime())
     workspaces = Workspaces.open(repository, config.Workspace(), config.Sandbox(), print)
@@ -176,3 +187,19 @@ def test_up_starts_and_asks_if_the_preflights_setup_is_blocked(project, cli):
     cli.run("answer", questions(project)[0].question_id, "allow")
     cli.run("up", "--drain")
     assert "a" in project.files()
+
+
+def test_a_lead_hears_of_a_host_that_the_consent_does_not_cover(project, team, internet):
+    project.commit("requirements.txt", "--index-url https://known.test/simple")
+    settings = {"sandbox": {}, "landing": {"check": FETCH}}
+    (network,) = re.findall("network: .*", team.set_up({"command": "echo 1 > a"}, **settings))
+    assert re.search("only the models, .*known.test, .*pypi.org.*; for others, you are asked", network)
+    project.commit("requirements.txt", "--index-url http://cdn.test/simple")
+    assert network in team.set_up({"command": "echo 2 > a"}, **settings)
+    lead = team.lead()
+
+    task_id = lead.change()
+
+    assert "connect to cdn.test:80?" in lead.until(task_id, "waits for the user's answer")
+    project.run("answer", questions(project)[0].question_id, "allow")
+    assert "It has landed" in lead.result(task_id)

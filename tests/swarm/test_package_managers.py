@@ -12,6 +12,7 @@ import pytest
 
 from tests.swarm import mock_internet
 from tests.swarm.conftest import REAL_POPEN
+from tests.swarm.sandbox_worktrees import script
 
 pytestmark = pytest.mark.external
 
@@ -69,8 +70,10 @@ def test_an_install_and_a_listening_test_pass_unedited(project, tmp_path, monkey
     home = tmp_path / "user"
     (home / settings).parent.mkdir(parents=True)
     (home / settings).write_text(f"{text}\n" if has_mirror else "")
-    berry = [MODULES / "yarn-berry/bin"] if manager == "yarn-berry" else []
-    path = [*berry, MODULES / ".bin", Path(sys.executable).parent, os.environ["PATH"]]
+    (tmp_path / "bin").mkdir()
+    if manager == "yarn-berry":
+        script(tmp_path / "bin/yarn", f'exec node {MODULES}/yarn-berry/bin/yarn.js "$@"')
+    path = [tmp_path / "bin", MODULES / ".bin", Path(sys.executable).parent, os.environ["PATH"]]
     of_machine = re.compile(r"(?i)(pip|uv|npm|yarn|corepack)_.*|.*_proxy|XDG_(CONFIG|CACHE|DATA)_HOME|CI")
     project.env = {name: value for name, value in project.env.items() if not of_machine.fullmatch(name)}
     project.env |= {"HOME": str(home), "PATH": os.pathsep.join(map(str, path))}

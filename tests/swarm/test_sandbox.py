@@ -45,12 +45,13 @@ def table():
 def differences(reports, column, settings):
     """Return the outcomes that contradict the page, and the ordinary work that failed."""
     found = []
+    is_open = settings.get("network", "open") == "open"  # also without a sandbox
     for row, cells in table().items():
         cell = cells[column]
         is_blocked = cell == "yes" or (cell != "no" and kernel.landlock_abi() >= ABI_OF_LINUX[cell])
-        if "`network`" in row and "network" not in settings:
+        if "`network`" in row and is_open:
             is_blocked = False
-        elif "abstract" in row and "network" in settings:
+        elif "abstract" in row and not is_open:
             is_blocked = True
         for kind, report in reports.items():
             attempts = report["probes"][row].items()
@@ -86,7 +87,7 @@ def test_the_page_is_true_for_each_process_of_a_task(base, column):
     [
         ("none", SETTINGS["none"]),
         ("wrapper", SETTINGS["wrapper"]),
-        *((name, {"backend": name}) for name in ("bubblewrap", "sandbox-runtime")),
+        *((name, {"backend": name, "network": "open"}) for name in ("bubblewrap", "sandbox-runtime")),
     ],
 )
 def test_the_page_is_true_for_a_command(base, column, settings):

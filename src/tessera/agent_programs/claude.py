@@ -104,6 +104,7 @@ CLAUDE: Final = AgentProgram(
         *("DISABLE_PROMPT_CACHING*", "DISABLE_TELEMETRY", "MAX_*_TOKENS", "MCP_*TIMEOUT"),
     ),
     sandbox_settings={"sandbox": {"enabled": False}},  # its own cannot start in another as root
+    optional_hosts=("api.anthropic.com", "downloads.claude.ai"),  # the first, if a gateway serves the model
     inherited_files=("CLAUDE.md", ".mcp.json"),
     fork_arguments=("--fork-session", "--resume"),
 )

@@ -98,6 +98,7 @@ CODEX: Final = AgentProgram(
     acp_mode="workspace-write",
     labels_messages=True,
     sandbox_mode="agent-full-access",  # its own sandbox forbids commits, and cannot start in another as root
+    optional_hosts=("ab.chatgpt.com",),
     path_variables=("CODEX_CA_CERTIFICATE",),
     fork_arguments=("fork", "--cd", "."),
 )

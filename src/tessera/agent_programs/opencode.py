@@ -146,6 +146,7 @@ OPENCODE: Final = AgentProgram(
         *(INLINE_SETTINGS, "OPENCODE_DISABLE_*", "OPENCODE_ENABLE_*"),
         *("OPENCODE_EXPERIMENTAL*", "OPENCODE_PERMISSION", "OPENCODE_PURE"),
     ),
+    optional_hosts=("models.dev",),
     path_variables=(SETTINGS_FILE, "OPENCODE_CONFIG_DIR"),
     fork_arguments=("--fork", "--session"),
 )

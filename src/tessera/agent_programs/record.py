@@ -89,6 +89,7 @@ class AgentProgram(NamedTuple):
     sandbox_env: Mapping[str, str] = {}  # set only in Tessera's sandbox
     option_variables: tuple[str, ...] = ()  # names or globs that pass into a sandbox with every provider
     path_variables: tuple[str, ...] = ()  # these pass too, and the paths in them become readable
+    optional_hosts: tuple[str, ...] = ()  # it contacts these for telemetry or updates, and works without them
     sandbox_settings: Settings = {}  # override the settings of the user and the project in Tessera's sandbox
     inherited_files: tuple[str, ...] = ()  # what it reads in the directories above a worktree
 

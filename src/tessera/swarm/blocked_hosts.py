@@ -6,9 +6,9 @@ The task is parked until the answer, which applies to the whole repository.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -34,7 +34,6 @@ _PORT_ERROR: Final = re.compile(r"(?i)refused|connect|sandbox|not (running|reach
 # Programs contact these whether or not they fail.
 _TELEMETRY: Final = re.compile(
     r"telemetry|analytics|metrics|statsig|(sentry\.io|datadoghq\.com|segment\.io|scarf\.sh|posthog\.com):"
-    r"|^(ab\.chatgpt\.com|checkpoint\.prisma\.io|downloads\.claude\.ai|models\.dev):"
 )
 
 
@@ -61,6 +60,12 @@ class BlockedHosts:
         return names and (
             f"\nThe sandbox blocked connections to {names}. The user can allow them with `hosts` under"
             f" [sandbox] in {FILE}."
+        )
+
+    def without(self, names: Collection[str]) -> BlockedHosts:
+        """Return the same, but never ask about the hosts in `names`."""
+        return replace(
+            self, askable=tuple(each for each in self.askable if each.rpartition(":")[0] not in names)
         )
 
     def ask_if_named(self, what: str, output: str) -> None:

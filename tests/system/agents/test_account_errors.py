@@ -8,12 +8,16 @@ from __future__ import annotations
 import json
 import shlex
 import socket
+import ssl
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing
+from http.server import ThreadingHTTPServer
 
 import pytest
+import trustme
 
 import tessera
 from tessera.core.times.timestamps import instant_us
@@ -237,3 +241,25 @@ def test_codex_prefers_its_own_login_to_the_variable(home: Home) -> None:
 
     assert "done: t" in work(home, "codex")
     assert home.model.logins == {"Bearer own"}
+
+
+@pytest.mark.parametrize("is_trusted", [False, True])
+def test_a_certificate_error_is_no_outage(home: Home, is_trusted: bool) -> None:
+    """An authority that Claude Code's settings name works in the sandbox."""
+    authority = trustme.CA()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("127.0.0.1").configure_cert(context)
+    if is_trusted:
+        file = home.write("company.pem", authority.cert_pem.bytes().decode())
+        home.configure(".claude/settings.json", env={"NODE_EXTRA_CA_CERTS": str(file)})
+    home.model.script = say("NO CHANGE")
+    with ThreadingHTTPServer(("127.0.0.1", 0), home.model._server.RequestHandlerClass) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        home.env["ANTHROPIC_BASE_URL"] = f"https://127.0.0.1:{server.server_port}"
+        try:
+            printed = work(home, "claude", "--sandbox")
+        finally:
+            server.shutdown()
+
+    assert ("done: t" if is_trusted else "because of a TLS certificate") in printed

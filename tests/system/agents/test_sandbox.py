@@ -41,7 +41,7 @@ USERS_FILES = {
     "codex": (".codex/AGENTS.md", ".codex/sessions/earlier.jsonl"),
     "opencode": (".config/opencode/AGENTS.md", ".local/share/opencode/storage/earlier.json"),
 }
-SANDBOXES = [("ordinary", "bubblewrap", "none")]
+SANDBOXES = [("ordinary", "bubblewrap", "packages")]
 if LONG:
     SANDBOXES += [("current", "bubblewrap", "none"), *((user, "bubblewrap", "open") for user in USERS)]
     SANDBOXES += [(user, "landlock", "open") for user in USERS]
@@ -140,6 +140,34 @@ def test_tasks_land_without_questions(
             assert "HOME=" in probe
             assert "a-dummy-secret" not in probe
             assert program == "claude" or "ANTHROPIC_API_KEY" not in probe
+
+
+@pytest.mark.parametrize("program", PROGRAMS[:2])
+def test_only_the_host_that_an_agent_needs_is_asked_about(own_home: Home, program: str) -> None:
+    """The program's own telemetry is blocked too. After the answer, the same conversation continues."""
+    home = own_home
+    outputs = []
+
+    def fetches() -> Steps:
+        outputs.append((yield shell(program, "curl -sS http://cdn.test/file")))
+        yield Say("FAILED: the network is blocked" if len(outputs) == 1 else "NO CHANGE")
+
+    for name in ("DISABLE_TELEMETRY", "DISABLE_ERROR_REPORTING", "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC"):
+        del home.env[name]
+    home.model.script = fetches
+    home.model.script_for = None
+    work = ("tessera", "work", "tasks", "--agent", program, "--once", "--sandbox")
+    with tessera.open(str(home.project / "tessera.db")) as store:
+        store.define_queue("tasks")
+        store.enqueue(queue="tasks", kind="code", brief={"do": "Download"}, task_id="a")
+        home.run(*work)
+        (asked,) = store.questions().questions
+        assert asked.subject["what"] == "cdn.test:80"
+        session = store.handover("a").checkpoint["session"]
+        store.answer(asked.question_id, "allow")
+        home.run(*work)
+        assert (store.task("a").state, store.handover("a").checkpoint["session"]) == ("done", session)
+    assert ["the sandbox blocked" in each for each in outputs] == [True, False]
 
 
 @pytest.mark.slow

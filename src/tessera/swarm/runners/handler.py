@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from tessera.agent_programs import PROGRAMS
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
 from tessera.core.failures.account_errors import ProgramError
 from tessera.core.runtime import Runtime
@@ -312,11 +313,11 @@ class TaskHandler(ABC):
                 async with watchdog.watching():
                     reply = await self._work(context, saved, worktree, prompt, budget, share, approvals)
         except Failed as failure:
-            if note := await asyncio.to_thread(self._blocked_note, worktree, str(failure)):
+            if note := await asyncio.to_thread(self._blocked_note, saved, worktree, str(failure)):
                 raise Failed(f"{failure}{note}", retry=failure.retry) from None
             raise
         except Unfit as unfit:
-            await asyncio.to_thread(self._blocked_note, worktree, str(unfit))
+            await asyncio.to_thread(self._blocked_note, saved, worktree, str(unfit))
             if not self._settings.spec.is_supervised or self._block.live:
                 self._hint_at_sandbox(str(unfit))
                 raise
@@ -324,7 +325,7 @@ class TaskHandler(ABC):
             raise Blocked(Kind.PROGRAM, f"{unfit}{hint}") from unfit
         except ProgramError as error:
             if error.account_error is None or error.account_error.kind in ("login", "outage"):
-                await asyncio.to_thread(self._blocked_note, worktree, str(error))
+                await asyncio.to_thread(self._blocked_note, saved, worktree, str(error))
             return await asyncio.to_thread(self._pause_or_fail, context, saved, error)
         if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
             return Release()  # the worker is stopping, or the agent has parked or split the task
@@ -382,7 +383,7 @@ class TaskHandler(ABC):
             self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {reply.reason}")
             return reply
         if not reply.is_success:
-            note = self._blocked_note(worktree, reply.message)
+            note = self._blocked_note(saved, worktree, reply.message)
             changes = worktree.digest_of_changes(saved.worktree.base)
             saved.report = None
             saved.given_up = list(filter(None, {*saved.given_up, changes}))
@@ -405,9 +406,10 @@ class TaskHandler(ABC):
             self._announced[context.lease.task_id] = request.question
             self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
 
-    def _blocked_note(self, worktree: Worktree, error: str) -> str:
+    def _blocked_note(self, saved: Checkpoint, worktree: Worktree, error: str) -> str:
         """Return a note on what the sandbox blocked. Raise `HostsNeeded` if that explains `error`."""
-        blocked = self._workspaces.blocked_hosts(worktree, error)
+        optional = PROGRAMS[saved.program].optional_hosts if saved.program in PROGRAMS else ()
+        blocked = self._workspaces.blocked_hosts(worktree, error).without(optional)
         blocked.ask_if_needed("the agent failed", "" if error.endswith(_SILENT) else error)
         return blocked.note
 

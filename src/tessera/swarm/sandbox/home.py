@@ -22,10 +22,11 @@ _PNPM: Final = ".local/share/pnpm"
 _MISE: Final = ".config/mise/config.toml"
 
 
-def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
+def create(private: Path, real: Path, visible: Iterable[Path], npmrc: Path | None = None) -> None:
     """Create the sandbox's home directory `private`, with links into the user's `real` home directory.
 
     `visible` lists the paths that the sandbox may read. Each of them that is inside `real` gets a link.
+    `npmrc` is a project's file that the worktree lacks, because git ignores it. Its mirrors are copied too.
 
     If `private` already exists, leave it untouched. A sandboxed process may have planted symbolic links in
     it, and writing through those could change files outside the sandbox.
@@ -48,7 +49,8 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
             (partial / name).write_text(f'export PATH="${{{PATH_COPY}:-$PATH}}"\n')
     if linked.isdisjoint([real / _MISE, *(real / _MISE).parents]):
         _copy_mise_tools(real / _MISE, partial / _MISE)
-    for name, file in package_settings.in_home(os.environ, real).items():
+    settings = package_settings.in_home(os.environ, real).items()
+    for name, file in (*settings, *([(".npmrc", npmrc)] if npmrc else [])):
         if linked.isdisjoint([real / name, *(real / name).parents]):
             _copy_package_settings(name, file, partial / name)
     with suppress(OSError):  # another thread was faster
@@ -59,7 +61,7 @@ def create(private: Path, real: Path, visible: Iterable[Path]) -> None:
 def _copy_package_settings(name: str, source: Path, copy: Path) -> None:
     if text := package_settings.harmless_part(name, package_settings.text_of(source)):
         copy.parent.mkdir(parents=True, exist_ok=True)
-        copy.write_text(text)
+        copy.write_text(package_settings.text_of(copy) + text)
 
 
 def _copy_mise_tools(source: Path, copy: Path) -> None:

@@ -131,7 +131,8 @@ class SandboxLauncher(Launcher):
             [checkout.root / os.path.expanduser(path) for path in paths]
             for paths in (settings.read, settings.write)
         )
-        home.create(self.home, real_home, filter(os.path.exists, [*tools, *read, *write]))
+        npmrc = None if os.path.lexists(self.worktree.path / ".npmrc") else checkout.root / ".npmrc"
+        home.create(self.home, real_home, filter(os.path.exists, [*tools, *read, *write]), npmrc)
         home.add_links(self.home, real_home, [*read, *write])
         temporary.mkdir(exist_ok=True)
         git_read, git_write = self.worktree.sandbox_paths()
