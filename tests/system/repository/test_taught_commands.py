@@ -30,7 +30,7 @@ SOURCE_EXCEPTIONS = {
     "swarm/runners/agent_tools/tools_scope.py": {"documents", "reflex"},
     "service/http/builtin_routes.py": {"guide", "openapi"},
     # Patterns for permission rules, which are not hints.
-    "cli/mcp/user_commands.py": {"accept", "resume", "review"},
+    "team/ask_rules.py": {"accept", "resume", "review"},
     # The next step after a low-level command.
     "cli/lite/views.py": {"submit"},
     "cli/tasks/commands.py": {"cancel"},

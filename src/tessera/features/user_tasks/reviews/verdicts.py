@@ -21,7 +21,7 @@ COMMIT_CHARS_SHOWN: Final = 12
 NO_CHECK: Final = (
     "Nothing has tested this change. To land changes without being asked, set `check` under [landing] in"
     ' swarm.toml to your test command, or to "true" if there are no tests. Then run `tessera team` or'
-    " `tessera up` again. `tessera land` takes --check."
+    " `tessera up` again."
 )
 
 Decision = Literal["approve", "reject", "request-changes"]
