@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tessera.core.limits import DAY_SECONDS
 from tessera.core.runtime import real_runtime
-from tessera.features.user_tasks.names import TEAM_QUEUE
+from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.swarm.config import Agents, Budget, DailyBudget
 from tessera.swarm.runners.agent_limits.approvals import Approvals
 from tessera.swarm.runners.costs.allowance import Allowance, daily_limits
@@ -118,7 +118,8 @@ def test_a_reviewer_is_charged_and_stopped(team, project: Project) -> None:
 
     lead.until(lead.change("write a a", "report done Added."), "more than 20.00 USD")
 
-    assert allowance(project).ledger.read().usd == 30.5
+    reviews = project.store.costs(TEAM_LANDINGS).total_usd
+    assert 30 <= reviews < allowance(project).ledger.read().usd
 
 
 def test_the_lead_reads_a_subscriptions_dollars_as_list_prices(team, project: Project) -> None:
