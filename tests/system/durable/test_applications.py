@@ -107,7 +107,7 @@ def test_a_map_stops_within_one_step_for_each_slot(workers, deployment):
             tasks = owner.tasks(state="ready", limit=1_000).tasks
         except Unavailable:  # on D1, if the tasks are still changing at the deadline
             return False
-        return all(task.attempts for task in tasks) and len(tasks) + len(calls) == size
+        return all(task.wait_reason == "budget" for task in tasks) and len(tasks) + len(calls) == size
 
     handle = workers(declare).enqueue()
     the_question(owner)

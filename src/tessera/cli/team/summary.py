@@ -86,7 +86,10 @@ def state(records: Records, store: Tessera) -> Rows:
         if unlanded := landings.leased + landings.ready + landings.parked:
             rows["tasks"] += f", {unlanded} not landed yet"
         tokens = f", {used.tokens:,} tokens" if used.tokens else ""
-        rows["today"] = measured_text(used.usd, used.dollars, unmeasured=True) + tokens
+        consent = records.consent()
+        is_listed = consent and any(agent.is_subscription for agent in consent.agents)
+        dollars = f"{used.dollars} at list prices" if is_listed else used.dollars
+        rows["today"] = measured_text(used.usd, dollars, unmeasured=True) + tokens
     return rows | {"log": _short(records.log) if records.log.exists() else "", "web UI": WEB_UI}
 
 

@@ -23,6 +23,7 @@ from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm import config
 from tessera.swarm.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, Swarm
 from tessera.swarm.processes import included_files
+from tessera.swarm.runners.costs.allowance import is_subscription
 from tessera.team.started.records import Consent, Records, Startable, team_id
 
 NAMES_SHOWN_MAX: Final = 5
@@ -70,7 +71,7 @@ def with_budget(swarm: Swarm) -> Swarm:
 def startable(swarm: Swarm) -> list[Startable]:
     """Return the `[[agents]]` blocks whose agents a lead may start."""
     return [
-        Startable(name, block.executable, block.model)
+        Startable(name, block.executable, block.model, is_subscription(block.executable, block.model))
         for name, block in swarm.named_blocks.items()
         if block.is_startable
     ]

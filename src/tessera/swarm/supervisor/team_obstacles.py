@@ -24,7 +24,7 @@ class Route(NamedTuple):
     address: str
     worker: str
     block: Agents | None
-    allowance: Allowance | None = None
+    allowance: Allowance
 
 
 class Obstacles:
@@ -49,7 +49,11 @@ class Obstacles:
         """Return the question whose answer a working route waits for, if any."""
         for asked in self._questions if route.block and route.worker not in self._broken else ():
             is_own = (asked.purpose, asked.asked_by) == ("failures", route.worker)
-            if is_own or asked.subject.get("queue") == TEAM_QUEUE or "repository" in asked.subject:
+            if (
+                is_own
+                or asked.subject.get("queue") == TEAM_QUEUE
+                or route.allowance.is_held_by(asked.subject)
+            ):
                 return asked
         return None
 

@@ -30,6 +30,8 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.lifecycle import listing, other_clones, resolution
 from tessera.swarm.review import unchecked
 from tessera.swarm.runners.agent_limits.approvals import Approvals
+from tessera.swarm.runners.costs.allowance import Allowance, is_subscription
+from tessera.swarm.runners.costs.ledger import Ledger
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes
@@ -57,9 +59,10 @@ class TeamService:
         if not unchecked.is_missing(swarm.landing):
             unchecked.release(store, TEAM_LANDINGS)
         budgets = consents.with_budget(swarm).budgets
-        # This withdraws the question about a budget that has been raised, for which no worker would start.
-        Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_spend(TEAM_QUEUE, budgets[TEAM_QUEUE])
         root = Path(self._consent.root)
+        allowance = Allowance(Ledger(root, self._runtime), swarm.budget, False, 1, store, budgets)
+        # This withdraws the question about a budget that has been raised, for which no worker would start.
+        Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_start(allowance, TEAM_QUEUE)
         block_names = {other_clones.worker_name(name, root): name for name in swarm.named_blocks}
         joined = []
         for spec in specs:
@@ -72,7 +75,7 @@ class TeamService:
                 budgets=spec.budgets | budgets,
             )
             joined.append(member if spec.agents.is_startable else spec)
-        self._routes += (Route(to, spec.name, spec.agents) for spec in joined for to in spec.addresses)
+        self._routes += (self._route(to, spec, spec.agents) for spec in joined for to in spec.addresses)
         return joined
 
     def lander(self, swarm: Swarm) -> WorkerSpec:
@@ -96,8 +99,15 @@ class TeamService:
         programs = [block for block in reviewers.values() if block.program]
         if programs and swarm.review.by_default and not swarm.review.agent:
             needed[consent.lander(DEFAULT_REVIEWER)] = [*programs]
-        self._routes += (Route(to, spec.name, block) for to, blocks in needed.items() for block in blocks)
+        self._routes += (self._route(to, spec, block) for to, blocks in needed.items() for block in blocks)
         return spec
+
+    def _route(self, address: str, spec: WorkerSpec, block: Agents | None) -> Route:
+        is_included = block is not None and is_subscription(block.executable, block.model)
+        ledger = Ledger(Path(self._consent.root), self._runtime)
+        return Route(
+            address, spec.name, block, Allowance(ledger, spec.budget, is_included, spec.slots, None, {})
+        )
 
     def report(self, store: Tessera, broken: Mapping[str, str]) -> set[str]:
         """Report why agents do not start. Return the addresses whose tasks can start.
@@ -162,21 +172,8 @@ def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]
 
 
 def only_for_team(swarm: Swarm) -> Swarm:
-    """Return settings whose agents take no other tasks, and use no remote.
-
-    No single task may exceed a day's budget.
-    """
-    budget = swarm.budgets[TEAM_QUEUE]
-    blocks = (
-        replace(
-            block,
-            queue=None,
-            queues=(TEAM_QUEUE,),
-            task_usd=block.task_usd or budget.day_usd,
-            task_tokens=block.task_tokens or budget.day_tokens,
-        )
-        for block in swarm.agents
-    )
+    """Return settings whose agents take no other tasks, and use no remote."""
+    blocks = (replace(block, queue=None, queues=(TEAM_QUEUE,)) for block in swarm.agents)
     return replace(swarm, agents=tuple(blocks), landing=replace(swarm.landing, push=None))
 
 

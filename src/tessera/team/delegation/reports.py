@@ -151,7 +151,8 @@ class Reports:
             lines += filter(None, [place])
         else:
             used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
-            amounts = (used.dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
+            dollars = f"{used.dollars} at list prices" if self._starter.has_subscription else used.dollars
+            amounts = (dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
             if cost := ", ".join(filter(None, amounts)):
                 lines.append(f"\nCost of this task, in total: {cost}.")
         return "\n".join(lines)

@@ -48,6 +48,7 @@ class Startable(msgspec.Struct, frozen=True):
     name: str
     program: str
     model: str | None = None
+    is_subscription: bool = False  # as of the consent
 
 
 class Consent(msgspec.Struct, frozen=True):

@@ -52,6 +52,12 @@ class Starter:
         """True if the user has run `tessera team` in the repository."""
         return bool(self._records and self._records.consent())
 
+    @property
+    def has_subscription(self) -> bool:
+        """True if a subscription pays for some of the agents, so that their dollars are only list prices."""
+        consent = self._records and self._records.consent()
+        return bool(consent and any(agent.is_subscription for agent in consent.agents))
+
     def offer(self) -> str:
         """Return a sentence on how to have an agent started."""
         consent = self._records and self._records.consent()
