@@ -1,6 +1,8 @@
 """The default network is closed. A failure that it causes is shown, and one answer lets the work continue."""
 
+import os
 import re
+import sys
 
 import pytest
 
@@ -11,10 +13,10 @@ from tessera.swarm.sandbox import allowed_hosts
 from tessera.swarm.sandbox.namespace import Namespace
 from tessera.swarm.workspace.workspaces import Workspaces
 from tests.swarm import mock_internet
-from tests.swarm.test_sandbox_network import PYTHON
 
 pytestmark = pytest.mark.external
 
+PYTHON = f"{os.path.realpath(sys.executable)} -I -S"
 FETCH = "curl -fsS http://cdn.test/file"
 TELEMETRY = "curl -fs http://usage.test/event || true"
 EDIT = "echo $TESSERA_TASK_ID > $TESSERA_TASK_ID"

@@ -492,8 +492,8 @@ def test_the_sandbox_is_on_where_it_works(
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".npmrc").write_text("token")
     output = repository.init()
-    assert "sandbox:  on (bubblewrap), with an open network" in output
-    assert "the sandbox hides ~/.npmrc." in output
+    assert "sandbox:  on (bubblewrap), with a closed network" in output
+    assert "the sandbox hides the credentials in ~/.npmrc." in output
     swarm = repository.swarm
     assert (swarm.sandbox, swarm.agents[0].allow) == (config.Sandbox(), ())
     assert swarm.workspace.caches == {"downloads": ""}
