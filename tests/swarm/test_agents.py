@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from tessera.features.queue.models import Question
 from tessera.swarm.blockers import NEEDS_ANSWER
 from tessera.swarm.config import Agents, Budget
 from tessera.swarm.runners import acp
@@ -17,6 +16,7 @@ from tessera.swarm.runners.agent_limits import account_pauses, failure_streak
 from tessera.swarm.runners.launching import programs
 from tessera.swarm.runners.launching.programs import TESSERA
 from tests.swarm.in_process import draining, invoke
+from tests.swarm.open_questions import next_question
 from tests.swarm.project import AGENT, Project
 from tests.system.agents.waiting import until
 
@@ -24,18 +24,6 @@ pytestmark = pytest.mark.costly
 
 
 WORK = ("work", "fixes", "--worker", "w", "--agent", AGENT, "--poll", "0.05", "--answer-wait", "0")
-
-
-def next_question(project: Project, containing: str = "") -> Question:
-    """Wait for an open question that contains a text, and return it. No second one may match."""
-
-    def matching() -> list[Question]:
-        return [
-            asked for asked in project.store.questions(open=True).questions if containing in asked.question
-        ]
-
-    (question,) = until(matching, "a question")
-    return question
 
 
 def test_tasks_become_branches(project: Project) -> None:

@@ -21,8 +21,8 @@ from tessera.swarm.runners.costs.ledger import Ledger
 from tessera.swarm.runners.costs.shares import Share
 from tessera.testing import World
 from tests.swarm.in_process import draining, invoke
+from tests.swarm.open_questions import next_question
 from tests.swarm.project import AGENT, Project
-from tests.swarm.test_agents import next_question
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
