@@ -40,7 +40,7 @@ MERGING = {"merge": True, "ci": False, "ignore_jobs": ("*",)}
 both_ways = pytest.mark.parametrize("rules", [None, MERGING], ids=["direct", "pull request"])
 # Takes the specs of an agent and a lander. Lands the first issue, and opens a pull request for the second.
 RELEASED = """
-import os, sys, msgspec, tessera
+import json, os, sys, msgspec.inspect, tessera
 from tessera.core.runtime import real_runtime
 from tessera.swarm import lander, poller
 from tessera.swarm.forges.connect import open_forge
@@ -52,7 +52,14 @@ class Reporter(Log):
     def watch(self, handler, **_):
         return handler
 
-agent, merging, waiting = msgspec.json.decode(sys.stdin.read(), type=list[WorkerSpec])
+def known(value, kind):  # leaves out the settings of later releases
+    for each in (kind, *getattr(kind, "types", ())):
+        if isinstance(value, dict) and hasattr(each, "fields"):
+            return {f.name: known(value[f.name], f.type) for f in each.fields if f.name in value}
+    return value
+
+kind = msgspec.inspect.type_info(WorkerSpec)
+agent, merging, waiting = (msgspec.convert(known(each, kind), WorkerSpec) for each in json.load(sys.stdin))
 runtime = real_runtime()
 store = tessera.open(os.environ["TESSERA_STORE"])
 for queue in ("fixes", "fixes.landing"):
@@ -505,7 +512,7 @@ def test_the_upgrade_starts_a_round_only_for_unread_text_on_unfinished_work(proj
     project.store.close()
     project.env["TESSERA_STORE"] = str(project.path.with_name("released.db"))
     env = project.env | {"PYTHONPATH": str(released_source("03a7432c"))}
-    known = msgspec.json.encode(specs).replace(b',"name":null', b"")  # that release's blocks have no name
+    known = msgspec.json.encode([msgspec.structs.replace(each, sandbox=None) for each in specs])
     subprocess.run([sys.executable, "-c", RELEASED], input=known, env=env, check=True)
     project.store = tessera.open(env["TESSERA_STORE"])
     assert [pull["state"] for pull in team.pulls()] == ["closed", "open"]

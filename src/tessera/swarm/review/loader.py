@@ -73,7 +73,7 @@ def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) ->
     """Return the agents that may review, in the order of preference. A lead cannot replace `[review]`'s."""
     if spec.review.agent or change is None:
         return tuple(filter(None, [spec.review.agent]))
-    if change.lander in spec.reviewers:
+    if change.lander in spec.reviewers and not change.has_default_review:
         blocks = [spec.reviewers[change.lander]]
     elif spec.review.by_default and change.has_default_review:
         saved = candidate.context.store.handover(candidate.task.task_id).checkpoint

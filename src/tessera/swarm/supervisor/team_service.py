@@ -37,7 +37,7 @@ from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes
 from tessera.swarm.supervisor.queues import define_queues
 from tessera.swarm.supervisor.team_obstacles import Obstacles, Route
-from tessera.team.started.records import ANY, DEFAULT_REVIEWER, Consent, Records, Supervisor
+from tessera.team.started.records import ANY, Consent, Records, Supervisor
 from tessera.wake.reporting.presence import store_id, this_process
 
 RETRY_SECONDS: Final = 3  # after a first failure, such as a killed agent; a person is waiting for the result
@@ -92,13 +92,13 @@ class TeamService:
             name=other_clones.worker_name("team-landing", root),
             forge=swarm.forge and replace(swarm.forge, pull_requests=None, issues=None),
             provenance=Provenance(publish=False),
-            addresses=(consent.lander(), consent.lander(DEFAULT_REVIEWER), *reviewers),
+            addresses=(consent.lander(), *reviewers),
             reviewers=reviewers,
         )
         needed = {to: [reviewers.get(to, swarm.review.agent)] for to in spec.addresses}
         programs = [block for block in reviewers.values() if block.program]
-        if programs and swarm.review.by_default and not swarm.review.agent:
-            needed[consent.lander(DEFAULT_REVIEWER)] = [*programs]
+        if not swarm.review.agent:  # this address stands for the default review
+            needed[consent.lander(ANY)] = [*programs] if programs and swarm.review.by_default else [None]
         self._routes += (self._route(to, spec, block) for to, blocks in needed.items() for block in blocks)
         return spec
 

@@ -23,7 +23,6 @@ from tessera.team.started import unsafe_settings
 from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
-DEFAULT_REVIEWER: Final = "*default"  # in place of a name, in the address of landings
 Worktree = Literal["read", "change"]
 TEAM_COMMAND: Final = "tessera team"
 _TEAM_ID_CHARS: Final = 6

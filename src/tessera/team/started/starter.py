@@ -16,7 +16,7 @@ from tessera.features.user_tasks.calls import Call
 from tessera.library import Tessera
 from tessera.team.started import restarts
 from tessera.team.started.launching import launch
-from tessera.team.started.records import ANY, DEFAULT_REVIEWER, Consent, Records, Start, Startable, Worktree
+from tessera.team.started.records import ANY, Consent, Records, Start, Startable, Worktree
 from tessera.team.started.stalls import Situation
 from tessera.wake.reporting.presence import Process, store_id
 
@@ -79,7 +79,7 @@ class Starter:
         """Return the address of the landings that `review` reviews. Raise an error if it cannot."""
         consent = self._consent()
         if not review:
-            return consent.lander("" if consent.reviewer else DEFAULT_REVIEWER)
+            return consent.lander("" if consent.reviewer else ANY)
         if normalized(review) == normalized(consent.reviewer):
             return consent.lander()
         if consent.reviewer:
