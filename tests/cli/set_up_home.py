@@ -1,11 +1,17 @@
 """A home directory with a repository, for tests of set-ups."""
 
+import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 
+from tessera.agent_programs import PROGRAMS
+from tessera.core.locations.repository_store import repository_of
 from tessera.swarm.sandbox import sandbox
 from tessera.swarm.sandbox.bubblewrap import Bubblewrap
+from tessera.swarm.supervisor import consent
+from tessera.team.started.records import Records
 from tests.cli.conftest import Cli
 
 
@@ -37,6 +43,24 @@ def run(home):
     cli = Cli("")
     del cli.env["TESSERA_STORE"]
     return cli
+
+
+@pytest.fixture(autouse=True)
+def programs(home, monkeypatch):
+    """Install only `claude`, with its adapter, and `opencode`."""
+    for name in ("claude", "claude-agent-acp", "opencode"):
+        (home / "bin").mkdir(exist_ok=True)
+        (home / "bin" / name).touch(0o755)
+    for name in ("git", "sh"):
+        (home / "bin" / name).symlink_to(shutil.which(name))
+    monkeypatch.setenv("PATH", str(home / "bin"))
+    for program in PROGRAMS.values():
+        for name in program.marker_variables:
+            monkeypatch.delenv(name, raising=False)
+
+
+def approved():
+    return consent.approved(Records(repository_of(Path.cwd())))
 
 
 def files(home):

@@ -11,8 +11,7 @@ from tessera.swarm import config
 from tessera.swarm.sandbox import sandbox
 from tessera.swarm.sandbox.bubblewrap import Bubblewrap
 from tessera.swarm.sandbox.landlock import Landlock
-from tests.cli.set_up_home import files, git, home, run  # noqa: F401
-from tests.cli.test_team import approved, programs  # noqa: F401
+from tests.cli.set_up_home import approved, files, git, home, programs, run  # noqa: F401
 
 # ruff: noqa: F811
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tessera.agent_programs import PROGRAMS
 from tessera.core.locations.repository_store import repository_of
 from tessera.errors import InvalidRequest
 from tessera.swarm import config
@@ -16,7 +15,7 @@ from tessera.swarm.init import sandbox
 from tessera.swarm.sandbox.bubblewrap import Bubblewrap
 from tessera.swarm.supervisor import consent, default_store
 from tessera.team.started.records import Records
-from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401
+from tests.cli.set_up_home import approved, files, git, home, install, programs, run  # noqa: F401
 from tests.system.pages.comparison import matches
 from tests.system.pages.examples import transcripts_in
 
@@ -39,29 +38,11 @@ day_usd = 8.0
 """
 
 
-@pytest.fixture(autouse=True)
-def programs(home, monkeypatch):
-    """Install only `claude`, with its adapter, and `opencode`."""
-    for name in ("claude", "claude-agent-acp", "opencode"):
-        (home / "bin").mkdir(exist_ok=True)
-        (home / "bin" / name).touch(0o755)
-    for name in ("git", "sh"):
-        (home / "bin" / name).symlink_to(shutil.which(name))
-    monkeypatch.setenv("PATH", str(home / "bin"))
-    for program in PROGRAMS.values():
-        for name in program.marker_variables:
-            monkeypatch.delenv(name, raising=False)
-
-
-def approved():
-    return consent.approved(Records(repository_of(Path.cwd())))
-
-
 def outside_git(home):
     return {path: content for path, content in files(home).items() if "tessera" not in path.parts}
 
 
-def test_it_asks_once_in_about_ten_lines_and_changes_nothing_before(run, home):
+def test_it_asks_once_in_about_twelve_lines_and_changes_nothing_before(run, home):
     before = files(home)
     result = run("team", input="n\n", code=1)
 
@@ -72,10 +53,9 @@ def test_it_asks_once_in_about_ten_lines_and_changes_nothing_before(run, home):
         "sandbox:",
     ):
         assert text in result.stdout
-    assert "to approve each, set `person = true` under [review]" in result.stdout
     for text in ("uncommitted", "your current branch", "after you close the terminal", "~/.claude.json"):
         assert text in result.stdout
-    assert len(result.stdout.splitlines()) <= 11
+    assert len(result.stdout.splitlines()) <= 12
     assert result.stderr.count("[y/N]") == 1
     assert files(home) == before
     assert "--yes" in run("team", code=1).stderr

@@ -243,7 +243,8 @@ class History(Actions):
         self._write(
             "swarm.toml",
             f'[[agents]]\nname = "scripted"\nqueue = "fixes"\nprogram = "{program}"\n'
-            f"count = {settings['count']}\n[budgets.{TEAM_QUEUE}]\nday_usd = {settings['day_usd']}",
+            f"count = {settings['count']}\n[budgets.{TEAM_QUEUE}]\nday_usd = {settings['day_usd']}\n"
+            "[sandbox]\nenabled = false",
         )
 
     def _write(self, name, text):

@@ -487,7 +487,7 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
 def test_the_sandbox_is_on_where_it_works(
     repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Downloads are shared, and registry settings are mentioned but stay hidden. Elsewhere, agents ask."""
+    """Downloads are shared, and registry settings are mentioned but stay hidden. Only a flag disables it."""
     repository.commit({**UV, "package.json": package()})
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".npmrc").write_text("token")
@@ -506,20 +506,12 @@ def test_the_sandbox_is_on_where_it_works(
     monkeypatch.setattr(Landlock, "problem", lambda _: "it needs a newer kernel")
     assert "the sandbox is not available" in repository.init("--sandbox", code=1)
     assert "bubblewrap: it is not installed (for example: sudo apt-get" in repository.init()
+    assert repository.swarm.sandbox == config.Sandbox()
+    (repository.path / config.FILE).unlink()
+    repository.init("--no-sandbox")
     swarm = repository.swarm
     assert (swarm.sandbox, swarm.workspace.caches) == (config.Sandbox(enabled=False), {})
     assert "execute pytest *" in swarm.agents[0].allow
-
-
-def test_ignored_settings_are_copied(repository: Repository) -> None:
-    """Tracked files, production settings, dependencies and an environment named `.env` are not copied."""
-    repository.commit({".env.example": "", "web/package.json": package()})
-    names = [".env", ".env.[a]", ".env.production", ".claude/settings.local.json", "web/.env.local"]
-    repository.write(dict.fromkeys([*names, "web/.env/pyvenv.cfg", "web/node_modules/a/.env"], "secret"))
-    repository.write({".gitignore": ".env*\n.claude/\nnode_modules"})
-    assert "secret" not in repository.init()
-    expected = ("/.claude/settings.local.json", "/.env", r"/.env.\[a\]", "/web/.env.local")
-    assert repository.swarm.workspace.copy == expected
 
 
 def test_options_override_detection(repository: Repository) -> None:

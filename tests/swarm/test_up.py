@@ -132,7 +132,7 @@ def test_down_finish(project: Project) -> None:
     command = "cat > prompt.txt; until test -e $SCRIPTED_SESSIONS/go; do sleep 0.05; done; echo $GREETING"
     (project.path / "swarm.toml").write_text(
         f'[[agents]]\ncommand = "{command}"\nqueues = ["tasks", "fixes"]\nprompt = "--Be brief."\n'
-        '[workspace.env]\nGREETING = "Wrote it."\n[landing]\ncheck = "true"\n',
+        '[workspace.env]\nGREETING = "Wrote it."\n[landing]\ncheck = "true"\n[sandbox]\nenabled = false',
         encoding="utf-8-sig",
     )
     project.task("first", "the first one")
@@ -217,7 +217,7 @@ def test_from_a_subdirectory(project: Project, cli: InProcess) -> None:
 def test_git_clean_keeps_the_default_store(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """The store and its auxiliary files are in the git directory, behind a link that `up` restores."""
     clone = tmp_path / "clone"  # `git clean` would delete the user's files in the project itself
-    project.commit("swarm.toml", '[[agents]]\ncommand = "true"')
+    project.commit("swarm.toml", '[[agents]]\ncommand = "true"\n[sandbox]\nenabled = false')
     project.git("clone", "--quiet", ".", str(clone))
     root, project.path = project.path, clone
     del project.env["TESSERA_STORE"]
@@ -426,7 +426,8 @@ def test_leftovers(project: Project) -> None:
 def test_tasks_start_in_list_order(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """A task left from an earlier list is reported. A committed `swarm.toml` survives `down --undo`."""
     steps = [f"Step {number}" for number in range(1, 5)]
-    project.commit("swarm.toml", f"[[agents]]\ncommand = 'grep -m 1 -o \"Step .\" >> {tmp_path}/order'")
+    command = f'grep -m 1 -o "Step ." >> {tmp_path}/order'
+    project.commit("swarm.toml", f"[[agents]]\ncommand = '{command}'\n[sandbox]\nenabled = false")
     project.store.define_queue("tasks")
     earlier = project.store.enqueue(
         queue="tasks", kind="task", brief={"do": "Step 0"}, task_id="do-" + "0" * 12

@@ -30,6 +30,7 @@ from tessera.team.started.records import Records
 
 Rows = dict[str, str]
 FILES_NAMED_MAX: Final = 3  # of one ignored directory
+_LIFETIME: Final = "even after you close the terminal, until `tessera down`"
 WEB_UI: Final = "tessera serve"
 
 
@@ -47,7 +48,7 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
     blocks = [block for block in swarm.agents if block.is_startable]
     sandbox = Sandbox.open(swarm.sandbox, lambda _: None)
     return {
-        "agents": f"up to {', '.join(map(_block, blocks))} at a time",
+        "agents": f"up to {', '.join(map(_block, blocks))} at a time, {_LIFETIME}",
         "logins": _logins(swarm, blocks),
         "budget": f"{_budget(swarm, blocks)}; beyond that, you are asked",
         "setup": swarm.workspace.setup or "",
@@ -65,7 +66,6 @@ def consequences(swarm: Swarm, files: list[Path], changed: list[str]) -> Rows:
     return {
         "privacy": "the providers of these programs see your files, including uncommitted ones",
         "changes": f"are committed to {swarm.landing.into or 'your current branch'}, and not pushed",
-        "lifetime": "work continues after you close the terminal, until `tessera down`",
         "edits": ", ".join(map(_short, files)),
         "changed": ", ".join(changed) and f"{', '.join(changed)} in {FILE}, since you last agreed",
     }
@@ -121,9 +121,7 @@ def _block(block: Agents) -> str:
 
 
 def _logins(swarm: Swarm, blocks: list[Agents]) -> str:
-    env = dict(os.environ)
-    for name, value in swarm.workspace.env.items():
-        env[name] = environment.expand(value, env)
+    env = environment.extended(os.environ, swarm.workspace.env)
     logins = []
     for block in filter(None, (*blocks, swarm.review.agent)):
         others = ((each.program or block.runs, each.model) for each in block.fallback)

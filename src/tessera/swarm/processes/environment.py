@@ -51,6 +51,14 @@ def expand(value: str, env: Mapping[str, str]) -> str:
     )
 
 
+def extended(environ: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
+    """Return `environ` plus the expanded `variables`, each of which may refer to earlier ones."""
+    env = dict(environ)
+    for name, value in variables.items():
+        env[name] = expand(value, env)
+    return env
+
+
 def _deactivate_python(env: dict[str, str], root: Path) -> None:
     """Remove the user's active virtualenv from `env`, so that agents do not install packages into it.
 

@@ -88,10 +88,7 @@ def user_environment(workspaces: Workspaces) -> dict[str, str]:
 
     Forge access tokens are removed.
     """
-    environ = workspaces.repository.without_tokens(os.environ)
-    for name, value in workspaces.settings.env.items():
-        environ[name] = environment.expand(value, environ)
-    return environ
+    return environment.extended(workspaces.repository.without_tokens(os.environ), workspaces.settings.env)
 
 
 def _model_access(program: AgentProgram, environ: Mapping[str, str], model: str | None) -> Access:
