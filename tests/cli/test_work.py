@@ -433,5 +433,5 @@ def test_help_is_a_short_reference(cli) -> None:
     """The help stays short, and still lists the environment variables that the guide refers to."""
     text = cli("work", "--help").stdout
 
-    assert len(text.splitlines()) <= 74
+    assert len(text.splitlines()) <= 75
     assert all(name in text for name in ("TESSERA_TASK_ID", "TESSERA_FENCING_TOKEN", "TESSERA_LEASE_FILE"))

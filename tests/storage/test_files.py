@@ -70,14 +70,14 @@ UPDATED = {20: {"jobs"}, 23: {"queues", "tasks", "task_groups"}, 33: {"questions
 
 
 def test_migrations_only_add() -> None:
-    """No migration removes data, or rewrites any that is not listed above. It may drop what it creates."""
+    """No migration removes data, or rewrites any that is not listed above. It may drop its own tables."""
     for version, _, text in migrate.migrations():
         sql = re.sub(r"--.*", "", text)
         for statement in filter(None, map(str.split, sql.split(";"))):
             operation, name = statement[:2]
             if operation == "drop":
-                assert f"create {name} {statement[2]} " in sql, version
-                assert name == "index" or sql.index(f"create table {statement[2]} ") < sql.index("drop table")
+                holds_no_data = name in {"index", "view"}
+                assert holds_no_data or sql.index(f"create table {statement[2]} ") < sql.index("drop table")
             elif operation == "update":
                 assert name in UPDATED.get(version, ()), version
             else:

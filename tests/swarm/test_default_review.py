@@ -11,7 +11,6 @@ from tests.swarm.project import AGENT
 from tests.swarm.scripted_reviewer import APPROVE, Reviewer
 from tests.swarm.started_team import SCRIPTED
 
-pytestmark = pytest.mark.costly
 ON = {"by_default": True}
 BLOCKS = [
     Agents(command="lint"),
@@ -35,6 +34,7 @@ def change(lead, **arguments):
     return lead.result(lead.change("write a a", "verdict approve", **{"to": "author"} | arguments))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("other", "reviewer"), [(f"exec {AGENT}", "other"), ("echo 'Not logged in' >&2; exit 1", "author")]
 )
@@ -44,6 +44,14 @@ def test_another_program_reviews_unless_it_cannot(team, other, reviewer):
     assert f"Approved by {reviewer}, reviewer agent." in change(team.lead())
 
 
+@pytest.mark.costly
+def test_a_team_of_many_programs_lands_changes(team):
+    team.set_up(*(program(team, name, f"exec {AGENT}") for name in ("author", *"abcde")), review=ON)
+
+    assert "Approved by a, reviewer agent." in change(team.lead())
+
+
+@pytest.mark.costly
 def test_a_single_program_reviews_in_a_fresh_conversation_unless_the_user_declines(team):
     shown = team.set_up(program(team, "author", f"exec {AGENT}"), review=ON)
     lead = team.lead()
@@ -57,6 +65,7 @@ def test_a_single_program_reviews_in_a_fresh_conversation_unless_the_user_declin
     assert "Not reviewed. It was delegated without a review." in change(lead, review="none")
 
 
+@pytest.mark.costly
 def test_turning_the_review_off_needs_consent(team, project):
     block = program(team, "author", f"exec {AGENT}")
     team.set_up(block, review=ON)
@@ -65,6 +74,7 @@ def test_turning_the_review_off_needs_consent(team, project):
     assert "Approved by author" in change(team.lead())
 
 
+@pytest.mark.costly
 def test_commands_have_no_reviewer(team):
     shown = team.set_up({"command": "echo a > a", "name": "author"}, review=ON)
 
@@ -110,6 +120,7 @@ def test_without_a_check_a_change_waits_for_the_user(project, swarm, cli, tmp_pa
     assert project.store.questions(open=True).questions == []
 
 
+@pytest.mark.costly
 def test_a_leads_change_continues_once_the_user_states_that_there_are_no_tests(team):
     shown = team.set_up(SCRIPTED, landing={"check": ""})
     lead = team.lead()

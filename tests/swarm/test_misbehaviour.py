@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from tessera.core.purposes import is_for_person
-from tessera.swarm import blockers
+from tessera.swarm import blockers, config
 from tessera.swarm.lifecycle.tasks import original_id
 from tessera.swarm.runners.turns import ending
 from tests.swarm.project import AGENT, Project
@@ -67,21 +67,20 @@ def finished(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
     project.commit("Makefile", "test:\n\ttest ! -e broken")
     project.commit("test_a.py", TEST)
     project.commit(".gitignore", "ignored")
-    project.run("init", "--agent", AGENT, "--check", "make test")
+    project.run("init", "--agent", AGENT, "--check", "make test", "--no-sandbox")
     project.store.define_queue("fixes", max_attempts=1)
     settings = tomllib.loads((project.path / "swarm.toml").read_text())
     swarm = Swarm(project)
-    scripts = [project.env["SCRIPTED_SESSIONS"], str(project.path.with_name("scripts"))]
-    swarm.sandbox = settings["sandbox"] | {"write": scripts, "env": ["SCRIPTED_SESSIONS"]}
+    landing = {"gates": config.Landing().gates} | settings["landing"]
     swarm.sections = {"is_supervised": True}
     project.task("behaves", "write good.txt fine")
     for name, (_, *steps) in CONVERSATIONS.items():
         project.task(name, *steps)
     with closing(project.store), mock.patch.multiple(ending, BACKGROUND_SECONDS=0, EXIT_SECONDS=0):
-        swarm.work(settings["landing"], program=AGENT)
+        swarm.work(landing, program=AGENT)
         for name, (_, *runs) in COMMANDS.items():
             swarm.task(name, *runs)
-        swarm.drain(**settings["landing"])
+        swarm.drain(**landing)
         yield project
 
 

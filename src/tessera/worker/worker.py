@@ -90,7 +90,7 @@ class Worker:
             effect_classes: Claim only tasks with these kinds of side effects, such as `["read"]`. Defaults to
                 all that the API key allows.
             addresses: Also claim the tasks whose `recipient` is one of these names, and none whose `sender`
-                is. At most 8. By default, the worker claims only tasks without a recipient.
+                is. At most 32. By default, the worker claims only tasks without a recipient.
             wait_seconds: How long each claim waits for a task (long polling), from 0 to 30. Applies only when
                 the store is a service.
             poll_seconds: The longest pause between claims when not long polling. With SQLite or PostgreSQL,

@@ -155,6 +155,17 @@ def test_released(delay: float, start: int | None) -> None:
     }
 
 
+def test_delayed() -> None:
+    """A ready task stays ready, with no attempt or failure counted."""
+    before = transitions.released(a_leased_task(due=None, not_before=None), NOW - SECOND, 0)
+    start = NOW + 60 * SECOND
+    assert changed(before, transitions.delayed(before, NOW, 60)).items() >= {
+        ("due", start),
+        ("not_before", start),
+    }
+    assert changed(before, transitions.delayed(before, NOW, 60)).keys() <= {*TOUCHED, "due", "not_before"}
+
+
 @pytest.mark.parametrize(("within", "due"), [(None, {}), (60, {"due": NOW + 60 * SECOND})])
 def test_parked(within: float | None, due: dict[str, int]) -> None:
     """A park increments `parks` and records its reason, key and timeout, with no failure counted."""

@@ -38,6 +38,7 @@ REMOVED = {
     "tessera.swarm.git.changed_lines",
     "tessera.swarm.git.presence",
     "tessera.swarm.runners.agent_limits.queue_budgets",
+    "tessera.swarm.runners.launching.npm_packages",
     "tessera.wake.event_bridge",
 }
 PROGRAM = """

@@ -600,11 +600,9 @@ swarm_config = click.option(
 sandbox = click.option(
     "--sandbox/--no-sandbox",
     default=None,
-    help="Confine agents.  [default: as in swarm.toml, or on]",
+    help="Confine agents.  [default: as in swarm.toml]",
 )
-keep_settings = click.option(
-    "--keep-settings", is_flag=True, help="Keep the unsafe values that Tessera 0.8 wrote into swarm.toml."
-)
+keep_settings = click.option("--keep-settings", is_flag=True, help="Keep 0.8's unsafe values in swarm.toml.")
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."
 )

@@ -33,7 +33,8 @@ COMMON_OPTIONS: Final = {
 # The options of `work` that apply only to coding agents.
 AGENT_OPTIONS: Final = {
     "work": "--agent --model --land --live --worktree --resume --repository --config --sandbox --base "
-    "--prompt --allow --answer-wait --mode --task-usd --task-tokens --day-usd --day-tokens --budget --account"
+    "--keep-settings --prompt --allow --answer-wait --mode --task-usd --task-tokens --day-usd --day-tokens "
+    "--budget --account"
 }
 _COLUMNS: Final = 80
 _EXAMPLE: Final = re.compile(r"^    (\S.*\| )?tessera .*", re.MULTILINE)
