@@ -19,18 +19,19 @@ _NEW_COLUMN: Final = re.compile(
     r"(?: default (-?[\d.]+|'\w*'))?"
 )
 _CHANGES_NO_RESULT: Final = re.compile(r"(create|create unique|drop) index |alter table \w+ add primary key ")
+_REPLACED_VIEW: Final = re.compile(r"drop view (\w+);\s*create view \1 as\s[^;]*;")
 _WITH: Final = re.compile(r"with (recursive )?")
 
 
 def missing_tables(version: int, schema: str) -> dict[str, str] | None:
     """Return a query in place of each table that a store lacks, wholly or in part, by the table's name.
 
-    A missing table is empty, and a missing column has its default value. Return None if the migrations after
-    `version` do more, such as changing rows. Such a store must be upgraded to be read.
+    A missing table is empty, a missing column has its default value, and a view keeps its definition. Return
+    None if the migrations after `version` do more, such as changing rows. That needs an upgrade.
     """
     script = "\n".join(text for number, _, text in migrations() if number > version)
     tables: dict[str, str] = {}
-    for statement in statements_of(script):
+    for statement in statements_of(_REPLACED_VIEW.sub("", script)):
         if table := _NEW_TABLE.match(statement):
             columns = ", ".join(f"null::{kind} as {name}" for name, kind in _COLUMN.findall(statement))
             tables[table["name"]] = f"select {columns} where false"
