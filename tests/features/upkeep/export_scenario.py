@@ -254,7 +254,7 @@ class Scenario:
         for value in ("\0\ufdd0ü", {"a": None}):
             store.send_message("chat", value)
         step = {"key": "a", "name": "a", "input": '{"text": "ü"}', "cost_usd": 0.75, "input_tokens": 3}
-        store.record_steps(*held, [step])
+        store.record_steps(*held, [step, {"key": "unpriced", "name": "b", "input_tokens": 2}])
         store.start_step(*held)
         store.check_budget("queue", store.task(held[0]).queue, period="day")
         store.update_waits(*held, mailboxes=[{"name": "default", "after": 1}])

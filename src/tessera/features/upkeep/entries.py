@@ -1,8 +1,8 @@
 """The entry types of the export format. Each line of an export file is one entry.
 
 Readers reject unknown fields and entry types, so any change to the format must increment `FORMAT`. Give every
-new field a default, so that older files can still be read. A new queue setting or field of `TaskFacts` needs
-no new format: it is exported only if it is set, and a release that lacks it rejects it by name.
+new field a default, so that older files can still be read. A new field of a queue, a budget or `TaskFacts`
+needs no new format: it is exported only if it is set, and a release that lacks it rejects it by name.
 
 Format 1 covers only tasks, notes and records. Fields added in format 2 default to `UNSET`, which omits them
 from the file.
@@ -336,6 +336,7 @@ class BudgetEntry(Model, frozen=True, tag="budget"):
     spent_usd: float
     spent_tokens: Count
     question_id: KnownId | None
+    unpriced_tokens: Count | UnsetType = UNSET
 
 
 class NamedBudgetEntry(Model, frozen=True, tag="named_budget"):
@@ -351,6 +352,7 @@ class NamedBudgetEntry(Model, frozen=True, tag="named_budget"):
     spent_usd: float
     spent_tokens: Count
     question_id: KnownId | None = None
+    unpriced_tokens: Count | UnsetType = UNSET
 
 
 class BudgetRuleEntry(DefineBudget, frozen=True, tag="budget_rule"):

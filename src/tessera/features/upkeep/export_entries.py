@@ -306,7 +306,7 @@ class _Reader:
             for row in (
                 each for each in rows if each.queue in self._names or (self._is_whole and each.queue is None)
             ):
-                fields = {name: getattr(row, name) for name in NamedBudgetEntry.__struct_fields__}
+                fields = task_extras.budget_fields(NamedBudgetEntry, asdict(row))
                 yield row.budget, [NamedBudgetEntry(**fields | {"queue": self._names.get(row.queue)})]
             after = rows[-1].budget
 

@@ -193,7 +193,9 @@ class Settings:
             raise LeftOut("budget: the id does not match the entry's scope and name; export the queue again")
         stored = self._budgets.setdefault(entry.budget, entry)
         if stored is entry:
-            self._plan.add("insert_named_budget", entry, queue=queue, unpriced_tokens=0)
+            self._plan.add(
+                "insert_named_budget", entry, queue=queue, unpriced_tokens=entry.unpriced_tokens or 0
+            )
             self._plan.then(partial(self._plan.tx.save_any, "flag_budgets", [SimpleNamespace(queue=queue)]))
         elif (stored.spent_usd, stored.spent_tokens) != (entry.spent_usd, entry.spent_tokens):
             raise LeftOut(

@@ -953,8 +953,10 @@ on conflict do nothing;
 
 -- name: import_budget
 -- Insert a budget, unless another of its tasks has brought it.
-insert into budgets (budget, usd, tokens, allowed_usd, allowed_tokens, spent_usd, spent_tokens, question_id)
-values (:budget, :usd, :tokens, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens, :question_id)
+insert into budgets (budget, usd, tokens, allowed_usd, allowed_tokens, spent_usd, spent_tokens, question_id,
+                     unpriced_tokens)
+values (:budget, :usd, :tokens, :allowed_usd, :allowed_tokens, :spent_usd, :spent_tokens, :question_id,
+        :unpriced_tokens)
 on conflict do nothing;
 
 -- name: import_step_input

@@ -7,13 +7,21 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, Final
 
+from msgspec import UNSET
 from msgspec.structs import asdict
 
 from tessera.core.canonical_json import canonical
 from tessera.core.limits import MESSAGE_VALUE_BYTES_MAX
 from tessera.core.models import raw
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.upkeep.entries import BudgetEntry, Entry, Extra, MessageEntry, StepInputEntry
+from tessera.features.upkeep.entries import (
+    BudgetEntry,
+    Entry,
+    Extra,
+    MessageEntry,
+    NamedBudgetEntry,
+    StepInputEntry,
+)
 from tessera.features.upkeep.export_files import Pages, cursor_number
 from tessera.features.upkeep.import_plan import LeftOut, Plan, instant
 from tessera.storage.port import Transaction
@@ -24,11 +32,15 @@ ENTRIES: Final[dict[str, Callable[..., Entry]]] = {
     "exported_messages": lambda value, sent_at, is_received, **fields: MessageEntry(
         value=raw(value), sent_at=rfc3339(sent_at), is_received=bool(is_received), **fields
     ),
-    "exported_budgets": lambda **fields: BudgetEntry(
-        *(fields[name] for name in BudgetEntry.__struct_fields__)
-    ),
+    "exported_budgets": lambda **fields: BudgetEntry(**budget_fields(BudgetEntry, fields)),
     "exported_step_inputs": lambda number, **fields: StepInputEntry(**fields),
 }
+
+
+def budget_fields(entry: type[BudgetEntry | NamedBudgetEntry], row: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a budget's entry, from those of its row."""
+    fields = {name: row[name] for name in entry.__struct_fields__}
+    return fields | {"unpriced_tokens": row["unpriced_tokens"] or UNSET}
 
 
 def exported(tx: Transaction, statement: str, queues: str, after: str) -> Pages:
@@ -57,6 +69,7 @@ def take(plan: Plan, entry: Extra) -> bool:
     elif isinstance(entry, BudgetEntry):
         if plan.tx.one("stored_budget", task_id=entry.task_id):
             return False
+        fields["unpriced_tokens"] = entry.unpriced_tokens or 0
         statements = ["import_budget", "join_budget"]
     else:
         if plan.tx.one("stored_step_input", task_id=entry.task_id, key=entry.key):
