@@ -11,6 +11,7 @@ import pytest
 
 from tessera.core.errors import NotFound
 from tessera.core.runtime import real_runtime
+from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.open_session import open_session, root_of
@@ -141,3 +142,14 @@ def test_open_finds_a_worktree_by_its_name(
     repository.clone.set_sandboxed(False)
     with pytest.raises(NotFound, match="in another repository"):
         open_from(tmp_path / "elsewhere")
+
+
+def test_a_sandbox_gets_only_the_variables_that_it_may_have(project: Project, home: Path) -> None:
+    passed = {"ANTHROPIC_BASE_URL": "https://gateway.invalid", "NODE_ENV": "test", "NAMED": "by the user"}
+    project.write(".claude/settings.local.json", json.dumps({"env": passed | {"STRIPE_KEY": "private"}}))
+    repository = Repository(project.path, real_runtime())
+    worktree, _ = repository.worktrees.begin("a", 1, repository.local_target())
+
+    agent_settings.copy(repository, worktree, config.Sandbox(env=("NAMED",)))
+
+    assert json.loads((worktree.path / ".claude/settings.local.json").read_text()) == {"env": passed}

@@ -205,3 +205,15 @@ def test_a_lead_hears_of_a_host_that_the_consent_does_not_cover(project, team, i
     assert "connect to cdn.test:80?" in lead.until(task_id, "waits for the user's answer")
     project.run("answer", questions(project)[0].question_id, "allow")
     assert "It has landed" in lead.result(task_id)
+
+
+def test_a_reviewers_failure_names_the_blocked_host(project, swarm, cli):
+    swarm.sections = {"review": {"command": "curl -fs http://cdn.test/file"}}
+    swarm.task("a", EDIT)
+
+    swarm.drain(check="true")
+
+    while not questions(project):  # the review is retried before a person is asked
+        swarm.land(check="true")
+
+    assert 'blocked connections to "cdn.test:80"' in " ".join(cli.run("answer", "a").split())

@@ -217,3 +217,10 @@ def test_a_plain_command_stops_at_a_budget_and_the_worker_says_why(project: Proj
 
 def test_a_task_budget_is_refused_for_a_plain_command(project: Project) -> None:
     assert "--budget-usd" in invoke(project, "work", "fixes", "--task-usd", "1", "--", "true", code=2)
+
+
+def test_a_high_total_leaves_the_daily_default_in_force(project: Project) -> None:
+    ledger = Ledger(project.path, real_runtime())
+    within = Allowance(ledger, DailyBudget(), False, 4, project.store, {"fixes": Budget(usd=1_000)})
+
+    assert [spend(within, 15), spend(within, 15)] == [False, True]

@@ -98,3 +98,25 @@ def test_a_copy_keeps_the_mirror_and_loses_the_credentials(tmp_path, name, text,
     for content in (text, copy):
         (tmp_path / name).write_text(content)
         assert package_settings.has_credentials(tmp_path / name) == (content == text)
+
+
+@pytest.mark.parametrize(
+    ("part", "is_kept"),
+    [
+        ("pypi_virtual_prod01", True),
+        ("Contoso365Platform", True),
+        ("MyCompanyInternalPackages", True),
+        ("1A2B3C4D-1111-2222-3333-ABCDEF123456", False),
+        ("1aB2c-9xYzQw8ErTyUiOp3AsDfGh", False),
+    ],
+)
+def test_a_mirrors_path_loses_only_tokens(part, is_kept):
+    text = f"index-url = https://a.test/{part}/simple\n"
+    assert package_settings.harmless_part("pip.conf", text) == text.replace("" if is_kept else f"/{part}", "")
+
+
+def test_cargo_is_not_pointed_at_a_source_that_was_dropped():
+    text = '[source.crates-io]\nreplace-with = "v"\n[source.v]\ndirectory = "/vendor"'
+    assert "replace-with" not in package_settings.harmless_part("config.toml", text)
+    mirrored = text.replace('directory = "/vendor"', 'registry = "sparse+https://a.test/"')
+    assert "replace-with" in package_settings.harmless_part("config.toml", mirrored)

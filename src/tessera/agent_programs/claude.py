@@ -48,6 +48,7 @@ CLOUDS: Final = {  # by the variable that selects them
         ("$ANTHROPIC_FOUNDRY_BASE_URL", "https://$ANTHROPIC_FOUNDRY_RESOURCE.services.ai.azure.com"),
     ),
 }
+CLOUD_VARIABLES: Final = tuple(name for cloud in CLOUDS.values() for name in cloud.variables)
 
 
 def _providers(settings: Settings, environ: Mapping[str, str], model: str | None) -> list[Provider]:

@@ -90,7 +90,9 @@ def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime)
         raise InvalidRequest(f"opencode 2 cannot open a copy of a conversation: run `tessera logs {name}`")
     repository = Repository(root, runtime, say=_say)
     sandboxed = _sandboxed_workspaces(repository, saved)
-    with _worktree_of(name, saved.worktree, repository) as worktree:
+    with _worktree_of(
+        name, saved.worktree, repository, sandboxed.sandbox_settings if sandboxed else None
+    ) as worktree:
         argv = [program.name, *program.fork_arguments, saved.session]
         if sandboxed is None:
             trust = agent_settings.trust_arguments(program.name, repository.checkout, worktree.path)
@@ -176,7 +178,9 @@ def _run(command: list[str], directory: Path, env: Mapping[str, str]) -> int:
 
 
 @contextmanager
-def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> Iterator[Worktree]:
+def _worktree_of(
+    task_id: str, attempt: TaskBranch, repository: Repository, sandbox: config.Sandbox | None
+) -> Iterator[Worktree]:
     """Context manager that yields the worktree in which a task's `attempt` ran.
 
     If that worktree is gone, yield a temporary worktree of the attempt's branch instead. The user's checkout
@@ -198,7 +202,7 @@ def _worktree_of(task_id: str, attempt: TaskBranch, repository: Repository) -> I
     repository.clone.import_commit(commit)
     worktree = worktrees.add(f"opened.{os.getpid()}", commit)
     try:
-        agent_settings.copy(repository, worktree)
+        agent_settings.copy(repository, worktree, sandbox)
         yield worktree
     finally:
         worktrees.remove(worktree, "Work in an opened conversation", lambda: None)

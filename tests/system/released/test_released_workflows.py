@@ -194,10 +194,13 @@ def test_a_stopped_swarm_continues(released: Path) -> None:
         assert process.returncode == 0, process.stderr
         return process.stdout
 
+    if is_old:  # there was no sandbox, and the scripted agent needs the test's files
+        with (project / "swarm.toml").open("a") as settings:
+            settings.write("\n[sandbox]\nenabled = false\n")
     with tessera.open(str(project / "tessera.db")) as store:
         store.resume("asking", "allow")
         store.resume_queue("tasks.landing")
-        run(*TESSERA, "up", "../tasks.md" if is_old else "tasks.md", "--drain")
+        run(*TESSERA, "up", "../tasks.md" if is_old else "tasks.md", "--drain", "--keep-settings")
         assert store.counts().queues["tasks"].done == 4
         assert store.results("cut-off")[0].output["branch"] == "tessera/cut-off/1"
         assert store.verify().findings == []

@@ -97,11 +97,15 @@ def _budget(swarm: Swarm, blocks: list[Agents]) -> str:
     """Describe the lowest daily limits of the agents that a lead starts."""
     included = [is_subscription(block.executable, block.model) for block in blocks]
     own = swarm.budgets[TEAM_QUEUE]
-    chosen = own.day_usd or own.usd, own.day_tokens or own.tokens
+    chosen = own.day_usd, own.day_tokens
     daily_usd, daily_tokens = daily_limits(swarm.budget, *chosen, is_included=all(included))
     prices = ""
     if any(included):
-        prices = " at list prices" if swarm.budget.day_usd or chosen[0] else " (not for subscriptions)"
+        prices = (
+            " at list prices"
+            if swarm.budget.day_usd or own.day_usd or own.usd
+            else " (not for subscriptions)"
+        )
 
     def amounts(usd: Iterable[float | None], tokens: Iterable[int | None]) -> str:
         texts = [f"${amount_text(each)}{prices}" for each in sorted(filter(None, usd))[:1]]

@@ -36,7 +36,7 @@ class Update(msgspec.Struct, frozen=True):
     problem: str = ""  # why it could not be undone, and what the user can do
 
     def describe(self) -> str:
-        """Tell the user that the update is incomplete, and what to do."""
+        """Report that the update is incomplete, and what to do."""
         return (
             f"the update of your checkout to commit {self.after[:7]} was interrupted, and is incomplete:"
             f" some files may hold a part of it. {self.problem or _UNATTENDED}"

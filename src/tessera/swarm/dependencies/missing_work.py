@@ -23,7 +23,7 @@ from tessera.worker import Context
 
 
 def require_none(context: Context, repository: Repository, task: TaskView) -> None:
-    """Raise `Blocked` if the target lacks work that `task` needs, unless it was told to run without that."""
+    """Raise `Blocked` if the target lacks work that `task` needs, unless it may run without that."""
     store = context.store
     call = call_in(task.brief)
     if call.change is None or call.runs_after_failures:

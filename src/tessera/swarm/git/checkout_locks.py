@@ -25,7 +25,7 @@ BUSY_SECONDS: Final = 10.0
 LATECOMER_SECONDS: Final = 2.0  # for a command that started during an update to fail at a lock
 # `git merge` leaves these even if it fails at the index's lock. The next commit would claim the merge.
 _FAILED_MERGE: Final = ("MERGE_MSG", "MERGE_MODE", "MERGE_HEAD")
-_MARK: Final = b"Tessera is updating this checkout.\n"  # tells its locks from those of the user's git
+_MARK: Final = b"Tessera is updating this checkout.\n"  # distinguishes its locks from git's
 # The commands that read HEAD, a branch or the index in one step, and write in another.
 _WRITERS: Final = (
     *("am", "bisect", "checkout", "cherry-pick", "clean", "commit", "merge"),

@@ -169,7 +169,7 @@ def _run(
             run.close()
             if signals.any_arrived():
                 records.note_deliberate_exit()
-        records.forget_supervisor()  # first, so that whoever adds a task after the last look starts another
+        records.forget_supervisor()  # first, so that a lead that adds a task from now on starts another
         return not signals.any_arrived() and run.has_tasks()
 
 

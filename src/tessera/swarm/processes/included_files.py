@@ -59,14 +59,18 @@ def copy(checkout: Checkout, worktree: Worktree, settings: Workspace) -> None:
     """Copy selected git-ignored files, such as `.env`, from the user's `checkout` to `worktree`.
 
     The files stay ignored in the worktree. Files that git tracks there are never overwritten. An earlier copy
-    is overwritten only if the original is newer.
+    is overwritten only if the original is newer, and deleted if it is no longer selected.
     """
-    if not patterns_of(checkout.root, settings):
+    selected = select(checkout, settings)
+    earlier = worktree.copied_files()
+    if not (selected or earlier):
         return
     private = _private_paths(checkout.root)
-    selected = select(checkout, settings)
-    worktree.record_copied_files(selected)  # including any that an earlier attempt has added
-    tracked = set(worktree.git.fields("ls-files", "-z")) if selected else set()
+    tracked = set(worktree.git.fields("ls-files", "-z"))
+    for name in earlier - selected.keys() - tracked:
+        with suppress(OSError):  # the agent has removed or replaced it
+            untrusted_files.remove(worktree.path, name)
+    worktree.record_copied_files({*selected, *(earlier & tracked)})  # an earlier attempt may have added some
     names = [name for name in selected if name not in tracked]
     names.sort(key=lambda name: os.path.islink(f"{checkout.root}/{name}"))  # a link needs its target first
     # First, so that no crash and no change to `.gitignore` can lead to a commit with the user's secrets.

@@ -118,6 +118,7 @@ class CommandAgent:
                 errors = stderr.read().decode(errors="replace").strip()
                 output = errors or self.answer[-ERROR_CHARS_MAX:] or "no error message"
                 hint = "" if workspaces.sandbox is None else hint_for(output)
+                hint += workspaces.blocked_hosts(worktree, output).note
                 kind = CannotRun if code in CANNOT_RUN else AgentError
                 message = f"{choice.name} failed with exit code {code}: {output}{hint}"
                 raise kind(message, diagnose_output(self.answer, errors, self._transcript))

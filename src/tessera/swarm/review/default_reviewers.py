@@ -32,7 +32,7 @@ def describe(blocks: Iterable[Agents], environ: Mapping[str, str]) -> str:
         return "by no agent, because only commands are set up"
     names = [block.executable for block in _logged_in(programs, environ)]
     if len(names) > 1:
-        return f"every change, by one of {', '.join(names)} that did not write it"
+        return f"every change, by a program other than its author ({' or '.join(names)})"
     return f"every change, by {names[0] if names else 'its own program'} in a fresh conversation"
 
 

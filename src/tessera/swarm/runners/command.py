@@ -132,7 +132,7 @@ class ShellCommandHandler(TaskHandler):
 
 
 def _raise(program: str, error: AccountError) -> None:
-    """Blame the account, unless a script's error may be about a login or a request of its own."""
+    """Blame the account, unless a script's error may be about the script's own login or request."""
     if program in PROGRAMS or not error.is_ambiguous:
         raise ProgramError(error.message, error)
 

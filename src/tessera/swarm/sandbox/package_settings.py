@@ -15,6 +15,8 @@ from typing import Any, Final
 
 import yaml
 
+from tessera.agent_programs.record import table
+
 # Relative to the home directory, each with the variable that moves it.
 IN_HOME: Final = {
     ".npmrc": "NPM_CONFIG_USERCONFIG",
@@ -38,8 +40,10 @@ _HARMLESS_KEY: Final = re.compile(
 )
 _ASSIGNMENT: Final = re.compile(r"""["']?(?P<key>(?:@[\w.-]+:)?[^\s=:"']+)["']?\s*[=:\s]\s*(?P<value>.*)""")
 _URL: Final = re.compile(r"""(?P<scheme>https?://)(?:[^/\s"']*@)?(?P<rest>[^\s"',|]+)""")
-# Some registries take a token as a query, or as a part of the path.
-_TOKEN: Final = re.compile(r"\?.*|/(?=[^/]*\d)(?=[^/]*[A-Za-z])\w{16,}[^/]*")
+# Some registries take a token as a query, or as a part of the path. Unlike the name of an organization or a
+# repository, a token keeps changing between digits, lower case and upper case.
+_CHANGE: Final = r"[A-Za-z]\d|\d[A-Za-z]|[a-z][A-Z]"
+_TOKEN: Final = re.compile(rf"\?.*|/(?=[^/?]{{16}})(?=(?>[^/?]*?(?:{_CHANGE})){{4}})[^/?]*")
 _CREDENTIAL: Final = re.compile(r"(?im)^[^#;\n]*(_auth|token|password|npmAuth|://[^/\s]*@)")
 
 
@@ -62,7 +66,12 @@ def harmless_part(name: str, text: str) -> str:
     """Return the settings in `text` that choose a registry, without credentials. `name` gives the format."""
     with suppress(ValueError, yaml.YAMLError, RecursionError):
         if name.endswith(".toml"):
-            return "".join(f"{pair}\n" for pair in _toml_pairs(_pruned(tomllib.loads(text))))
+            settings = _pruned(tomllib.loads(text))
+            sources = table(settings, "source")  # Cargo's; one that names a directory has been dropped
+            for source in map(table, sources.values()):
+                if source.get("replace-with") not in (*sources, *table(settings, "registries")):
+                    source.pop("replace-with", None)
+            return "".join(f"{pair}\n" for pair in _toml_pairs(settings))
         if name.endswith((".yml", ".yaml")):
             document = yaml.safe_load(text)
             return yaml.safe_dump(_pruned(document)) if isinstance(document, dict) else ""
@@ -105,9 +114,9 @@ def _harmless_lines(text: str) -> Iterator[str]:
             yield from [_without_credentials(content)] if is_kept else []
 
 
-def _pruned(table: dict[Any, Any]) -> dict[str, Any]:
+def _pruned(settings: dict[Any, Any]) -> dict[str, Any]:
     kept = {}
-    for key, value in table.items():
+    for key, value in settings.items():
         if isinstance(value, dict) or _HARMLESS_KEY.fullmatch(str(key)):
             kept[str(key)] = _cleaned(value)
     return {key: value for key, value in kept.items() if value != {} and key != "env"}
@@ -126,8 +135,8 @@ def _without_credentials(text: str) -> str:
     return _URL.sub(lambda url: url["scheme"] + _TOKEN.sub("", url["rest"]), text)
 
 
-def _toml_pairs(table: dict[str, Any]) -> list[str]:
-    return [f"{json.dumps(key)} = {_toml_value(value)}" for key, value in table.items()]
+def _toml_pairs(settings: dict[str, Any]) -> list[str]:
+    return [f"{json.dumps(key)} = {_toml_value(value)}" for key, value in settings.items()]
 
 
 def _toml_value(value: Any) -> str:

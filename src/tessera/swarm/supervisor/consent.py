@@ -30,10 +30,7 @@ NAMES_SHOWN_MAX: Final = 5
 # Lowering one of these needs no new consent. None means that there is no limit.
 _LIMITS: Final = ("count", "task_usd", "task_tokens", "timeout_seconds", *Budget.__struct_fields__)
 # Without one of these, the default daily budget applies, so setting a higher one raises it.
-_DEFAULTS: Final = {
-    **dict.fromkeys(("day_usd", "usd"), DEFAULT_DAY_USD),
-    **dict.fromkeys(("day_tokens", "tokens"), DEFAULT_DAY_TOKENS),
-}
+_DEFAULTS: Final = {"day_usd": DEFAULT_DAY_USD, "day_tokens": DEFAULT_DAY_TOKENS}
 _OTHER_VERSION: Final = "The consent was stored by another version. To renew it, run `tessera team`."
 
 
@@ -177,7 +174,7 @@ def _with_lower_limits(agreed: Any, current: Any, name: str = "") -> Any:
 
 
 def _identity(block: dict[str, Any]) -> tuple[str | None, ...]:
-    """Return what tells an `[[agents]]` block from the others, even if they are reordered."""
+    """Return what distinguishes an `[[agents]]` block from the others, even if they are reordered."""
     return tuple(map(block.get, ("name", "program", "command", "model")))
 
 

@@ -13,16 +13,18 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from tessera.agent_programs import claude
 from tessera.agent_programs.claude import CLAUDE
 from tessera.agent_programs.codex import CODEX
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.file_lock import locked
-from tessera.swarm import untrusted_files
+from tessera.swarm import config, untrusted_files
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes.included_files import make_parents
+from tessera.swarm.sandbox import variables
 
 _SHARED_SETTINGS: Final = ".claude/settings.json"
 _LOCAL_SETTINGS: Final = ".claude/settings.local.json"
@@ -39,6 +41,7 @@ _OTHER_INSTRUCTIONS: Final = (
     ".claude/rules",
 )
 _PERSONAL_PATTERNS: Final = ("--exclude=*.override.md", "--exclude=*.local.md")
+_CLAUDE_VARIABLES: Final = ("ANTHROPIC_*", "CLAUDE_*", *CLAUDE.option_variables, *claude.CLOUD_VARIABLES)
 _MCP_SERVERS: Final = ".mcp.json"
 _INSTALLED_SERVER: Final = "tessera"  # from `tessera mcp install`; it would duplicate the task's own tools
 _NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared settings without trust
@@ -57,11 +60,12 @@ def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[st
     return ["--config", f"projects={{{path} = {{trust_level = {level}}}}}"]
 
 
-def copy(repository: Repository, worktree: Worktree) -> None:
+def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | None = None) -> None:
     """Make the user's personal instructions and untracked Claude Code settings apply in `worktree`.
 
     Most files are copied into the worktree, where git ignores them. `CLAUDE.md` and `.mcp.json` are copied to
-    a parent directory of all worktrees, where Claude Code also looks for them.
+    a parent directory of all worktrees, where Claude Code also looks for them. In a `sandbox`, the settings
+    keep only the variables that it passes in, unless the user has the whole file copied.
     """
     checkout = repository.checkout
     area = worktree.area
@@ -81,6 +85,10 @@ def copy(repository: Repository, worktree: Worktree) -> None:
         if not os.path.lexists(worktree.path / name)
     }
     if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
+        if sandbox and "env" in settings and _LOCAL_SETTINGS not in worktree.copied_files():
+            own = {name: str(value) for name, value in _table(settings, "env").items()}
+            passed = variables.inherited(own, (*_CLAUDE_VARIABLES, *sandbox.env))
+            settings["env"] = {name: value for name, value in own.items() if name in passed}
         copies[_LOCAL_SETTINGS] = _json(settings)
     copies = {name: content for name, content in copies.items() if make_parents(worktree.path, name)}
     worktree.ignore(list(copies))

@@ -212,7 +212,7 @@ class Workspaces:
             included_files.copy(repository.checkout, worktree, settings)
         self._learn_secrets(worktree)
         if worktree.name != CHECK_WORKTREE:
-            agent_settings.copy(repository, worktree)
+            agent_settings.copy(repository, worktree, self.sandbox_settings)
             submodules.provide(worktree)
         if worktree.is_disposable:
             return

@@ -162,7 +162,7 @@ class Records:
         self._supervisor.unlink(missing_ok=True)
 
     def note_deliberate_exit(self) -> None:
-        """Record that the supervisor was told to exit. The tasks that it has released are no decision."""
+        """Record that the supervisor was asked to exit. The tasks that it has released are no decision."""
         with suppress(OSError):
             self._exit.touch()
 

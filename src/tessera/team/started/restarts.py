@@ -29,7 +29,7 @@ def start(records: Records, environ: Mapping[str, str], *, renews: bool = False)
         return refusal
     problem = launch(Start(renews=renews), Path(consent.root), environ).problem
     if problem and not records.running():
-        with suppress(OSError):  # a full disk is a reason of its own
+        with suppress(OSError):  # a full disk is reported separately
             records.save(Supervisor(Process(0, ""), is_on_demand=True, problem=problem))
     return problem
 

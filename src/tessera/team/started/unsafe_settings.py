@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 from typing import Any, Final, NamedTuple
 
-_SECRET_FILES: Final = (".env*", ".npmrc")
+_SECRET_FILES: Final = (".env*", ".npmrc", "settings.local.json")
 
 
 class Unsafe(NamedTuple):

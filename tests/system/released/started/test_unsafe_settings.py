@@ -92,7 +92,12 @@ def test_a_swarm_finishes(repository, tmp_path):
         enqueue("first", "write first first")
         shell.start("up")
         until((repository.path / "first").exists)
-        enqueue("second", "sh echo once >> second; touch $SCRIPTED_SESSIONS/started", "await go")
+        enqueue(
+            "second",
+            "sh echo once >> second; touch $SCRIPTED_SESSIONS/started",
+            "await go",
+            "sh ls -A > resumed",
+        )
         until((tmp_path / "sessions" / "started").exists)
         repository.run("down")
         enqueue("third", "sh ls -A > third")
@@ -101,5 +106,5 @@ def test_a_swarm_finishes(repository, tmp_path):
     answer_once(repository, "up --drain")
 
     assert repository.git("show", "main:first", "main:second") == "first\nonce\n"
-    assert ".env" not in repository.git("show", "main:third").split()
+    assert ".env" not in repository.git("show", "main:third", "main:resumed").split()
     assert repository.git("log", "--format=%h", "--", "first").count("\n") == 1

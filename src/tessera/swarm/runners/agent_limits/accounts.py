@@ -46,7 +46,7 @@ class Accounts:
         }
 
     def pause_after(self, error: AccountError | None, task_id: str, choice: Choice, agent: str) -> float:
-        """Pause the account of `choice` after `agent` has failed, or only its model, and tell the user.
+        """Pause the account of `choice` after `agent` has failed, or only its model, and report it.
 
         Return the pause in seconds. It is 0 if the failure counts against the task: `error` is None, or the
         task has met outages for hours.

@@ -25,7 +25,7 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle.manifests import is_manifest
 
 NAMES_SHOWN_MAX: Final = 20
-SNIFFED_BYTES: Final = 8_000  # as git does, to tell text from binary content
+SNIFFED_BYTES: Final = 8_000  # as git does, to distinguish text from binary content
 _RECORD: Final = "tessera-ignored-at-start"  # in a worktree's git directory; its time is the attempt's start
 _START: Final = "tessera-head-at-start"  # there too
 _LEFT_OUT: Final = "Left out, because git ignores them: "
@@ -63,7 +63,7 @@ def record(worktree: Worktree) -> None:
 def removes_files(worktree: Worktree, changes: Sequence[PathChange]) -> bool:
     """Return True if `changes` delete files, and this attempt is known to have removed all from the disk.
 
-    A commit cannot tell `git rm` from `git rm --cached`, after which the user expects to keep their copy.
+    A commit is the same after `git rm` and `git rm --cached`, but the latter must leave the user's copy.
     """
     deleted = {change.name for change in changes if not change.new}
     start = content_of(worktree.git_dir / _START).decode()

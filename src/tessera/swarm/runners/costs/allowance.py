@@ -35,7 +35,7 @@ def is_subscription(executable: str, model: str | None) -> bool:
 def daily_limits(
     daily: config.DailyBudget, own_usd: float | None, own_tokens: int | None, *, is_included: bool
 ) -> tuple[float | None, int | None]:
-    """Return the daily dollars and tokens for a queue's agents. No default undercuts the queue's limits."""
+    """Return the daily dollars and tokens for a queue's agents. No default undercuts its daily limits."""
     has_more_usd = (own_usd or 0) > DEFAULT_DAY_USD
     has_more_tokens = has_more_usd or (own_tokens or 0) > DEFAULT_DAY_TOKENS
     ceiling = max(DEFAULT_DAY_TOKENS, round((daily.day_usd or 0) * CEILING_TOKENS_PER_USD))
@@ -51,7 +51,7 @@ class Allowance:
 
     Attributes:
         is_included: True for a subscription.
-        slots: How many of the repository's agents and reviewers may run at once.
+        slots: How many of the repository's agents and reviewers may run concurrently.
         store: None for a planner, which has no queue.
     """
 
@@ -75,8 +75,7 @@ class Allowance:
 
     def of_day(self, day: Day, own: Mapping[str, Budget]) -> Budget:
         """Return the state of the daily budget, for a queue with the budgets `own`."""
-        own_usd = next((each.usd for each in own.values() if each.usd), None)
-        own_tokens = next((each.tokens for each in own.values() if each.tokens), None)
+        own_usd, own_tokens = (own["day"].usd, own["day"].tokens) if "day" in own else (None, None)
         usd, tokens = daily_limits(self.daily, own_usd, own_tokens, is_included=self.is_included)
         spent_usd = day.usd + (day.included_usd if self.daily.day_usd else 0)
         return Budget(

@@ -14,18 +14,25 @@ from tessera.library.user_tasks.usage import total_of
 from tessera.swarm.runners.costs.shares import Share
 from tessera.worker import Context, Release
 
-POLL_SECONDS: Final = 0.2
+POLL_SECONDS_MIN: Final = 0.2
+POLL_SECONDS_MAX: Final = 5.0
+BACKOFF: Final = 1.1  # so the delay is about a tenth of the time since the last report
 
 
 async def run_within(share: Share, context: Context, command: Coroutine[Any, Any, Any]) -> Any:
     """Return the outcome of `command`, or `Release` if it was stopped for lack of budget."""
     running = asyncio.ensure_future(command)
     must_stop = False
+    seconds = POLL_SECONDS_MIN
     try:
-        while not (await asyncio.wait({running}, timeout=POLL_SECONDS))[0]:
+        while not (await asyncio.wait({running}, timeout=seconds))[0]:
             if must_stop:  # only now, because a command often exits right after its last report
                 return Release()
+            before = share.charged
             must_stop = await asyncio.to_thread(_charge, share, context)
+            seconds = (
+                min(seconds * BACKOFF, POLL_SECONDS_MAX) if share.charged == before else POLL_SECONDS_MIN
+            )
         return running.result()
     except asyncio.CancelledError:
         running.cancel()

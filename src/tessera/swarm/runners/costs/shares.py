@@ -34,6 +34,7 @@ class Share:
 
     Attributes:
         usd: The most that the run may spend, or None. It is 0 if the run must not start.
+        charged: The dollars and tokens that the run has reported so far.
     """
 
     def __init__(self, allowance: Allowance, queue: str, program: str | None, *, can_resume: bool) -> None:
@@ -42,7 +43,7 @@ class Share:
         self._queue = queue
         self._key = f"{os.getpid()}-{id(self)}"
         self._lock = threading.Lock()
-        self._charged = (0.0, 0)
+        self.charged = (0.0, 0)
         self._is_reserved = False
         own = allowance.of_queue(queue)
         usd = allowance.share_usd(queue, allowance.ledger.read(), own)
@@ -71,16 +72,16 @@ class Share:
         """Charge the run's totals so far. Return True if they have changed, and the run must stop."""
         allowance = self._allowance
         with self._lock, suppress(OSError, TesseraError):  # the next report makes up for this one
-            if (usd, tokens) == self._charged:
+            if (usd, tokens) == self.charged:
                 return False
             with allowance.ledger.changing() as day:
-                more = usd - self._charged[0]
+                more = usd - self.charged[0]
                 day.included_usd = max(0, day.included_usd + (more if allowance.is_included else 0))
                 day.usd = max(0, day.usd + (0 if allowance.is_included else more))
-                day.tokens = max(0, day.tokens + tokens - self._charged[1])
+                day.tokens = max(0, day.tokens + tokens - self.charged[1])
                 if self._is_reserved:
                     self._reserve(day, max(0, (self.usd or 0) - usd))
-            self._charged = usd, tokens
+            self.charged = usd, tokens
             day.reservations.pop(self._key, None)
             return not allowance.share_usd(self._queue, day, allowance.of_queue(self._queue))
         return False

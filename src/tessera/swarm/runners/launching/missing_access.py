@@ -1,4 +1,4 @@
-"""Tell the user what a sandboxed agent program needs to reach its model and its MCP servers."""
+"""Report what a sandboxed agent program needs to reach its model and its MCP servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tell the user how to repair an agent program's login or balance, and close that report when it works."""
+"""Explain how to repair an agent program's login or balance, and close that report when it works."""
 
 from __future__ import annotations
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
+from random import random
 from tempfile import TemporaryDirectory
 from typing import Any
 from uuid import uuid4
@@ -221,7 +222,7 @@ async def captured_in_loop(context: TaskContext) -> Any:
     results = {}
     for item in "abc":
         trace = uuid4()
-        elapsed = time.time() - began
+        elapsed = time.time() - began + random()  # a few microseconds could equal a recorded value
         results[item] = await context.step("ask", lambda: ask(item, api_key, began, trace, elapsed))
         if item == "b":
             await context.approval("Continue?")
@@ -235,7 +236,7 @@ async def captured_in_reordered_loop(context: TaskContext) -> Any:
     results = {}
     for item in reordered("abc"):
         trace = uuid4()
-        elapsed = time.time() - began
+        elapsed = time.time() - began + random()  # a few microseconds could equal a recorded value
         results[item] = await context.step("ask", lambda: ask(item, api_key, began, trace, elapsed))
     return await publish(context, results)
 
