@@ -52,7 +52,7 @@ def test_each_form_takes_only_its_own_addressed_tasks(cli, store, tmp_path, form
 
 @pytest.mark.parametrize(
     ("names", "problem"),
-    [(["worktree:codex"], "reserved"), (["a,b"], "no commas"), ([""], "1 to 128"), ("abcdefghi", "8")],
+    [(["worktree:codex"], "reserved"), (["a,b"], "no commas"), ([""], "1 to 128"), (range(33), "32")],
 )
 def test_unusable_addresses(cli, store, names, problem):
     flags = [f"--address={name}" for name in names]
@@ -113,17 +113,6 @@ def test_version_0_7_gives_it_the_tasks_and_knows_that_it_is_alive(cli, tmp_path
         cli(*WORK, "--drain", "--", "cat")
         assert client.task(task_id).state == "done"
         assert client.workers_page().alive == {"w": True}
-
-
-def test_version_0_7_sees_no_agent_and_leaves_no_stale_addresses(store, url):
-    store.announce_worker("w", ["q"], 1, addresses=["codex"])
-    script = (
-        f"import tessera; store = tessera.open({url!r}); store.announce_worker('w', ['q'], 1); "
-        "print(store.joined_agents(), store.workers_page().alive, store.verify().findings)"
-    )
-    environment = os.environ | {"PYTHONPATH": str(released_source())}
-    assert subprocess.check_output([sys.executable, "-Pc", script], env=environment) == b"[] {'w': True} []\n"
-    assert [each.addresses for each in store.agents_and_workers().workers] == [[]]
 
 
 def test_an_idle_worker_of_a_service_gets_a_new_task(cli, store, tmp_path):

@@ -74,17 +74,17 @@ def test_accepted_comments_land_even_after_a_conflict(project: Project, swarm: S
     assert project.git("show", "main:tax.py") == "rate = 1\n# TODO: implement"
 
 
-@pytest.mark.parametrize(("script", "gates"), [(TODO, None), ("echo Tax >> README", True)])
+@pytest.mark.parametrize(("script", "gates"), [(TODO, False), ("echo Tax >> README", True)])
 def test_other_changes_land_without_a_question(
-    project: Project, swarm: Swarm, script: str, gates: bool | None
+    project: Project, swarm: Swarm, script: str, gates: bool
 ) -> None:
     swarm.task("a", script)
     assert "landed: Do a" in swarm.drain(gates=gates)
 
 
-@pytest.mark.parametrize("gates", [None, True])
+@pytest.mark.parametrize("gates", [False, True])
 def test_an_agent_without_mcp_needs_a_report_only_with_gates(
-    project: Project, swarm: Swarm, gates: bool | None
+    project: Project, swarm: Swarm, gates: bool
 ) -> None:
     project.env["SCRIPTED_WITHOUT_MCP"] = "1"
     project.task("a", "write notes 1", "stop I wrote the notes.")

@@ -57,7 +57,7 @@ TESTING: Final = {
     "CRASH_AT": "The name of a crash point. The process exits there, so that you can test recovery.",
 }
 # LONG is used by Tessera's test suite, and is one letter away from LOG.
-INTERNAL: Final = frozenset(("WORKTREE_OWNER", "WORKTREE_SCOPE", "GIT_TOKEN", "LONG"))
+INTERNAL: Final = frozenset(("WORKTREE_OWNER", "WORKTREE_SCOPE", "GIT_TOKEN", "CHECKOUT", "HOOK", "LONG"))
 OTHERS: Final = INTERNAL.union(STORE_ACCESS, FOR_TASKS, FOR_WORKTREES, MESSAGES, WAKE, TESTING)
 _NUMBER: Final = re.compile(r"_?\d+$")
 _SHORT: Final = 4  # names up to this long may have one wrong letter, longer ones two
