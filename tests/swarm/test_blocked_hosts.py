@@ -12,6 +12,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.sandbox import allowed_hosts
 from tessera.swarm.sandbox.namespace import Namespace
 from tessera.swarm.workspace.workspaces import Workspaces
+from tests.support.waiting import until
 from tests.swarm import mock_internet
 
 pytestmark = pytest.mark.external
@@ -184,10 +185,12 @@ def test_an_answer_reaches_a_program_that_is_already_running(project):
 def test_up_starts_and_asks_if_the_preflights_setup_is_blocked(project, cli):
     project.write_config({"command": EDIT}, sandbox={}, workspace={"setup": FETCH}, landing={"check": "true"})
     project.task("a")
-    assert "connect to cdn.test:80?" in cli.run("up", "--drain", code=1)
-    assert "cdn.test:80" in cli.run("status")
-    cli.run("answer", questions(project)[0].question_id, "allow")
-    cli.run("up", "--drain")
+    with project.start("up", "--drain") as up:
+        until(lambda: questions(project))
+        assert "cdn.test:80" in cli.run("status")
+        cli.run("answer", "a", "allow")
+        assert "connect to cdn.test:80?" in "".join(up.communicate())
+    assert up.returncode == 0
     assert "a" in project.files()
 
 
