@@ -46,6 +46,9 @@ push = "origin"
 preflight = "skip"
 strategy = "{strategy}"
 check = '''{check}'''
+
+[sandbox]
+enabled = false
 """
 
 

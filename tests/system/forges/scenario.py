@@ -43,6 +43,7 @@ push = "origin"
 strategy = "{strategy}"
 
 [sandbox]
+hosts = ["localhost:{agent_port}"]
 
 [forge]
 kind = "{kind}"
@@ -105,6 +106,7 @@ class Scenario:
         agents = f'command = "python -I -S agent.py {self._agent.server_port}"'
         settings = _SETTINGS.format(
             agents='program = "claude"\n[review]\nprogram = "codex"' if real_agents else agents,
+            agent_port=self._agent.server_port,
             strategy=strategy,
             kind=self.team.kind,
             url=self.proxy.url,
