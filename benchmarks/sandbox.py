@@ -26,11 +26,12 @@ TASKS = 5  # for each start of a worker
 OFF = "off"
 VARIANTS: dict[str, dict[str, object]] = {
     OFF: {"enabled": False},
-    "bubblewrap, open network": {"backend": "bubblewrap"},
+    "bubblewrap, default network": {"backend": "bubblewrap"},
+    "bubblewrap, open network": {"backend": "bubblewrap", "network": "open"},
     "bubblewrap, no network": {"backend": "bubblewrap", "network": "none"},
     "bubblewrap, listed hosts": {"backend": "bubblewrap", "network": ("pypi.org", "localhost:5432")},
-    "landlock, open network": {"backend": "landlock"},
-    "wrapper that does nothing": {"wrapper": ("env",)},
+    "landlock, open network": {"backend": "landlock", "network": "open"},
+    "wrapper that does nothing": {"wrapper": ("env",), "network": "open"},
 }
 WORKSPACES: dict[str, dict[str, str]] = {"agent only": {}, "setup and agent": {"setup": "true"}}
 _AGENT = ("date", "+%s%6N")  # prints the time in microseconds
