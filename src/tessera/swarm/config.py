@@ -5,9 +5,11 @@ A setting that is absent has its safe value.
 
 from __future__ import annotations
 
+import posixpath
 import re
+import shlex
 from pathlib import Path
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 from msgspec import Meta, Struct
@@ -265,6 +267,20 @@ class Sandbox(Struct, frozen=True, forbid_unknown_fields=True):
         return (*(() if isinstance(self.network, str) else self.network), *self.hosts)
 
 
+class Part(NamedTuple):
+    """The command that checks one of a repository's projects, and the directory in which it runs."""
+
+    directory: str
+    command: str
+
+    @property
+    def text(self) -> str:
+        """The same as a shell command for the repository's root."""
+        return (
+            self.command if self.directory == "." else f"(cd {shlex.quote(self.directory)} && {self.command})"
+        )
+
+
 class Landing(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[landing]` section: how finished branches are checked and added to the target branch.
 
@@ -272,6 +288,9 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
         check: The shell command that must pass, in a prepared worktree, before work lands. `tessera init`
             writes your test command. `"true"` states that there are no tests. Default: none, so each change
             waits for your approval, unless a pull request's CI or a person on the forge judges it.
+            For several projects, use a table that maps each one's directory to the command to run there.
+        junit: Glob patterns for the JUnit XML files that the check writes, relative to a command's directory.
+            Needed only for test runners whose results Tessera cannot read by itself.
         into: The target branch, which is created if it is missing. Default: the checked-out branch.
         push: The name or URL of a remote to fetch the target branch from and push it to.
         force: Force-push the target branch after you rewrite its history. Only commits that were once on
@@ -291,7 +310,7 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
         gates: Hold back changes that weaken the check, or that add secrets or dependency directories.
     """
 
-    check: str | None = None
+    check: str | dict[str, NonBlank] | None = None
     into: str | None = None
     push: NonBlank | None = None
     force: bool = False
@@ -304,15 +323,30 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
     max_file_mb: PositiveFloat = 25
     tick: bool = False
     gates: bool = True
+    junit: tuple[NonBlank, ...] = ()
 
     def __post_init__(self) -> None:
         if self.force and self.push is None:
             raise ValueError('`force` needs a remote: set push = "origin" under [landing]')
+        for path in (*(part.directory for part in self.listed_parts), *self.junit):
+            if path.startswith("/") or ".." in path.split("/"):
+                raise ValueError(f"{path!r} is outside the repository: use a relative path without `..`")
+
+    @property
+    def listed_parts(self) -> list[Part]:
+        """The parts of `check`, including those that only state that there are no tests."""
+        table = self.check if isinstance(self.check, dict) else {".": self.check or ""}
+        return [Part(posixpath.normpath(path), command) for path, command in table.items() if command.strip()]
+
+    @property
+    def parts(self) -> list[Part]:
+        """The parts of the check that run."""
+        return [part for part in self.listed_parts if part.command.strip() != "true"]
 
     @property
     def tests(self) -> str | None:
-        """The check, unless it is missing or only states that there are no tests."""
-        return None if (self.check or "").strip() in ("", "true") else self.check
+        """The whole check as a shell command, unless it is missing or only states that there are no tests."""
+        return " && ".join(part.text for part in self.parts) or None
 
 
 class Review(Struct, frozen=True, forbid_unknown_fields=True):

@@ -134,7 +134,7 @@ def init(
     else:
         path.write_text(text, encoding="utf-8")
         click.echo("\n".join([f"Created {path}", *_summary(swarm, detected, plan, runtime)]))
-        if gaps := detected.not_covered(swarm.landing.check):
+        if gaps := detected.not_covered(swarm.landing.tests):
             click.echo(
                 "\n  ".join(["The check may not cover these. Add those that matter to `check`:", *gaps])
             )
@@ -246,7 +246,7 @@ def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[
     from tessera.swarm.runners.launching import missing_access
 
     yield from missing_access.all_warnings(swarm, checkout, os.environ)
-    commands = f"{swarm.workspace.setup} {swarm.landing.check}".split()
+    commands = f"{swarm.workspace.setup} {swarm.landing.tests}".split()
     tools = [tool.program for tool in detected.toolchains if tool.program in commands]
     for program in dict.fromkeys(
         [*(block.program.split()[0] for block in swarm.agents if block.program), *tools]

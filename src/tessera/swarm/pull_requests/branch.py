@@ -250,7 +250,7 @@ class Branches:
         self._failures = {key: entry for key, entry in self._failures.copy().items() if entry[0] > now_us}
         if known := self._failures.get(tree):  # blocked landings are retried often
             return known[1]
-        context.progress(f"running {(self._repository.landing.check or '')[:150]}")
+        context.progress(f"running {(self._repository.landing.tests or '')[:150]}")
         label = label_for([candidate.title])
         if failure := self._checker.run(commit, lambda: context.lost or context.stopping, label=label):
             self._failures[tree] = (self._runtime.elapsed_us() + RECHECK_US, failure)
