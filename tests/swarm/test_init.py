@@ -233,11 +233,6 @@ PROJECTS: dict[str, tuple[dict[str, str], str | None, str | None]] = {
         f"uv sync --locked && {NPM_CI}",
         f"{PYTEST} && npm test",
     ),
-    "projects in subdirectories": (
-        {"api/go.mod": "", "web app/package.json": package(), "docs/package.json": package()},
-        f"(cd api && go mod download) && (cd 'web app' && {NPM_INSTALL})",
-        "(cd api && go test ./...) && (cd 'web app' && npm test)",
-    ),
     "workspace with exports, and a commit hook that tests": (
         {
             "package.json": package(scripts={"test": "mocha", "build": "tsc -b"}, workspaces=["a", "b"]),
@@ -440,7 +435,7 @@ def test_a_stale_lock_file_fails_the_setup(repository: Repository, monkeypatch: 
 
 def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> None:
     """Each worktree has its own environment and build output. Only `swarm.toml` is created."""
-    repository.commit({**UV, "Cargo.toml": ""})
+    repository.commit({**UV, "Cargo.toml": "", "src/lib.rs": "#[test]"})
     repository.git("remote", "add", "origin", "../origin")
     repository.git("remote", "add", "team", "../team")
     repository.git("config", "branch.main.remote", "team")

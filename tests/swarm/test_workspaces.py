@@ -77,6 +77,23 @@ def test_setup_runs_once_and_nothing_that_it_or_teardown_generates_is_committed(
     assert trees.logged() == ["setup db-t1", "teardown db-t1 "]
 
 
+@pytest.mark.parametrize(
+    ("setup", "copied"),
+    [
+        (": python3 -m venv .venv", "node_modules"),
+        (": pnpm install", ".venv"),
+        (": npm run a", ".venv node_modules"),
+    ],
+)
+def test_what_setup_installs_is_not_copied(trees: WorktreeFactory, setup: str, copied: str) -> None:
+    """An installer takes a copy for complete, although its programs point into the checkout."""
+    trees.project.commit(".gitignore", ".venv\nnode_modules")
+    for name in (".venv", "node_modules"):
+        trees.project.write(f"{name}/tool", "")
+    trees.configure(setup=setup, copy=(".venv/", "node_modules/"))
+    assert sorted(file.parent.name for file in trees.prepared().path.glob("*/tool")) == copied.split()
+
+
 def test_repeating_setup_keeps_uncommitted_work(trees: WorktreeFactory) -> None:
     trees.project.commit("lock", "old")
     trees.configure(setup="echo new > lock")

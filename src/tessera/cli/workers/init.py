@@ -210,14 +210,17 @@ def _with_models(programs: Sequence[str], models: Sequence[str]) -> dict[str, st
 def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan, runtime: Runtime) -> Iterator[str]:
     """Yield one line for each important setting."""
     rows = {
-        "detected": ", ".join(f"{tool.name} ({tool.manifest})" for tool in detected.toolchains),
+        "detected": ", ".join(
+            f"{tool.name} ({Path(tool.directory, tool.manifest)})" for tool in detected.toolchains
+        ),
         "CI": ", ".join(sorted({tool.workflow for tool in detected.toolchains if tool.workflow})),
         "agents": ", ".join(f"{block.count} x {block.runs}" for block in swarm.agents),
         "sandbox": (plan.backend and f"on ({plan.backend}), with a closed network")
         if plan.is_wanted
         else "off",
         "setup": swarm.workspace.setup,
-        "check": swarm.landing.check,
+        "check": ("\n" + " " * 12).join(part.text for part in swarm.landing.listed_parts),
+        "reads": ", ".join(swarm.sandbox.read),
         "forge": f"{swarm.forge.url} ({swarm.forge.kind})" if swarm.forge else None,
         "token": _token_note(swarm.forge, runtime) if swarm.forge else None,
     }
@@ -235,7 +238,7 @@ def _sandbox_note(plan: SandboxPlan) -> str | None:
     if plan.registry_files:
         return (
             f"note: the sandbox hides the credentials in {', '.join(plan.registry_files)}. If installing"
-            " packages needs them, uncomment `read` under [sandbox]"
+            " packages needs them, list them in `read` under [sandbox]"
         )
     return None
 

@@ -6,16 +6,27 @@ import posixpath
 import re
 import shlex
 from collections.abc import Sequence
+from typing import Final
 
-from tessera.swarm.init.toolchain import MAKEFILES, Directory, Toolchain
+from tessera.swarm.init.toolchain import MAKEFILES, Directory, Toolchain, matches, strings, table
 from tessera.swarm.init.workflows import Job, definitions
+
+_RUST_TEST: Final = re.compile(r"#\[(\w+::|cfg\(|rs)?test\b|//[/!] *```")
 
 
 def cargo(directory: Directory) -> Toolchain | None:
     """Return the directory's Rust toolchain, or None if it has no `Cargo.toml`."""
     if "Cargo.toml" not in directory.files:
         return None
-    is_workspace = "workspace" in directory.toml("Cargo.toml")
+    manifest = directory.toml("Cargo.toml")
+    is_workspace = "workspace" in manifest
+    excluded = tuple(f"{path.rstrip('/')}/" for path in strings(table(manifest, "workspace").get("exclude")))
+    members = [
+        path
+        for path in directory.holding("Cargo.toml")
+        if not f"{path}/".startswith(excluded) and "workspace" not in directory.toml(f"{path}/Cargo.toml")
+    ]
+    sources = (name for name in directory.files if name.endswith(".rs"))
     return Toolchain(
         name="Cargo workspace" if is_workspace else "Cargo",
         program="cargo",
@@ -27,6 +38,11 @@ def cargo(directory: Directory) -> Toolchain | None:
         env={"CARGO_TARGET_DIR": f"{directory.in_worktree}/target"},
         downloads={"CARGO_HOME": "cargo"},
         registry_files=(".cargo/config.toml",),
+        language="Rust",
+        has_tests=any(
+            name.startswith("tests/") or _RUST_TEST.search(directory.text(name)) for name in sources
+        ),
+        covers=tuple(members) if is_workspace else (),
     )
 
 
@@ -40,6 +56,7 @@ def go(directory: Directory) -> Toolchain | None:
         directives = re.findall(r"^use\s*(\([^)]*|.*)", re.sub("//.*", "", directory.text(manifest)), re.M)
         modules = re.findall(r'[^\s("]+', " ".join(directives)) or modules
     packages = ["./" + posixpath.normpath(f"{module}/...") for module in modules]
+    others = tuple(f"{path}/" for path in directory.holding("go.mod") if not matches(path, modules))
     return Toolchain(
         name="Go workspace" if manifest == "go.work" else "Go",
         program="go",
@@ -49,6 +66,9 @@ def go(directory: Directory) -> Toolchain | None:
         test_commands=("go test", "go build", "go vet"),
         downloads={"GOMODCACHE": "go-modules", "GOCACHE": "go-build"},
         registry_files=(".config/go/env",),
+        language="Go",
+        has_tests=any(name.endswith("_test.go") for name in directory.files if not name.startswith(others)),
+        covers=tuple(modules),
     )
 
 
@@ -73,7 +93,18 @@ def meson(directory: Directory, jobs: Sequence[Job]) -> Toolchain | None:
 def make(directory: Directory, target: str) -> Toolchain | None:
     """Return a toolchain whose check is `make TARGET`, or None if no Makefile has that target."""
     manifest = directory.first(*MAKEFILES)
-    rule = rf"^([^\s:=#]+ +)*{target}( +[^\s:=#]+)* *:(?!:*=)"
-    if manifest is None or not re.search(rule, directory.text(manifest), re.MULTILINE):
+    text = directory.text(manifest).replace("\\\n", " ") if manifest else ""
+    if manifest is None or not _rule(text, target):
         return None
-    return Toolchain("Make", "make", manifest, check=(f"make {target}",))
+    targets = [target]
+    recipes: list[str] = []
+    for name in targets:  # the list grows with the prerequisites
+        if rule := _rule(text, name):
+            targets += [each for each in rule["needs"].partition("#")[0].split() if each not in targets]
+            recipes += filter(None, rule["recipe"].splitlines())
+    return Toolchain("Make", "make", manifest, check=(f"make {target}",), script="\n".join(recipes))
+
+
+def _rule(makefile: str, target: str) -> re.Match[str] | None:
+    names = rf"^([^\s:=#]+ +)*{re.escape(target)}( +[^\s:=#]+)* *:(?!:*=)"
+    return re.search(rf"{names}(?P<needs>.*)(?P<recipe>(\n+\t.*)*)", makefile, re.MULTILINE)

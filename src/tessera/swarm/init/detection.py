@@ -2,27 +2,31 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
-import shlex
 from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from tessera.core.text.safe_text import shortened
+from tessera.swarm.config import Landing, Part
 from tessera.swarm.git import submodules
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.init import build_tools, cmake, evidence, javascript, python, workflows
+from tessera.swarm.init import evidence, projects, workflows
 from tessera.swarm.init.toolchain import Directory, Toolchain
 
 GAP_CHARS_MAX: Final = 100
-_DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
 _SUBMODULES: Final = Toolchain(
     "git submodules", "git", submodules.FILE, setup=("git submodule update --init --recursive",)
 )
-_NOT_PROJECTS: Final = re.compile(r"\..*|docs?|examples?|samples?|bench(marks?)?|tests?|vendor|third.party")
-_MANIFESTS: Final = ("package.json", "pyproject.toml", "requirements.txt", "Cargo.toml", "go.mod")
+_PRE_COMMIT: Final = Toolchain(
+    "pre-commit",
+    "pre-commit",
+    ".pre-commit-config.yaml",
+    downloads={"PRE_COMMIT_HOME": "pre-commit", "PREK_HOME": "prek"},
+)
+_HOOKS: Final = ("pre-commit", "prepare-commit-msg", "commit-msg")
 
 
 class Detected(Struct, frozen=True):
@@ -30,17 +34,23 @@ class Detected(Struct, frozen=True):
 
     toolchains: tuple[Toolchain, ...]
     setup: str | None
-    check: str | None
+    check: str | dict[str, str] | None
     test_commands: tuple[str, ...]  # ways to run tests other than the check
     env: dict[str, str]
     uncommitted: tuple[str, ...]  # manifests that agents' worktrees would lack
+    read: tuple[str, ...]  # what the sandbox must expose
     remote: str | None
     signs: bool
     jobs: tuple[workflows.Job, ...]
 
+    @property
+    def tests(self) -> str | None:
+        """The whole check as one shell command."""
+        return Landing(self.check).tests
+
     def not_covered(self, check: str | None) -> list[str]:
         """Return what `check` is known to leave out, such as the linters that CI runs."""
-        gaps = [gap for toolchain in self.toolchains for gap in toolchain.gaps if check == self.check]
+        gaps = [gap for toolchain in self.toolchains for gap in toolchain.gaps if check == self.tests]
         gaps += evidence.not_covered(check or "", self.jobs)
         return list(dict.fromkeys(shortened(gap, GAP_CHARS_MAX) for gap in gaps))
 
@@ -50,77 +60,67 @@ def detect(checkout: Checkout) -> Detected:
     git = checkout.git
     root = Directory(
         checkout.root,
-        "${TESSERA_WORKTREE}",
+        ".",
         files=set(git.fields("ls-files", "-z", "--cached", "--others", "--exclude-standard")),
         committed=set(git.fields("ls-tree", "-r", "-z", "--name-only", "HEAD")),
     )
     jobs = tuple(workflows.read(root))
-    toolchains = _toolchains(root, jobs)
+    toolchains = [_SUBMODULES] if submodules.FILE in root.files else []
+    toolchains += projects.find(root, _hook_commands(checkout, root))
+    toolchains += [_PRE_COMMIT] if _PRE_COMMIT.manifest in root.committed else []
     path = [directory for toolchain in toolchains for directory in toolchain.path]
     env = {"PATH": ":".join([*path, "${PATH}"])} if path else {}
     for toolchain in toolchains:
         env |= {name: value for name, value in toolchain.env.items() if name not in env}
+    if sum("VIRTUAL_ENV" in toolchain.env for toolchain in toolchains) > 1:
+        del env["VIRTUAL_ENV"]  # tools find each project's own `.venv`
+    setups = _by_directory((toolchain.directory, toolchain.setup) for toolchain in toolchains)
+    checks = _by_directory((toolchain.directory, _check(toolchain, toolchains)) for toolchain in toolchains)
+    manifests = (posixpath.normpath(f"{tool.directory}/{tool.manifest}") for tool in toolchains)
     return Detected(
         toolchains=tuple(toolchains),
-        setup=_in_sequence(command for toolchain in toolchains for command in toolchain.setup),
-        check=_in_sequence(command for toolchain in toolchains for command in toolchain.check),
+        setup=" && ".join(Part(*part).text for part in setups.items()) or None,
+        check=checks if checks.keys() - {"."} else checks.get("."),
         test_commands=tuple(command for toolchain in toolchains for command in toolchain.test_commands),
         env=env,
-        uncommitted=tuple(tool.manifest for tool in toolchains if tool.manifest not in root.committed),
+        uncommitted=tuple(name for name in manifests if name not in root.committed),
+        read=tuple(dict.fromkeys(path for toolchain in toolchains for path in toolchain.read)),
         remote=_remote(checkout),
         signs=git.is_enabled("commit.gpgSign"),
         jobs=jobs,
     )
 
 
-def _toolchains(root: Directory, jobs: Sequence[workflows.Job]) -> list[Toolchain]:
-    """Return the toolchains in the order in which their commands run."""
-    found = [evidence.apply(toolchain, root, jobs) for toolchain in _toolchains_in(root)]
-    native = cmake.detect(root, jobs) or build_tools.meson(root, jobs)
-    if not found and not native:  # search for projects such as backend/ and frontend/
-        names = {name.partition("/")[0] for name in root.files if name.partition("/")[2] in _MANIFESTS}
-        found = [
-            _moved_to(name, toolchain)
-            for name in sorted(names)
-            if not _NOT_PROJECTS.fullmatch(name)
-            for toolchain in _toolchains_in(root.subdirectory(name))
-        ]
-    has_check = any(toolchain.check for toolchain in found)
-    make = build_tools.make(root, "test") or (None if has_check else build_tools.make(root, "check"))
-    if native and not has_check and not (make and native.gaps):
-        found.append(replace(native, gaps=(f"the Makefile's own `{make.check[0]}`",)) if make else native)
-    else:
-        if make:
-            found = [*(replace(toolchain, check=()) for toolchain in found), make]  # it runs their tests
-        elif not has_check:
-            found += evidence.other_tests(jobs)
-        if native:  # it may need the package manager to configure it, as in a Python extension
-            found.append(
-                replace(native, setup=(), check=(), gaps=(f"the {native.name} build and its tests",))
-            )
-    return [_SUBMODULES, *found] if submodules.FILE in root.files else found
-
-
-def _toolchains_in(directory: Directory) -> list[Toolchain]:
-    return [toolchain for detector in _DETECTORS if (toolchain := detector(directory))]
-
-
-def _moved_to(directory: str, toolchain: Toolchain) -> Toolchain:
-    """Wrap a subdirectory's toolchain commands in `cd`, so they can run from the repository root."""
-
-    def wrapped(commands: Sequence[str]) -> tuple[str, ...]:
-        return (f"(cd {shlex.quote(directory)} && {_in_sequence(commands)})",) if commands else ()
-
-    return replace(
-        toolchain,
-        manifest=f"{directory}/{toolchain.manifest}",
-        setup=wrapped(toolchain.setup),
-        check=wrapped(toolchain.check),
+def _hook_commands(checkout: Checkout, root: Directory) -> str:
+    """Return the text of the commit hooks, and of the commands that hook managers run for them."""
+    directories = (checkout.hooks_directory(), ".husky", ".githooks")
+    hooks = [root.text(f"{directory}/{hook}") for directory in directories for hook in _HOOKS]
+    managed = "\n".join(map(root.text, (_PRE_COMMIT.manifest, "lefthook.yml", "lefthook.yaml")))
+    commands = re.findall(r"\b(?:entry|run):(.*)", managed)
+    uses_node = any(name.startswith(".husky/") for name in root.files) or "lefthook" in root.text(
+        "package.json"
     )
+    return "\n".join([*hooks, *commands, "node" if uses_node else ""])
 
 
-def _in_sequence(commands: Iterable[str]) -> str | None:
-    return " && ".join(commands) or None
+def _check(toolchain: Toolchain, toolchains: Sequence[Toolchain]) -> tuple[str, ...]:
+    """Return a toolchain's check. It activates the project's environment, if another is first on PATH."""
+    first = {each.language: each for each in reversed(toolchains) if each.path}
+    runs = [
+        each
+        for each in toolchains
+        if each is toolchain or (each.is_needed and each.directory == toolchain.directory)
+    ]
+    activations = [each.activation for each in runs if each.activation and first[each.language] is not each]
+    return (*activations, *toolchain.check) if toolchain.check else ()
+
+
+def _by_directory(commands: Iterable[tuple[str, Sequence[str]]]) -> dict[str, str]:
+    """Join the commands of each directory that has any."""
+    grouped: dict[str, list[str]] = {}
+    for directory, listed in commands:
+        grouped.setdefault(directory, []).extend(listed)
+    return {directory: " && ".join(listed) for directory, listed in grouped.items() if listed}
 
 
 def _remote(checkout: Checkout) -> str | None:

@@ -27,6 +27,7 @@ _SPELLINGS: Final = (
     (r"^(python )?\./(?=\S+\.py\b)", "python "),
     (r"^(python -m |uv )?pip3? ", "pip "),
     (r" --(cov|junit)[\w-]*(=[^\s'\"]*| [\w.][^\s'\"]*)?(?= |$)| (-[qv]+|--verbose)(?= |$)", ""),
+    (r" --(workspaces|if-present)(?= |$)", ""),
     (r"^(npm|pnpm|yarn|bun) (run(-script)? )?", "run "),
 )
 _PYTHON_TEST: Final = re.compile(
@@ -60,7 +61,7 @@ def apply(toolchain: Toolchain, root: Directory, jobs: Sequence[Job]) -> Toolcha
     If no job runs them directly, use one that runs tests by any other command, such as `make test`.
     """
     is_python = "VIRTUAL_ENV" in toolchain.env
-    if not is_python and toolchain.manifest != "package.json":
+    if not is_python and toolchain.language != "JavaScript":
         return toolchain
     pattern, complete = (_PYTHON_TEST, _python) if is_python else (_SCRIPT_TEST, _javascript)
     commands = (_canonical(step.command) for job in jobs for step in job.steps)
@@ -92,7 +93,8 @@ def other_tests(jobs: Sequence[Job]) -> list[Toolchain]:
 
 def not_covered(check: str, jobs: Sequence[Job]) -> Iterator[str]:
     """Yield the services, external workflows and verifying commands of CI that `check` does not name."""
-    covered = {_canonical(re.sub(r"^(\w+=\S* )+", "", part.strip("() "))) for part in check.split("&&")}
+    parts = (re.sub(r"^(\w+=\S* )+| --ignore=\S+", "", part.strip("() ")) for part in check.split("&&"))
+    covered = set(map(_canonical, parts))
     for job in jobs:
         yield from (f"tests that need the service {name!r}" for name in job.services)
         yield from (f"the workflow {name.split('@')[0]!r}" for name in job.calls if "@" in name)

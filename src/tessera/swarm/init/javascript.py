@@ -5,15 +5,24 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
-from fnmatch import fnmatchcase
 from typing import Any, Final, NamedTuple
 
-from tessera.swarm.init.toolchain import Directory, Toolchain, table
+from tessera.swarm.init.toolchain import NOT_PROJECTS, Directory, Toolchain, matches, table
 
 _MANIFEST: Final = "package.json"
 _PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"
 _COMMIT_HOOKS: Final = (".husky/pre-commit", ".githooks/pre-commit", "lefthook.yml")
 _PLACEHOLDER: Final = "no test specified"  # in the test script that `npm init` writes
+_ACTIVATION: Final = 'export PATH="$PWD/node_modules/.bin:$PATH"'
+_TEST_FILE: Final = re.compile(r"(^|[/._-])(test|spec|__tests__)s?[/._-]")
+_ALL_MEMBERS: Final = re.compile(r"--workspaces|--recursive| -(ws|r)\b|\b(lerna|turbo|nx|wsrun|workspaces)\b")
+_CALLS_SCRIPT: Final = re.compile(r"\b(?:npm-run-all|run-[sp]|p?npm|yarn|bun)[ :]([^&|;]*)")
+_SEARCHES_TREE: Final = re.compile(r"\b(jest|vitest)\b")
+_WATCH_OPTION: Final = re.compile(
+    r" --watch(All)?(=true)?(?= |$)|(?<=vitest) (watch|dev)\b|(?<=mocha|itest) -w\b"
+)
+_WATCHES_BY_DEFAULT: Final = {r"vitest\b(?!.*\brun\b)": "--run", r"ng test\b(?!.*watch)": "--watch=false"}
+_WATCHES_OUTSIDE_CI: Final = re.compile(r"\bvitest\b(?!.*\brun\b)|(-scripts|craco|-rewired) test\b")
 
 
 class _Manager(NamedTuple):
@@ -95,7 +104,13 @@ def detect(directory: Directory) -> Toolchain | None:
     is_locked = any(name in directory.committed for name in manager.lock_files)
     run = f"{manager.program} run"
     test = f"{run} test" if manager is _BUN else f"{manager.program} test"  # `bun test` ignores the script
-    check = [test] if _has_tests(package) else _member_tests(manager, members)
+    script = _script(package, "test") if _has_tests(package) else ""
+    if script:
+        check = [_once(manager, package, test)]
+        rest = {path: each for path, each in members.items() if _is_left_out(directory, path, each, script)}
+        check += [_member_test(manager, path, member) for path, member in rest.items()]
+    else:
+        check = _member_tests(manager, members)
     setup = [manager.install_locked if is_locked else manager.install_unlocked]
     if check and _needs_build(directory, package, members):
         check.insert(0, f"{run} build")
@@ -112,6 +127,11 @@ def detect(directory: Directory) -> Toolchain | None:
         downloads=_DOWNLOADS[manager],
         registry_files=_REGISTRY_FILES.get(manager, (".npmrc",)),
         gaps=("a stale Bun lock file",) if is_locked and manager is _BUN else (),
+        language="JavaScript",
+        script=script,
+        covers=tuple(members),
+        links=tuple(re.findall(r'"(?:file:|link:|portal:)([^"]+)"', directory.text(_MANIFEST))),
+        activation=_ACTIVATION if _WATCH_OPTION.search(script) else None,
     )
 
 
@@ -142,20 +162,58 @@ def _members(directory: Directory, package: dict[str, Any]) -> dict[str, dict[st
     if section := re.search(r"^packages:(.*(\n[-\s#].*)*)", directory.text(_PNPM_WORKSPACE), re.MULTILINE):
         patterns += re.findall(r"[!\w.*@][^\s,'\"\]]*", re.sub("#.*", "", section[1]))
     excluded = [pattern[1:] for pattern in patterns if pattern.startswith("!")]
-    paths = sorted(posixpath.dirname(name) for name in directory.files if name.endswith(f"/{_MANIFEST}"))
     return {
         path: directory.json(f"{path}/{_MANIFEST}")
-        for path in paths
-        if _matches(path, patterns) and not _matches(path, excluded)
+        for path in directory.holding(_MANIFEST)
+        if matches(path, patterns) and not matches(path, excluded)
     }
 
 
-def _matches(path: str, patterns: list[str]) -> bool:
-    """Return True if a path matches one of the patterns. Only `**` matches several directories."""
-    return any(
-        fnmatchcase(path, pattern) and ("**" in pattern or path.count("/") == pattern.count("/"))
-        for pattern in map(posixpath.normpath, patterns)
-    )
+def _script(package: dict[str, Any], name: str) -> str:
+    """Return the text of a script, and of the scripts that it may run."""
+    scripts = {key: str(value) for key, value in table(package, "scripts").items()}
+    names = [name, f"pre{name}"]
+    for each in names:  # the list grows
+        called = (
+            " ".join(_CALLS_SCRIPT.findall(scripts.get(each, ""))).replace('"', " ").replace("'", " ").split()
+        )
+        names += [key for key in scripts if key not in names and matches(key, called)]
+    return "\n".join(scripts[each] for each in names if each in scripts)
+
+
+def _once(manager: _Manager, package: dict[str, Any], command: str) -> str:
+    """Return `command`, which runs a package's test script, or a replacement if that would never end."""
+    scripts = table(package, "scripts")
+    script = str(scripts["test"])
+    plain = _WATCH_OPTION.sub("", script)
+    before = ""
+    separator = ""
+    if plain != script:
+        before = f"{manager.program} run pretest && " if "pretest" in scripts else ""
+        command = f"yarn exec {shlex.quote(plain)}" if manager is _BERRY else plain
+    elif manager is _NPM:
+        separator = " --"
+    for pattern, option in _WATCHES_BY_DEFAULT.items():
+        if re.match(pattern, plain.rpartition("&&")[2].strip()):  # an option reaches only the last command
+            return f"{before}{command}{separator} {option}"
+    called = _script(package, "test").replace(script, plain)
+    return before + (f"CI=true {command}" if _WATCHES_OUTSIDE_CI.search(called) else command)
+
+
+def _is_left_out(directory: Directory, path: str, member: dict[str, Any], script: str) -> bool:
+    """Return True if a workspace's member has tests that the root's test `script` does not seem to run."""
+    if not _has_tests(member) or NOT_PROJECTS.search(path) or _ALL_MEMBERS.search(script):
+        return False
+    runner = _SEARCHES_TREE.search(_script(member, "test"))
+    if runner and re.search(rf"(?m)\b{runner[0]}( run)?( -\S+)*( &&|$)", script):
+        return False
+    return any(map(_TEST_FILE.search, directory.subdirectory(path).files))
+
+
+def _member_test(manager: _Manager, path: str, member: dict[str, Any]) -> str:
+    command = manager.test_member.format(path=shlex.quote(path))
+    once = _once(manager, member, command)
+    return once if command in once else f"(cd {shlex.quote(path)} && {_ACTIVATION} && {once})"
 
 
 def _has_tests(package: dict[str, Any]) -> bool:
@@ -167,9 +225,10 @@ def _member_tests(manager: _Manager, members: dict[str, dict[str, Any]]) -> list
     """Return the commands that test the packages of a monorepo, skipping placeholder test scripts."""
     tested = [path for path, package in members.items() if _has_tests(package)]
     with_script = [path for path, package in members.items() if table(package, "scripts").get("test")]
-    if tested and tested == with_script and manager.test_members:
+    watches = any(_once(manager, members[path], "") for path in tested)
+    if tested and tested == with_script and manager.test_members and not watches:
         return [manager.test_members]
-    return [manager.test_member.format(path=shlex.quote(path)) for path in tested]
+    return [_member_test(manager, path, members[path]) for path in tested]
 
 
 def _needs_build(directory: Directory, package: dict[str, Any], members: dict[str, dict[str, Any]]) -> bool:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.swarm.init.toolchain import Directory, Toolchain, table
+from tessera.swarm.init import interpreter
+from tessera.swarm.init.toolchain import NOT_PROJECTS, Directory, Toolchain, matches, strings, table
 
 _PYPROJECT: Final = "pyproject.toml"
 PYTHON: Final = ".venv/bin/python"
@@ -32,11 +34,13 @@ _SETUPTOOLS_EXTRA: Final = re.compile(r"""["'](\w+)["']\s*:\s*(\[[^]]*)|^(\w+) *
 def detect(directory: Directory) -> Toolchain | None:
     """Return the directory's Python toolchain, or None if it is not a Python project."""
     runner = _test_runner(directory)
-    found = _uv(directory) or _poetry(directory) or _pip(directory)
+    python = interpreter.choose(directory)
+    found = _uv(directory, python) or _poetry(directory, python) or _pip(directory, python)
     if found is None:
         return _without_manifest(directory, runner)
     toolchain, has_pytest = found
-    if runner and runner.startswith("-m pytest") and not has_pytest:
+    runners = [runner, *(_test_runner(directory.subdirectory(path)) for path in toolchain.members)]
+    if "-m pytest -q" in runners and not has_pytest:
         install = "uv pip install --quiet --python .venv" if toolchain.name == "uv" else PIP
         toolchain = replace(toolchain, setup=(*toolchain.setup, f"{install} pytest"))
     venv = f"{directory.in_worktree}/.venv"
@@ -48,18 +52,61 @@ def detect(directory: Directory) -> Toolchain | None:
         env={"VIRTUAL_ENV": venv, **toolchain.env},  # replaces an environment that the user has activated
         downloads={f"{toolchain.name.upper()}_CACHE_DIR": toolchain.name.lower()},
         registry_files=_REGISTRY_FILES[toolchain.name],
+        language="Python",
+        covers=tuple(pattern for path in _test_paths(directory) for pattern in _around(path)),
+        activation=". .venv/bin/activate",
+        read=interpreter.hidden_paths(python),
     )
 
 
-def _uv(directory: Directory) -> tuple[Toolchain, bool] | None:
+def in_workspace(member: Toolchain, workspace: Toolchain) -> Toolchain:
+    """Return the toolchain of a uv workspace's member, whose tests use the workspace's environment."""
+    python = posixpath.relpath(f"{workspace.directory}/{PYTHON}", member.directory)
+    check = tuple(re.sub(r"^\S+", python, command) for command in member.check)
+    return Toolchain("uv", "uv", _PYPROJECT, check=check, directory=member.directory, language="Python")
+
+
+def ignoring(toolchain: Toolchain, projects: Sequence[str]) -> Toolchain:
+    """Keep pytest from collecting the tests of the `projects` inside this one, which run separately."""
+    inner = [posixpath.relpath(path, toolchain.directory) for path in projects if toolchain.contains(path)]
+    options = "".join(f" {shlex.quote(f'--ignore={path}')}" for path in inner)
+    check = (command + options if " -m pytest" in command else command for command in toolchain.check)
+    return replace(toolchain, check=tuple(check))
+
+
+def _test_paths(directory: Directory) -> list[str]:
+    """Return the paths in which pytest is configured to search."""
+    settings = table(directory.toml(_PYPROJECT), "tool", "pytest")
+    listed = strings((table(settings, "ini_options") or settings).get("testpaths"))
+    for name in ("pytest.ini", "tox.ini", "setup.cfg"):
+        listed += re.findall(r"(?m)^testpaths *=(.*(?:\n[ \t]+.*)*)", directory.text(name))
+    return " ".join(listed).split()
+
+
+def _around(test_path: str) -> list[str]:
+    """Return patterns for the projects whose tests a search of `test_path` finds."""
+    return [test_path, f"{test_path}/**", re.sub(r"/tests?/?$", "", test_path)]
+
+
+def _uv(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
     """Return `(toolchain, installs_pytest)` for a uv project, or None for any other project."""
     pyproject = directory.toml(_PYPROJECT)
     settings = table(pyproject, "tool", "uv")
     is_used = (directory.path / "uv.lock").exists() or (settings and "poetry.lock" not in directory.files)
     if _PYPROJECT not in directory.files or not is_used:
         return None
+    workspace = table(settings, "workspace")
+    members = tuple(
+        path
+        for path in directory.holding(_PYPROJECT)
+        if matches(path, strings(workspace.get("members")))
+        and not matches(path, strings(workspace.get("exclude")))
+    )
     groups = _groups(directory)
     extras = _extras(directory)
+    for member in map(directory.subdirectory, members):
+        groups = _groups(member) | groups
+        extras = _extras(member) | extras
     defaults = settings.get("default-groups", ["dev"])
     defaults = defaults if isinstance(defaults, list) else list(groups)  # "all"
     test_groups = _for_tests(groups)
@@ -72,14 +119,18 @@ def _uv(directory: Directory) -> tuple[Toolchain, bool] | None:
     words += ["--all-packages"] if "workspace" in settings else []
     words += [f"--group={name}" for name in test_groups if name not in defaults]
     words += [f"--extra={name}" for name in test_extras]
+    is_chosen = python == interpreter.DEFAULT or ".python-version" in directory.committed
+    words += [] if is_chosen else [f"--python={python}"]
     env = {"UV_PROJECT_ENVIRONMENT": ".venv"}
     installed = [groups.get(str(name)) for name in defaults], test_groups, test_extras
     has_pytest = _has_pytest(installed, settings.get("dev-dependencies"), _dependencies(directory))
     gaps = ("a stale uv.lock, because you use another package index",) if "--frozen" in words else ()
-    return Toolchain("uv", "uv", _PYPROJECT, (shlex.join(words),), env=env, gaps=gaps), has_pytest
+    return Toolchain(
+        "uv", "uv", _PYPROJECT, (shlex.join(words),), env=env, gaps=gaps, members=members
+    ), has_pytest
 
 
-def _poetry(directory: Directory) -> tuple[Toolchain, bool] | None:
+def _poetry(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
     """Return `(toolchain, installs_pytest)` for a Poetry project, or None for any other project."""
     settings = table(directory.toml(_PYPROJECT), "tool", "poetry")
     if _PYPROJECT not in directory.files or not (settings or "poetry.lock" in directory.files):
@@ -95,16 +146,20 @@ def _poetry(directory: Directory) -> tuple[Toolchain, bool] | None:
     env = {"POETRY_VIRTUALENVS_CREATE": "true", "POETRY_VIRTUALENVS_IN_PROJECT": "true"}
     installed = [groups[name] for name in groups if name not in optional], test_groups, test_extras
     has_pytest = _has_pytest(installed, settings.get("dev-dependencies"), _dependencies(directory))
-    return Toolchain("Poetry", "poetry", _PYPROJECT, (shlex.join(words),), env=env), has_pytest
+    create = [] if python == interpreter.DEFAULT else [f"{shlex.quote(python)} -m venv .venv"]
+    return Toolchain("Poetry", "poetry", _PYPROJECT, (*create, shlex.join(words)), env=env), has_pytest
 
 
-def _pip(directory: Directory) -> tuple[Toolchain, bool] | None:
+def _pip(directory: Directory, python: str) -> tuple[Toolchain, bool] | None:
     """Return `(toolchain, installs_pytest)` for a pip project, or None if nothing is installable."""
     has_metadata = {"project", "build-system"} & directory.toml(_PYPROJECT).keys()
     package = _PYPROJECT if has_metadata else directory.first("setup.py")
     groups = _for_tests(_groups(directory))
     extras = _for_tests(_extras(directory))
     requirements = _requirements_files(directory)
+    if not package and _own_tests(directory) and "requirements.txt" not in requirements:
+        inner = (name for name in sorted(directory.own_files) if name.endswith("/requirements.txt"))
+        requirements += [name for name in inner if name not in requirements and not NOT_PROJECTS.search(name)]
     manifest = package or next(iter(requirements), _PYPROJECT if groups else None)
     if manifest is None:
         return None
@@ -112,7 +167,7 @@ def _pip(directory: Directory) -> tuple[Toolchain, bool] | None:
     words += [word for name in requirements for word in ("-r", name)]
     words += [f"--group={name}" for name in groups]
     upgrade = [f"{PIP} 'pip>=25.1'"] if groups else []  # the first version with `--group`
-    setup = ("python3 -m venv .venv", *upgrade, f"{PIP} {shlex.join(words)}")
+    setup = (f"{shlex.quote(python)} -m venv .venv", *upgrade, f"{PIP} {shlex.join(words)}")
     has_pytest = _has_pytest(groups, extras, _dependencies(directory), *map(directory.text, requirements))
     return Toolchain("pip", "python3", manifest, setup), has_pytest
 
@@ -122,16 +177,22 @@ def _without_manifest(directory: Directory, runner: str | None) -> Toolchain | N
 
     The tests run with the installed `python3`. Return None if there are no tests.
     """
-    tests = [name for name in _test_files(directory) if name.startswith(("tests/", "test_"))]
+    tests = _own_tests(directory)
     if not runner or not tests:
         return None
     commands = _test_commands(runner, "python3")
-    return Toolchain("Python", "python3", tests[0], check=(f"python3 {runner}",), test_commands=commands)
+    return Toolchain(
+        "Python", "python3", tests[0], check=(f"python3 {runner}",), test_commands=commands, language="Python"
+    )
+
+
+def _own_tests(directory: Directory) -> list[str]:
+    return [name for name in test_files(directory) if name.startswith(("tests/", "test_"))]
 
 
 def _test_runner(directory: Directory) -> str | None:
     """Return the arguments with which Python runs the tests, or None if there are no tests."""
-    tests = _test_files(directory)
+    tests = test_files(directory)
     configuration = [_PYPROJECT, "setup.py", "setup.cfg", "tox.ini", *_requirements_files(directory)]
     uses_pytest = _has_pytest(*map(directory.text, configuration)) or directory.first(
         "pytest.ini", "conftest.py", "tests/conftest.py"
@@ -149,8 +210,9 @@ def _test_runner(directory: Directory) -> str | None:
     return "-m pytest -q"
 
 
-def _test_files(directory: Directory) -> list[str]:
-    return sorted(filter(_TEST_FILE.search, directory.files))
+def test_files(directory: Directory) -> list[str]:
+    """Return the files whose names mark them as Python tests."""
+    return sorted(filter(_TEST_FILE.search, directory.own_files))
 
 
 def _test_commands(runner: str, program: str) -> tuple[str, ...]:
@@ -194,8 +256,9 @@ def _extras(directory: Directory) -> dict[str, object]:
 
 def _requirements_files(directory: Directory) -> list[str]:
     """Return `requirements.txt` and the requirements files that the tests need."""
-    matches = filter(None, map(_REQUIREMENTS.fullmatch, sorted(directory.files)))
+    matches = filter(None, map(_REQUIREMENTS.fullmatch, sorted(directory.own_files)))
     files = {match[1] or match[2]: match[0] for match in matches}
+    files = {key: name for key, name in files.items() if _TEST_SET.match(key) or not NOT_PROJECTS.search(key)}
     selected = _for_tests({purpose: directory.text(name) for purpose, name in files.items()})
     main = directory.first("requirements.txt", "requirements/base.txt")
     return list(dict.fromkeys([*([main] if main else []), *(files[purpose] for purpose in selected)]))

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.swarm.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, Forge
+from tessera.swarm.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, Forge, Landing
 from tessera.swarm.init.detection import Detected
 from tessera.swarm.init.forge import is_unencrypted
 from tessera.swarm.init.sandbox import SandboxPlan
@@ -60,7 +60,7 @@ class Choices(Struct, frozen=True):
 
 def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Forge | None = None) -> str:
     """Return the contents of `swarm.toml`."""
-    allow = None if sandbox.backend else _allow_rules(choices.check or detected.check, detected.test_commands)
+    allow = None if sandbox.backend else _allow_rules(choices, detected)
     agents = [
         _section(
             "[[agents]]",
@@ -79,10 +79,12 @@ def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Fo
         )
     workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.is_wanted else "")
     landing = [_landing(choices, detected), _REVIEW, *([_forge(choices, forge)] if forge else [])]
-    return "\n".join([_HEADER, *agents, _sandbox(sandbox), workspace, *landing, _PROVENANCE, _BUDGET])
+    return "\n".join(
+        [_HEADER, *agents, _sandbox(sandbox, detected.read), workspace, *landing, _PROVENANCE, _BUDGET]
+    )
 
 
-def _sandbox(plan: SandboxPlan) -> str:
+def _sandbox(plan: SandboxPlan, needed: Sequence[str]) -> str:
     if not plan.is_wanted:
         return _section(
             "[sandbox]",
@@ -95,7 +97,9 @@ def _sandbox(plan: SandboxPlan) -> str:
         "# Confines agents, setup, hooks and the check to their worktree, so agents need no approvals.",
         _setting("enabled", True),
         _setting("hosts", None, "besides the model and your package hosts", example=["localhost:5432"]),
-        _setting("read", None, read, example=plan.registry_files or ["~/data"]),
+        _setting("read", needed, "what the project needs outside the repository")
+        if needed
+        else _setting("read", None, read, example=plan.registry_files or ["~/data"]),
         _setting("write", None, "more paths to write", example=["~/output"]),
         _setting("env", None, "more variables to pass in", example=["DATABASE_URL"]),
     )
@@ -132,8 +136,8 @@ def _landing(choices: Choices, detected: Detected) -> str:
         "[landing]",
         "# Must pass on the merged result before a branch lands.",
         None if choices.check or detected.check else _NO_CHECK,
-        _setting("check", choices.check or detected.check, example="make test"),
-        *(f"# Not covered: {gap}" for gap in detected.not_covered(choices.check or detected.check)),
+        *_check(choices.check or detected.check),
+        *(f"# Not covered: {gap}" for gap in detected.not_covered(choices.check or detected.tests)),
         _setting(
             "preflight", "require" if is_detected else None, "start no agent if the check already fails"
         ),
@@ -144,6 +148,13 @@ def _landing(choices: Choices, detected: Detected) -> str:
         _setting("max_file_mb", 10, "reject larger files"),
         _setting("push", choices.push, "follow this remote and push each landing", example=detected.remote),
     )
+
+
+def _check(check: str | Mapping[str, str] | None) -> list[str | None]:
+    if not isinstance(check, Mapping):
+        return [_setting("check", check, example="make test")]
+    parts = (_setting(f"check.{_toml(directory)}", command) for directory, command in check.items())
+    return ["# Each command runs in its project's directory.", *parts]
 
 
 def _forge(choices: Choices, forge: Forge) -> str:
@@ -169,18 +180,20 @@ def _forge(choices: Choices, forge: Forge) -> str:
     return "\n".join(text if is_enabled else textwrap.indent(text, "# ") for text, is_enabled in sections)
 
 
-def _allow_rules(check: str | None, test_commands: Sequence[str]) -> list[str]:
+def _allow_rules(choices: Choices, detected: Detected) -> list[str]:
     """Return `allow` rules that let agents run tests and commit without asking.
 
-    The rules cover `check`, each `&&` part of it, `test_commands`, `git add` and `git commit`.
+    The rules cover the check, each `&&` part of it, other ways to run tests, `git add` and `git commit`.
     """
-    parts = [part.strip() for part in (check or "").split(" && ")]
+    landing = Landing(choices.check or detected.check)
+    parts = [step.strip() for part in landing.listed_parts for step in part.command.split(" && ")]
     if any(re.search(r"""[;&|<>`$'"()\n]""", part) for part in parts):
         parts = []  # splitting at `&&` is only safe for plain commands
-    commands = list(dict.fromkeys(filter(None, [*parts, *test_commands, *_COMMITS])))
+    commands = list(dict.fromkeys(filter(None, [*parts, *detected.test_commands, *_COMMITS])))
     needed = [name for name in commands if not any(name.startswith(f"{other} ") for other in commands)]
     patterns = [re.sub(r"[*?[]", r"[\g<0>]", name) + " *" for name in needed]
-    return [f"execute {pattern}" for pattern in [*([check] if check and len(parts) != 1 else []), *patterns]]
+    whole = [landing.tests] if landing.tests and [landing.tests] != parts else []
+    return [f"execute {pattern}" for pattern in [*whole, *patterns]]
 
 
 def _section(*lines: str | None) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import configparser
+import posixpath
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -10,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import yaml
 
-from tessera.swarm.init.toolchain import MAKEFILES, Directory, table
+from tessera.swarm.init.toolchain import MAKEFILES, Directory, strings, table
 
 DELIVERY: Final = re.compile(r"deploy|publish|\bsudo\b|upload|\bpush\b|(?<![-=])\brelease\b|secrets\.", re.I)
 _GITLAB: Final = ".gitlab-ci.yml"
@@ -42,7 +43,7 @@ class JobCommand(NamedTuple):
     """One shell command of a CI job."""
 
     command: str
-    is_portable: bool  # it always runs, in the repository's root, and needs no expansion by CI or a shell
+    is_portable: bool  # it always runs, in the project's directory, and needs no expansion by CI or a shell
     variables: str = ""  # assignments to put before the command
 
 
@@ -56,23 +57,36 @@ class Job(NamedTuple):
     calls: list[str]  # reusable workflows
 
 
-def read(root: Directory) -> Iterator[Job]:
-    """Yield the jobs that run for a change, except those that deliver it. Invalid files are skipped."""
+def read(root: Directory, project: Directory | None = None) -> Iterator[Job]:
+    """Yield the jobs that run for a change, except those that deliver it. Invalid files are skipped.
+
+    Only the commands that run in the directory of `project` are portable. Default: the root.
+    """
+    project = project or root
     for file in sorted(filter(_WORKFLOW.fullmatch, root.files)):
         with suppress(yaml.YAMLError, RecursionError):
             # This loader builds only strings, lists and dicts. Others read the key `on` as True.
             workflow = table(yaml.load(root.text(file), yaml.BaseLoader))  # noqa: S506
             for name, job in _jobs(file, workflow).items():
                 if table(job) and "environment" not in job and not DELIVERY.search(name):
-                    steps = list(_steps(root, workflow, job))
+                    steps = list(_steps(project, workflow, job))
                     uses_tox = any(_RUNS_TOX.match(step.command) for step in steps)
                     yield Job(
                         file,
                         name,
-                        [*steps, *(_tox(root) if uses_tox else ())],
-                        _strings(job.get("services")),
-                        _strings(job.get("uses")),
+                        [*steps, *(_tox(project) if uses_tox else ())],
+                        strings(job.get("services")),
+                        strings(job.get("uses")),
                     )
+
+
+def in_directory(root: Directory, project: Directory) -> list[Job]:
+    """Return the jobs with commands for a project below the root, reduced to those commands."""
+    return [
+        job._replace(steps=steps)
+        for job in read(root, project)
+        if (steps := [step for step in job.steps if step.is_portable])
+    ]
 
 
 def testing(jobs: Sequence[Job]) -> list[Job]:
@@ -110,7 +124,7 @@ def definitions(jobs: Sequence[Job], configures: str) -> dict[str, str]:
 def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
     if file == _GITLAB:
         return {name: job for name, job in workflow.items() if not name.startswith(".")}
-    events = _EVENTS.intersection(_strings(workflow.get("on")))
+    events = _EVENTS.intersection(strings(workflow.get("on")))
     is_delivery = DELIVERY.search(file.replace("push", "")) or list(table(workflow, "on", "push")) == ["tags"]
     return table(workflow, "jobs") if events - ({"push", "workflow_call"} if is_delivery else set()) else {}
 
@@ -120,19 +134,19 @@ def _steps(root: Directory, workflow: dict[str, Any], job: dict[str, Any]) -> It
     listed = (
         job["steps"]
         if isinstance(job.get("steps"), list)
-        else [{"run": _strings(before) + _strings(job.get("script"))}]
+        else [{"run": strings(before) + strings(job.get("script"))}]
     )
     for step in map(table, listed):
         settings = table(workflow, "defaults", "run") | table(job, "defaults", "run") | step
         is_portable = (
             "continue-on-error" not in step
             and ("if" not in step or bool(_CACHE_MISS.fullmatch(str(step["if"]))))
-            and settings.get("working-directory", ".") in (".", "./")
-            and not any(map(_OTHER_SYSTEM.match, _strings(job.get("runs-on"))))
-            and not any(map(DELIVERY.search, _strings(step.get("name"))))
+            and posixpath.normpath(str(settings.get("working-directory", "."))) == root.name
+            and not any(map(_OTHER_SYSTEM.match, strings(job.get("runs-on"))))
+            and not any(map(DELIVERY.search, strings(step.get("name"))))
         )
         env = table(workflow, "env") | table(job, "variables") | table(job, "env") | table(step, "env")
-        script = "\n".join(_strings(step.get("run")))
+        script = "\n".join(strings(step.get("run")))
         script = _RUNS_RECIPE.sub(lambda call: _with_recipe(root, call), script)
         yield from _commands(_UV_INTERPRETER.sub(r"\1", script), env, is_portable=is_portable)
 
@@ -154,7 +168,7 @@ def _with_recipe(root: Directory, call: re.Match[str]) -> str:
 
 def _tox(root: Directory) -> Iterator[JobCommand]:
     """Yield what tox does in all of its environments, as shell commands."""
-    parser = configparser.ConfigParser(interpolation=None)
+    parser = configparser.ConfigParser(interpolation=None, inline_comment_prefixes=("#",))
     with suppress(configparser.Error, KeyError):
         parser.read_string(
             re.sub(
@@ -179,7 +193,7 @@ def _tox(root: Directory) -> Iterator[JobCommand]:
 
 
 def _commands(script: str, env: dict[str, Any], *, is_portable: bool) -> Iterator[JobCommand]:
-    values = ((name, value) for name in _VARIABLES for value in _strings(env.get(name)))
+    values = ((name, value) for name in _VARIABLES for value in strings(env.get(name)))
     variables = "".join(f"{name}={value} " for name, value in values if re.fullmatch(r"[\w./:]+", value))
     is_portable = is_portable and not _CONTEXT.search(script)
     for line in re.split(r"\n|&&", re.sub(r"(?m)(^|\s)#.*|\\\n", " ", script)):
@@ -187,8 +201,3 @@ def _commands(script: str, env: dict[str, Any], *, is_portable: bool) -> Iterato
         if command and command.isprintable():
             is_safe = bool(_LITERAL.fullmatch(command)) and not DELIVERY.search(command)
             yield JobCommand(command, is_portable and is_safe, variables)
-
-
-def _strings(value: object) -> list[str]:
-    """Return a YAML string, the strings in a list, or the keys of a mapping."""
-    return [item for item in (value if isinstance(value, list | dict) else [value]) if isinstance(item, str)]

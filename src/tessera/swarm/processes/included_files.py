@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import shutil
 import stat
 import tempfile
@@ -29,6 +30,13 @@ from tessera.swarm.git.worktree import Worktree
 
 FILE: Final = ".worktreeinclude"
 _NEVER_COPIED: Final = frozenset({".git", CONTROL_DIRECTORY})
+# Directories that only work where they were created, each with the setup commands that create it.
+_INSTALLED: Final = {
+    ".venv": r"(venv|virtualenv) .*\.venv|\b(uv (sync|venv)|(poetry|pdm|pipenv) (install|sync))\b",
+    "node_modules": r"\b(p?npm|yarn|bun) (ci|i|install)\b",
+    "cmake-build": "cmake-build",
+    "meson-build": "meson-build",
+}
 
 
 def in_file(root: Path) -> tuple[str, ...]:
@@ -44,9 +52,14 @@ def patterns_of(root: Path, settings: Workspace) -> list[str]:
 
 
 def select(checkout: Checkout, settings: Workspace) -> dict[str, str]:
-    """Return the files that a worktree would get now, each with the ignored path that covers it."""
+    """Return the files that a worktree would get now, each with the ignored path that covers it.
+
+    Directories that the setup command creates are left out, because it would take a copy for installed.
+    """
     patterns = patterns_of(checkout.root, settings)
-    return _select(checkout, patterns, _private_paths(checkout.root)) if patterns else {}
+    selected = _select(checkout, patterns, _private_paths(checkout.root)) if patterns else {}
+    installed = {name for name, command in _INSTALLED.items() if re.search(command, settings.setup or "")}
+    return {name: entry for name, entry in selected.items() if installed.isdisjoint(name.split("/"))}
 
 
 def left_out(checkout: Checkout, settings: Workspace) -> list[str]:
