@@ -9,8 +9,8 @@ import pytest
 
 from tessera.core.errors import InvalidState
 from tessera.library.user_tasks.cancelling import Canceller
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.runners.committing import finishing

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.git.command import GitKilled
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.lifecycle import tasks
 from tests.swarm.landings import finish, independent, land

@@ -14,12 +14,12 @@ import pytest
 import tessera
 from tessera.core.runtime import real_runtime
 from tessera.swarm.attestation.verification import verify
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.config import Agents
 from tessera.swarm.forges.connect import open_forge
 from tessera.swarm.forges.model import ForgeNotFound, ForgeUnavailable
 from tessera.swarm.forges.rest import RestForge
 from tessera.swarm.landing import stages
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.runners.committing import results
 from tessera.swarm.runners.prompts import issue_messages, mailbox
 from tessera.swarm.supervisor import drain

@@ -9,8 +9,8 @@ from contextlib import closing, suppress
 
 import pytest
 
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.forges.model import ForgeUnavailable
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.runners.committing import results
 from tessera.swarm.supervisor import reported
 from tests.support.long_runs import cases

@@ -12,10 +12,10 @@ import pytest
 from tessera.core.runtime import real_runtime
 from tessera.core.text.safe_text import last_lines
 from tessera.swarm import config
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import Worktrees
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.processes import launcher
 from tessera.swarm.supervisor.processes import Signals
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -208,7 +208,7 @@ def test_a_silent_check_shows_its_last_output(
     check = f"echo 55 failing; until grep -qx '55 failing' {log}; do sleep 0.05; done"
     repository = Repository(project.path, real_runtime(), config.Landing(check=check, timeout_seconds=500))
     checker = Checker(repository, Workspaces(repository, config.Workspace(), print), log.write_text)
-    assert checker.run(repository.local_target()) is None
+    assert checker.run(repository.local_target()).failure is None
     assert "the check is still running, and has been silent" in log.read_text()
 
 
@@ -217,7 +217,7 @@ def test_a_silent_check_shows_its_last_output(
 def test_advice_about_the_sandbox_is_not_for_agents(project: Project, setup: str | None) -> None:
     repository = Repository(project.path, real_runtime(), config.Landing(check="cat ~/data"))
     workspaces = Workspaces.open(repository, config.Workspace(setup=setup), config.Sandbox(), print)
-    failure = Checker(repository, workspaces).run(repository.local_target())
+    failure = Checker(repository, workspaces).run(repository.local_target()).failure
     assert "[sandbox]" in failure.hint
     assert "[sandbox]" not in failure.describe("the merged state")
 

@@ -11,11 +11,11 @@ import pytest
 from tessera.core import runtime
 from tessera.core.limits import SECOND_US
 from tessera.swarm import config
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.forges import tokens
 from tessera.swarm.git import command
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import turns
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.workspace.workspaces import Workspaces
 
@@ -42,7 +42,7 @@ def test_a_check_times_out_on_the_given_clock(project):
     clock = dataclasses.replace(runtime.real_runtime(), elapsed_us=lambda: next(hours))
     repository = Repository(project.path, clock, config.Landing(check="sleep 600", timeout_seconds=7_200))
     checker = Checker(repository, Workspaces(repository, config.Workspace(), print))
-    assert "within 7200 seconds" in checker.run(repository.local_target()).headline
+    assert "within 7200 seconds" in checker.run(repository.local_target()).failure.headline
 
 
 def test_git_waits_for_a_lock_on_the_given_clock(project, world):

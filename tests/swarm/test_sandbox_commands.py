@@ -8,8 +8,8 @@ import pytest
 
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.sandbox import choice
 from tessera.swarm.sandbox.bubblewrap import Bubblewrap
 from tessera.swarm.workspace.workspaces import Workspaces
@@ -202,7 +202,7 @@ def test_private_homes_follow_the_settings(
     for read in ((), ("~/.npmrc",)):
         workspaces = Workspaces.open(repository, config.Workspace(), config.Sandbox(read=read), print)
         assert workspaces.launcher(worktree).run("cat ~/.npmrc", timeout=500).ok == bool(read)
-        assert Checker(repository, workspaces).run(repository.local_target()) is None
+        assert Checker(repository, workspaces).run(repository.local_target()).failure is None
 
 
 @pytest.mark.external

@@ -10,9 +10,9 @@ import pytest
 from tessera.core.locations.worktree_owner import git_directory_of_owner
 from tessera.core.runtime import real_runtime
 from tessera.swarm import config
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.git import state_directory
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.workspace.workspaces import Workspaces
 
 pytestmark = pytest.mark.costly

@@ -95,14 +95,6 @@ def withdraw(store: Tessera, question: Question) -> None:
         store.answer(question.question_id, None, withdraw=True)
 
 
-def was_answered(context: Context, kind: Kind) -> bool:
-    """Return True if a person answered a question about a `kind` problem on the current task."""
-    return any(
-        kind_of(asked) is kind and asked.answered_at is not None and not asked.withdrawn_at
-        for asked in context.handover.questions
-    )
-
-
 def open_questions(store: Tessera, queue: str) -> list[Question]:
     """Return the unresolved problems that block tasks in `queue`. Each is stored as a question.
 

@@ -480,6 +480,12 @@ def uses_pull_requests(forge: Forge | None) -> bool:
     return forge is not None and forge.pull_requests is not None
 
 
+def is_judged_on_forge(forge: Forge | None) -> bool:
+    """Return True if CI or a person on the forge judges each change before it lands."""
+    pull_requests = forge.pull_requests if forge else None
+    return pull_requests is not None and (pull_requests.ci or not pull_requests.merge)
+
+
 class Provenance(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[provenance]` section: publish a signed record (statement) of each merge.
 

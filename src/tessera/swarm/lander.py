@@ -18,11 +18,11 @@ from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CHECK_KIND, Change, call_in
 from tessera.library import Tessera
 from tessera.swarm.attestation.attester import Attester
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import called_checks, destinations, substance
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Hold, MergeTarget, Pipeline, Stage
 from tessera.swarm.landing.repair_order import Repairs

@@ -19,7 +19,7 @@ from tessera.features.queue.state import tasks
 from tessera.features.user_tasks import problems, stored
 from tessera.features.user_tasks.chains import Chain, Status
 from tessera.features.user_tasks.loading import TASKS_MAX, CardTask, Loader, by_serial
-from tessera.features.user_tasks.names import JOIN_KIND, WITHDRAWN
+from tessera.features.user_tasks.names import JOIN_KIND, LANDING_QUEUE_SUFFIX, WITHDRAWN
 from tessera.features.user_tasks.stored import Awaited
 
 _LINKS_MAX: Final = 10 * TASKS_MAX
@@ -171,7 +171,8 @@ class Stages:
             return Position(Stage.IN_REVIEW, question.asked_at, "waiting for your review", ask=ask)
         if problem is problems.Kind.IDLE:
             since = problems.idle_since(asked)
-            return Position(Stage.NEEDS_YOU, since, "Idle: no output from its agent", ask=ask)
+            source = "check" if asked.queue.endswith(LANDING_QUEUE_SUFFIX) else "agent"
+            return Position(Stage.NEEDS_YOU, since, f"Idle: no output from its {source}", ask=ask)
         if problem is problems.Kind.DEPENDENCY:
             failed = self._chain_of.get(asked.subject.get("task", ""))
             note = "" if failed else "Needs a task that has failed"

@@ -138,6 +138,13 @@ class Publication(Struct, omit_defaults=True):
     detail: str = ""  # such as the name of the awaited job
 
 
+class Tested(Struct, frozen=True, omit_defaults=True):
+    """What a passed check has shown about a change."""
+
+    summary: str  # such as "212 passed, 3 skipped"
+    gaps: tuple[str, ...] = ()  # sentences on the tests that gave no protection, and on flaky ones
+
+
 class Advance(Struct, frozen=True, omit_defaults=True):
     """A record that the merge queue is about to merge one agent's branch as `commit`.
 
@@ -152,6 +159,7 @@ class Advance(Struct, frozen=True, omit_defaults=True):
     only_ticks: bool = False
     file_count: int | None = None  # between `base` and `commit`; only for a lead's change
     files: tuple[str, ...] = ()  # the first of them
+    tested: Tested | None = None
 
 
 class Checkpoint(Struct, frozen=True):

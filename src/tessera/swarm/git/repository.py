@@ -16,7 +16,7 @@ from tessera.features.user_tasks.calls import Change
 from tessera.library.git_history import renames
 from tessera.library.git_history.reader import Reader
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.config import FILE, Forge, Landing, forge_of, uses_pull_requests
+from tessera.swarm.config import FILE, Forge, Landing, forge_of, is_judged_on_forge, uses_pull_requests
 from tessera.swarm.forges import tokens
 from tessera.swarm.git import credentials, legacy_worktrees
 from tessera.swarm.git.branches import Branches
@@ -53,6 +53,7 @@ class Repository:
         self.runtime = runtime
         self.checkout = checkout = Checkout(checkout, runtime) if isinstance(checkout, Path) else checkout
         self.root = checkout.root
+        self.is_judged_on_forge = is_judged_on_forge(forge)
         self._forge = forge or forge_of(self.root)
         if self._forge is not None:
             credentials.require_command_outside(self._forge, self.root)

@@ -8,9 +8,9 @@ from typing import Any
 from tessera.swarm import blocked_hosts, blockers, config
 from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.checks.checker import Checker, label_for
 from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing.check import Checker, label_for
 from tessera.swarm.lifecycle.work import work_in
 from tessera.swarm.runners.starting.earlier_work import missing, starting_point
 from tessera.swarm.transcript import recording
@@ -29,7 +29,12 @@ def run(repository: Repository, checker: Checker, context: Context, say: Callabl
         if work and not repository.obtain(work.commit):
             raise Blocked(Kind.REMOTE, missing(repository, work))
         commit = work.commit if work else starting_point(repository)
-        failure = checker.run(commit, lambda: context.lost or context.stopping, label=label_for([title]))
+        result = checker.run(
+            commit,
+            lambda: context.lost or context.stopping,
+            label=label_for([title]),
+            reuses=lambda earlier: earlier.failure is None,
+        )
     except HostsNeeded as needed:
         return blocked_hosts.ask(context, needed, repository.clone.state, say)
     except Blocked as blocked:
@@ -37,6 +42,7 @@ def run(repository: Repository, checker: Checker, context: Context, say: Callabl
     except GitKilled:
         return Release(1)
     blockers.resolve(context)
+    failure = result.failure
     return {
         "passed": not failure,
         "output": recording.current().redact(failure.describe("this work")) if failure else "",

@@ -6,13 +6,13 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.config import Workspace
 from tessera.swarm.git import checkout_recovery
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.remote import PushRejected, Remote
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.target_branch import TargetBranch
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.history import History
 from tessera.swarm.lifecycle.work import Work
 from tessera.swarm.workspace.workspaces import Workspaces

@@ -10,11 +10,13 @@ import re
 from typing import Final
 
 from tessera.core.credentials.redaction import redact
-from tessera.core.failures.causes import error_summary
+from tessera.core.failures.causes import cause_of, error_summary
 from tessera.core.text.safe_text import shortened
 from tessera.core.text.terminal_text import strip_escapes
+from tessera.swarm.checks.results import CheckFailure
 
 LINE_CHARS_MAX: Final = 300
+MERGED: Final = "the merged state"
 _NOISE: Final = re.compile(
     r"[>$] |npm (?i:err!|warn|notice)|yarn run |\(exit code |g?make(\[\d+\])?: (\*\*\* \[|Entering|Leaving)"
     r"| *+([✓✔√] |ok |PASS |# Subtest: )"
@@ -31,7 +33,16 @@ _FAILURES: Final = (  # the most specific first
 def of(why: str) -> str:
     """Return the first line of `why`. If that introduces a command's output, add the failure in it."""
     headline, _, output = why.partition("\n")
-    return f"{headline} {_failure_in(output)}" if headline.endswith(":") else headline
+    return (
+        f"{headline} {_failure_in(output)}"
+        if headline.endswith(":")
+        else shortened(headline, 2 * LINE_CHARS_MAX)
+    )
+
+
+def is_about(why: str, failure: CheckFailure) -> bool:
+    """Return True if a branch that was sent back for `why` seems to have had the same `failure`."""
+    return cause_of(of(why)) == cause_of(of(failure.describe(MERGED)))
 
 
 def _failure_in(output: str) -> str:

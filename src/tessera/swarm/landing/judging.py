@@ -12,6 +12,7 @@ from typing import Final
 from tessera.core.errors import NotFound
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
+from tessera.swarm.checks.checker import Checker, label_for
 from tessera.swarm.gates import verdicts
 from tessera.swarm.gates.edits import Edit
 from tessera.swarm.gates.experiments import Experiments
@@ -19,7 +20,6 @@ from tessera.swarm.gates.findings import Rule, fingerprint, places
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.candidate import Candidate
-from tessera.swarm.landing.check import Checker, label_for
 from tessera.swarm.lifecycle import checkpoint, tasks
 from tessera.swarm.lifecycle.work import split_brief
 from tessera.swarm.transcript import recording
@@ -108,7 +108,7 @@ class Trial:
         with recording.shared_by([context]):
             recording.current().add("notice", "The gates are comparing the old and new tests, which may fail")
             label = label_for([f"test comparison {next(self._runs)} for {candidate.title}"])
-            failure = self._checker.run(commit, lambda: context.lost or context.stopping, label=label)
+            failure = self._checker.run(commit, lambda: context.lost or context.stopping, label=label).failure
         if failure is None and commit == self.will_land:
             candidate.passed.add(self._git.tree(commit))
         return failure is None

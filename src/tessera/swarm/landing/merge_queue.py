@@ -10,9 +10,12 @@ Why: docs/decisions/swarm.md#the-merge-queue
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
+
+import msgspec
 
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.limits import SECOND_US
@@ -20,13 +23,15 @@ from tessera.core.runtime import Runtime
 from tessera.features.user_tasks.calls import call_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.checks.checker import Checker
+from tessera.swarm.checks.results import CheckFailure, CheckResult
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import advances, blame, gating, judging
+from tessera.swarm.landing import advances, blame, gating, judging, protection
+from tessera.swarm.landing.branch_check import BranchCheck
 from tessera.swarm.landing.candidate import Candidate
-from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.destinations import Base, Destination
 from tessera.swarm.landing.history import History
 from tessera.swarm.landing.pipeline import Hold, Stage
@@ -38,7 +43,6 @@ from tessera.swarm.landing.turns import Turns
 from tessera.swarm.levels import Detail
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed, Redundant
-from tessera.swarm.transcript import recording
 from tessera.worker import Failed, Stopped
 
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
@@ -58,7 +62,7 @@ class _Batch:
         default_factory=dict
     )  # needed only if the old tests fail
     removed: frozenset[str] = frozenset()  # see `Candidate.removed_files`
-    has_passed: bool = False
+    result: CheckResult | None = None  # of its check, once that has passed
 
     @property
     def tip(self) -> str:
@@ -93,12 +97,10 @@ class MergeQueue:
         self._stepping = threading.Lock()
         self._results: dict[Candidate, Outcome | judging.Trial | Exception | None] = {}  # None while waiting
         self._schedule = Schedule[CheckFailure]()
+        self._retries: set[str | None] = {None}  # the times at which the user has asked to check again
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
         self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
         self._suspects: set[Candidate] = set()  # the old tests of their batch failed, so each needs its trial
-        self._passed: set[str] = set()  # trees that have passed the check since the last landing
-        self._failed: dict[str, CheckFailure] = {}  # by tree, to recognize a flaky check
-        self._failed_before: dict[str, set[str]] = {}  # the last tree that passed, and those that had failed
 
     def land(self, candidate: Candidate) -> Outcome:
         """Add a branch to the merge queue, and block until its outcome is decided."""
@@ -164,6 +166,9 @@ class MergeQueue:
             if self._watch.quiet_seconds:
                 self._wait_for_quiet(group, base)
                 return
+            if retries := {blame.retried_at(each.context) for each in group} - self._retries:
+                self._retries |= retries
+                self._schedule = Schedule()
             self._schedule = self._schedule.at(base.commit, self._now())
             action, chosen = self._schedule.next(_ids(group), self._now())
             group = [candidate for candidate in group if candidate.context.lease.task_id in chosen]
@@ -172,7 +177,8 @@ class MergeQueue:
                     self._try(group, base)
                 case Action.CHECK_TARGET:
                     started = self._now()
-                    failure = self._check(base.commit, group, base, f"{self._repository.target} on its own")
+                    with self._checking(group, base) as check:
+                        failure = check.target_failure(self._schedule.failures.get(frozenset(chosen)))
                     self._schedule = self._schedule.target_checked(chosen, failure, started, self._now())
                 case Action.RECALL:
                     started = self._now()
@@ -228,7 +234,6 @@ class MergeQueue:
         """
         if len(self._merged) > MERGES_KEPT_MAX:
             self._merged.clear()
-            self._failed.clear()
         batch = _Batch(base, {}, self._now())
         tip = base.commit
         for candidate in group:
@@ -294,8 +299,8 @@ class MergeQueue:
         if not group:
             return
         if batch.tip != base.tip:
-            batch.has_passed = self._passes(batch, [each for each in chosen if each not in batch.on_trial])
-            if not batch.has_passed:
+            is_tried = [each for each in chosen if each not in batch.on_trial]
+            if not (self._passes(batch, is_tried) and self._is_protected(batch)):
                 return
         unjudged = [
             each for each in group if self._repository.landing.gates and verdicts.reopen(each.context)
@@ -309,7 +314,9 @@ class MergeQueue:
         if not trials:
             return True
         commit = judging.without_additions(self._repository, batch.base.commit, batch.tips, trials)
-        if self._check(commit, list(batch.tips), batch.base, "the old tests on the new code"):
+        with self._checking(list(batch.tips), batch.base) as check:
+            failure = check.failure(commit)
+        if failure:
             self._suspects.update(trials)
             return False
         for trial in trials.values():
@@ -327,31 +334,41 @@ class MergeQueue:
         return result is None
 
     def _passes(self, batch: _Batch, chosen: Sequence[Candidate]) -> bool:
-        """Check `batch`, unless the same files have passed since the last landing, or in a branch's trial."""
-        group = list(batch.tips)
-        tree = self._repository.clone.git.tree(batch.tip)
-        if tree not in self._passed and not any(tree in candidate.passed for candidate in group):
-            if failure := self._check(batch.tip, group, batch.base):
-                self._record_failure(batch, chosen, tree, failure)
+        """Check `batch`. Return True if nothing fails, apart from tests that fail on the target too."""
+        if not self._repository.landing.tests:
+            return True
+        with self._checking(list(batch.tips), batch.base) as check:
+            if failure := check.failure(batch.tip):
+                self._record_failure(batch, chosen, failure)
                 return False
-            self._failed_before = {tree: set(self._failed)}
-            self._passed.add(tree)
-        if earlier := self._failed.pop(tree, None):
-            self._say(blame.flaky(batch.tip, earlier))
+        batch.result = check.result
+        if check.result.flaky:
+            self._say(blame.flaky(batch.tip, check.result))
         return True
 
-    def _record_failure(
-        self, batch: _Batch, chosen: Sequence[Candidate], tree: str, failure: CheckFailure
-    ) -> None:
+    def _is_protected(self, batch: _Batch) -> bool:
+        """Ask the user about each branch that some tests do not protect. Return True if there is none."""
+        repository = self._repository
+        holds: dict[Candidate, Outcome | None] = {}
+        before = batch.base.commit
+        for candidate, after in batch.tips.items():
+            if batch.result:
+                holds[candidate] = protection.hold_for_known_failures(
+                    repository, candidate, batch.tip, batch.result
+                ) or protection.hold_for_unchecked_projects(
+                    repository, candidate, before, after, batch.result
+                )
+            before = after
+        for candidate, held in holds.items():
+            if held:
+                self._decide([candidate], held)
+        return not any(holds.values())
+
+    def _record_failure(self, batch: _Batch, chosen: Sequence[Candidate], failure: CheckFailure) -> None:
         group = _ids(list(batch.tips))
         now = self._now()
-        self._failed[tree] = failure
         if len(group) < len(chosen):  # choosing them again would leave out the same branches
             self._schedule = self._schedule.failed(_ids(chosen), failure, now, now)
-        failed_before_target = self._failed_before.pop(self._repository.clone.git.tree(batch.base.commit), ())
-        if len(group) == 1 and tree in failed_before_target:
-            # The target has passed between two failures of these files, which rules out an outage.
-            self._schedule = self._schedule.target_checked(group, None, now, now)
         self._schedule = self._schedule.failed(group, failure, batch.started, now)
         if len(group) > 1 and self._schedule.target_failure is None:
             self._say(Detail(f"the check fails on {len(group)} branches together: bisecting"))
@@ -359,10 +376,13 @@ class MergeQueue:
     def _advance(self, batch: _Batch) -> None:
         group = list(batch.tips)
         base = batch.base.commit
-        check = self._repository.landing.tests if batch.has_passed else None
+        check = self._repository.landing.tests if batch.result else None
         for candidate, commit in batch.tips.items():
             only_ticks = candidate in self._unticked
             advance = advances.Advance(base, commit, batch.tip, check, only_ticks)
+            if batch.result:
+                tested = protection.report(self._repository, base, commit, batch.result)
+                advance = msgspec.structs.replace(advance, tested=tested)
             if call_in(candidate.task.brief).change:
                 advance = advances.with_files(self._repository.clone.git, advance)
             advances.save(candidate.context, advance)
@@ -371,7 +391,7 @@ class MergeQueue:
             advances.retract_moves(each.context for each in group)
             self._decide(lost, Postponed())
         elif batch.tip == batch.base.tip or self._move_target(batch):
-            self._passed.clear()
+            self._checker.note_target(batch.result or CheckResult())
             self._watch.landed()
             self._conclude(batch.tips, batch.base.commit)
         else:
@@ -391,33 +411,19 @@ class MergeQueue:
             advances.retract_moves(contexts)
         return has_moved
 
-    def _check(
-        self, commit: str, group: Sequence[Candidate], base: Base, subject: str = ""
-    ) -> CheckFailure | None:
-        """Run the check. `subject` describes a `commit` other than the merged state.
-
-        Raise `Stopped` if a branch is withdrawn, or the target changes from `base`.
-        """
-        command = self._repository.landing.tests
-        if not command:
-            return None
-        others = f" with {len(group) - 1} other branches" if len(group) > 1 else ""
-        for candidate in group:
-            candidate.context.progress(f"running {command[:150]}{others}")
-        with (
-            recording.shared_by([candidate.context for candidate in group]),
-            self._watch.watching(base) as is_outdated,
-        ):
-            label = label_for([subject] if subject else [candidate.title for candidate in group])
-            subject = subject or f"the merged state{others}"
-            recording.current().add("notice", f"Checking {subject} ({commit[:12]})")
+    @contextmanager
+    def _checking(self, group: Sequence[Candidate], base: Base) -> Iterator[BranchCheck]:
+        """Yield checks that raise `Stopped` if a branch is withdrawn, or the target changes from `base`."""
+        with self._watch.watching(base) as is_outdated:
             started = self._now()
             try:
-                return self._checker.run(
-                    commit,
+                yield BranchCheck(
+                    self._repository,
+                    self._checker,
+                    group,
+                    base.commit,
                     lambda: is_outdated() or any(map(_is_withdrawn, group)),
-                    label=label,
-                    on_start=lambda: _unblock(group),
+                    lambda: _unblock(group),
                 )
             except Stopped:
                 if is_outdated():
@@ -428,16 +434,14 @@ class MergeQueue:
         """Send a branch that fails the check back to its agent, or make it wait for a failing target."""
         schedule = self._schedule
         branch = candidate.context.lease.task_id
-        blocked = None
+        result = None
         if candidate in self._unticked:  # its agent could do nothing about that
             self._ticks.give_up(candidate)
         else:
             failure = schedule.failures[frozenset([branch])]
-            blocked = blame.on_target(candidate, failure, self._repository.target, schedule.target_failure)
-            self._decide(
-                [candidate], blocked or NeedsChanges(failure.describe("the merged state"), has_failed=True)
-            )
-        self._schedule = schedule.left(branch, is_blocked=blocked is not None)
+            result = blame.decide(candidate, failure, self._repository.target, schedule.target_failure)
+            self._decide([candidate], result)
+        self._schedule = schedule.left(branch, is_blocked=isinstance(result, Blocked))
 
     def _conclude(self, landed: Mapping[Candidate, str], before: str | None = None) -> None:
         """Report success for each merged branch, so that its pending call to `land` returns.

@@ -22,11 +22,12 @@ from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import failure_line, included, replies, worth_reading
+from tessera.swarm.landing import advances, failure_line, included, replies, worth_reading
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import checkpoint, delivery, listing, resolution, tasks
 from tessera.swarm.lifecycle.outcomes import (
     Accepted,
+    Held,
     Landed,
     NeedsApproval,
     NeedsChanges,
@@ -132,6 +133,8 @@ class Pipeline:
                 if outcome is not None:
                     return self._conclude(candidate, outcome)
             return self._conclude(candidate, self._target.land(candidate))
+        except Held as held:
+            return self._conclude(candidate, held.outcome)
         except HostsNeeded as needed:
             return blocked_hosts.ask(context, needed, state, self._say)
         except Blocked as blocked:
@@ -199,7 +202,7 @@ class Pipeline:
                 if candidate.work.includes and not outcome.left_out:
                     included.withdraw_reviews(candidate)
                 if not self._quiet:
-                    self._say(_landed_line(candidate, outcome, task_ids) + worth_reading.log_suffix(outcome))
+                    self._say(_landed_line(candidate, outcome, task_ids))
         return msgspec.to_builtins(outcome)
 
     def _send_back(self, candidate: Candidate, needs: NeedsChanges) -> Any:
@@ -296,4 +299,7 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     amount = amount_text(sum(filter(None, costs)))
     cost = total_text(f", ${amount}", costs.count(None)) if any(costs) else ""
     title = listing.with_id(candidate.title, candidate.task)
-    return f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"
+    advance = advances.read(candidate.context)
+    gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance and advance.tested else ""
+    line = f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"
+    return line + worth_reading.log_suffix(landed) + gaps

@@ -94,7 +94,7 @@ def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -
         "settings": ", ".join(settings),
     }
     reasons = "\n".join(text.format_map(subject) for name, text in _REASONS.items() if subject[name])
-    return _ask(candidate, f"May {work.branch} land in {target}? {reasons}", subject) if reasons else None
+    return ask(candidate, f"May {work.branch} land in {target}? {reasons}", subject) if reasons else None
 
 
 def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, merged: str) -> Outcome | None:
@@ -110,7 +110,7 @@ def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, me
     if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):
         return None
     programs = ", ".join(map(ascii, names))
-    return _ask(
+    return ask(
         candidate,
         f"May {work.branch} at {work.commit} land in {repository.target}? It changes files that your git"
         f" executes or takes settings from, outside the sandbox: {programs}",
@@ -127,7 +127,7 @@ def _was_refused(candidate: Candidate) -> bool:
     return any("branch" in (asked.subject or {}) and asked.answer == REFUSE for asked in questions)
 
 
-def _ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
+def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
     """Look up a person's answer to the request to land despite `facts`, which `question` describes.
 
     Return None if it was approved, `Refused` if it was refused, and `NeedsApproval` if it has no answer yet.

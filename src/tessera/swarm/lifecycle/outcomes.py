@@ -48,3 +48,11 @@ class Redundant(Struct, frozen=True):
 
 
 Outcome = Landed | Redundant | Accepted | Refused | NeedsChanges | NeedsApproval | Postponed
+
+
+class Held(Exception):
+    """Ends a landing's attempt with `outcome`, from a step that cannot return one."""
+
+    def __init__(self, outcome: Outcome) -> None:
+        super().__init__()
+        self.outcome = outcome

@@ -4,30 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
-from typing import Final
 
 import msgspec
 
-from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance, submodules
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import blame, judging
+from tessera.swarm.landing import blame, judging, protection
+from tessera.swarm.landing.branch_check import BranchCheck
 from tessera.swarm.landing.candidate import Candidate
-from tessera.swarm.landing.check import Checker, CheckFailure, label_for
 from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
 from tessera.swarm.lifecycle import resolution, sharing
-from tessera.swarm.lifecycle.outcomes import NeedsChanges
+from tessera.swarm.lifecycle.outcomes import Held, NeedsChanges
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.runners.committing.commit_message import with_trailers
-
-RECHECK_US: Final = 300 * SECOND_US  # how long a failure of the check is remembered
 
 
 class Branches:
@@ -48,7 +45,6 @@ class Branches:
         self._history = History(repository, say)
         self._runtime = runtime
         self._say = say
-        self._failures: dict[str, tuple[int, CheckFailure]] = {}  # by tree, with the time of expiry
 
     def fetch(self, branch: str) -> str | None:
         """Fetch `branch` from the remote and return its commit, or None if it does not exist.
@@ -206,18 +202,30 @@ class Branches:
         """Run the local check on `commit`. Return a description of the failure, or None if it passes.
 
         Raise `Blocked` if the failure seems to come from the target branch, because `tip` also fails the
-        check.
+        check. Raise `Held` if the user must agree to tests that fail on `tip` too, or that have not run.
         """
-        if self.tree(commit) in candidate.passed or (failure := self._failure(candidate, commit)) is None:
-            return None
-        broken = self._failure(candidate, tip)
-        if blocked := blame.on_target(candidate, failure, self._repository.target, broken):
-            raise blocked
-        self._failures.pop(self.tree(commit), None)
-        if broken is None and self._failure(candidate, commit) is None:
-            self._say(blame.flaky(commit, failure))
-            return None
-        return failure.describe("the merged state")
+        repository = self._repository
+        context = candidate.context
+        check = BranchCheck(
+            repository, self._checker, [candidate], tip, lambda: context.lost or context.stopping
+        )
+        broken = None
+        if failure := check.failure(commit):
+            broken = check.target_failure(failure)
+            failure = failure if broken else check.failure(commit)  # it may be flaky
+        if failure:
+            decision = blame.decide(candidate, failure, repository.target, broken)
+            if isinstance(decision, Blocked):
+                raise decision
+            return decision.why
+        if check.result.flaky:
+            self._say(blame.flaky(commit, check.result))
+        held = protection.hold_for_known_failures(repository, candidate, commit, check.result)
+        if not (held or repository.is_judged_on_forge):
+            held = protection.hold_for_unchecked_projects(repository, candidate, tip, commit, check.result)
+        if held:
+            raise Held(held)
+        return None
 
     def share(self, candidate: Candidate, commit: str) -> None:
         """Keep a pull request's `commit` available wherever its work is, even if its branch is rewritten."""
@@ -242,19 +250,6 @@ class Branches:
             for name, commit in local.of_task(name_of(task_id)).items():
                 if any(self._git.is_ancestor(commit, source) for source in sources):
                     local.delete(name, if_part_of=commit)
-
-    def _failure(self, candidate: Candidate, commit: str) -> CheckFailure | None:
-        context = candidate.context
-        tree = self.tree(commit)
-        now_us = self._runtime.elapsed_us()
-        self._failures = {key: entry for key, entry in self._failures.copy().items() if entry[0] > now_us}
-        if known := self._failures.get(tree):  # blocked landings are retried often
-            return known[1]
-        context.progress(f"running {(self._repository.landing.tests or '')[:150]}")
-        label = label_for([candidate.title])
-        if failure := self._checker.run(commit, lambda: context.lost or context.stopping, label=label):
-            self._failures[tree] = (self._runtime.elapsed_us() + RECHECK_US, failure)
-        return failure
 
     def _replacing(self, commit: str, known: str | None, work: str) -> str:
         """Return a commit with the same files as `commit`, but with `known` among its ancestors.

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.forges.model import (
     Comment,
     Forge,
@@ -24,7 +25,6 @@ from tessera.swarm.forges.model import (
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import substance
 from tessera.swarm.landing.candidate import Candidate
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.landing.pipeline import Stage
 from tessera.swarm.lifecycle import delivery, origin, tasks

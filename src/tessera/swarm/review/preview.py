@@ -12,6 +12,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.user_tasks.reviews import diffs
 from tessera.features.user_tasks.reviews.verdicts import Review
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError
@@ -19,7 +20,6 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import REVIEW_WORKTREE
 from tessera.swarm.landing import judging
 from tessera.swarm.landing.candidate import Candidate
-from tessera.swarm.landing.check import Checker
 from tessera.swarm.landing.history import History
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges

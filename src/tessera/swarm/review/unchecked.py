@@ -8,14 +8,12 @@ from tessera.core.errors import TesseraError
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.library import Tessera
 from tessera.swarm import blockers
-from tessera.swarm.config import Forge, Landing
+from tessera.swarm.config import Forge, Landing, is_judged_on_forge
 
 
 def is_missing(landing: Landing, forge: Forge | None = None) -> bool:
     """Return True if no check is set, and neither CI nor a person on the forge takes its place."""
-    pull_requests = forge.pull_requests if forge else None
-    is_judged_on_forge = pull_requests is not None and (pull_requests.ci or not pull_requests.merge)
-    return not (landing.listed_parts or is_judged_on_forge)
+    return not (landing.listed_parts or is_judged_on_forge(forge))
 
 
 def release(store: Tessera, queue: str) -> None:

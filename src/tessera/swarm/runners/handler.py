@@ -26,6 +26,7 @@ from tessera.models import Budget, Lease
 from tessera.swarm import blocked_hosts, blockers
 from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.checks import known_failures
 from tessera.swarm.config import Agents
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
@@ -367,8 +368,10 @@ class TaskHandler(ABC):
             "" if is_script or call_in(brief).is_read_only else task_context.other_tasks(context),
             *lessons.sections(context.store, lease, _title(context)),
         ]
+        target = self._repository.toward(call_in(brief).change).target
+        failing = known_failures.failing(self._repository.clone.state, target)
         return task_prompt.first(
-            lease, context.handover, saved.worktree, self.rules, spec, situation, sections
+            lease, context.handover, saved.worktree, self.rules, spec, situation, sections, failing
         )
 
     # After the agent has run

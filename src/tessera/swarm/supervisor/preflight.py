@@ -16,14 +16,14 @@ from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import last_lines
 from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked
+from tessera.swarm.checks.checker import Checker
+from tessera.swarm.checks.results import CheckFailure
 from tessera.swarm.config import FILE
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import visible_part
 from tessera.swarm.git.worktree import SIGNING_SECONDS
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
-from tessera.swarm.landing import passed_trees
-from tessera.swarm.landing.check import Checker, CheckFailure
 from tessera.swarm.levels import Detail, step
 from tessera.swarm.processes import included_files
 from tessera.swarm.supervisor.processes import Signals
@@ -171,16 +171,18 @@ class Preflight:
         repository = self._repository
         landing = repository.landing
         target = repository.target
-        if landing.tests and passed_trees.contains(self._workspaces, commit):
+        checker = Checker(repository, self._workspaces, self._say)
+        if (stored := checker.stored(commit)) and stored.parts and not stored.failure:
             self._say(Detail(f"preflight: skipped, because this commit of {target} has passed before"))
             return
         text = f"preflight: creating a fresh worktree of {target}"
         short = f"preflight: checking {target} before any agent starts"
-        checker = Checker(repository, self._workspaces, self._say)
         started_us = self._runtime.elapsed_us()
         try:
             with step(self._say, text, short, SILENT_SECONDS_MAX):
-                failure = checker.run(commit, should_stop, label="preflight")
+                result = checker.run(commit, should_stop, label="preflight", reuses=lambda _: False)
+            checker.note_target(result)
+            failure = result.failure
             if failure and failure.in_setup:
                 failure.blocked.ask_if_needed("the setup command failed", failure.output, is_stuck=True)
         except HostsNeeded as needed:

@@ -16,7 +16,7 @@ from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.reviews.diffs import Diff
 from tessera.features.user_tasks.reviews.display import revealed
 from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
-from tessera.features.user_tasks.stored import NOT_INSTALLED, WARNINGS, Checkpoint, Landed
+from tessera.features.user_tasks.stored import NOT_INSTALLED, WARNINGS, Advance, Checkpoint, Landed
 from tessera.library import Tessera
 from tessera.library.briefing.untrusted import quote
 from tessera.library.git_history.landed import Verdict
@@ -56,8 +56,7 @@ def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed, verdict: 
     yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}"
     if landed.dependency_files and verdict.commit:
         yield f"It changes dependencies, in {json_text(landed.dependency_files)}. {NOT_INSTALLED}"
-    check = saved.advance and saved.advance.check
-    yield f"It passed the check `{check}`." if check else "It is unchecked: Tessera ran no tests on it."
+    yield from _of_check(saved.advance)
     review = saved.review
     if review and review.approvers:
         yield f"Approved by {' and '.join(review.approvers)}."
@@ -69,6 +68,16 @@ def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed, verdict: 
         yield f"The reviewer agent's remarks:\n{quote(shortened(remarks, TEXT_CHARS_MAX))}"
     if tests := "\n".join(f"{each.reason}: {each.place}" for each in landed.worth_reading[:TESTS_SHOWN_MAX]):
         yield f"Worth the user's attention:\n{quote(tests)}"
+
+
+def _of_check(advance: Advance | None) -> Iterator[str]:
+    if not (advance and advance.check):
+        yield "It is unchecked: Tessera ran no tests on it."
+        return
+    tested = advance.tested
+    yield f"It passed the check `{advance.check}`{f': {tested.summary}' if tested else ''}."
+    if tested and (gaps := "\n".join(tested.gaps)):
+        yield f"What the check does not show. Tell the user:\n{quote(gaps)}"
 
 
 def whereabouts(landed: Landed, verdict: Verdict) -> str:

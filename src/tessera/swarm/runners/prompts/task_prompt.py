@@ -14,6 +14,7 @@ from tessera.features.user_tasks.calls import CALL, Change, Snapshot, call_in
 from tessera.library.briefing.sections import as_text, bullets, indented, section
 from tessera.mcp.answer_authors import attributed
 from tessera.swarm import gates
+from tessera.swarm.checks.results import listed
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of, work_in
@@ -22,9 +23,14 @@ from tessera.swarm.plans.identity import SOURCE, source_in
 from tessera.swarm.spec import WorkerSpec
 
 OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
+TESTS_SHOWN_MAX: Final = 30
 DONE: Final = "DONE"
 COMMANDS_STOPPED: Final = "Any commands that you left running were stopped, so their files may be incomplete."
 MAY_NEED_NO_CHANGE: Final = "A remark or a question may need no change, only a reply in your final message."
+NOT_YOUR_FAILURE: Final = (
+    "The check also fails without your change. Fix only what your change has caused, unless the task or"
+    " the user asks for more. On the target branch:"
+)
 _RESPONSES: Final = (Cause.COMMENTS, Cause.PULL_REQUEST)  # their `why` says whether anything must change
 _PLACE: Final = """\
 You have a git worktree of your own: {path}, on the branch {branch}.
@@ -118,11 +124,13 @@ def first(
     spec: WorkerSpec,
     situation: Sequence[str],
     sections: Sequence[str],
+    failing: Sequence[str] = (),
 ) -> str:
     """Return the first prompt that an agent receives for a task.
 
     `situation` has paragraphs about the worktree's state, and the instructions and messages. `sections` has
-    further background, such as earlier answers and similar work.
+    further background, such as earlier answers and similar work. `failing` names the tests that fail on the
+    target branch.
     """
     brief, returned = split_brief(lease.brief)
     call = call_in(brief)
@@ -152,11 +160,11 @@ def first(
     elif returned is not None:
         parts.append(
             "This task was done before, and your worktree has that work. But the work could not be merged."
-            f" Fix this problem:\n\n{returned.why}"
+            f" {'' if NOT_YOUR_FAILURE in returned.why else 'Fix this problem:'}\n\n{returned.why}"
         )
     template = rules.read_only if call.is_read_only else rules.writing
     how = template.format(
-        landing=_landing_rules(spec) + (_of_change(call.change) if call.change else ""),
+        landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),
         split="" if call.change else _SPLIT,
         path=place.path,
         branch=place.branch,
@@ -200,12 +208,15 @@ def _of_change(change: Change) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _landing_rules(spec: WorkerSpec) -> str:
+def _landing_rules(spec: WorkerSpec, failing: Sequence[str]) -> str:
     lines = (
         spec.workspace.setup and "The project's setup command, which installs dependencies, has already run.",
         spec.landing.tests
         and f"Run the check before you report. Your work is merged only if it passes: `{spec.landing.tests}`",
         spec.landing.gates and gates.RULES,
+        failing
+        and "Unless the task asks for it, do not fix, skip or update tests that already fail. They do not"
+        f" count against you. Without your change, the check fails in {listed(failing, TESTS_SHOWN_MAX)}",
     )
     return "".join(f"{line}\n" for line in lines if line)
 

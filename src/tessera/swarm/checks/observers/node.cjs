@@ -1,0 +1,211 @@
+// Record the result of each test that jest, vitest, mocha or node:test runs in this process.
+// Every Node process of a check loads a copy of this file, so it must leave other programs alone.
+"use strict";
+
+const { existsSync, mkdirSync, openSync, readFileSync, realpathSync, writeSync } = require("fs");
+const Module = require("module");
+const path = require("path");
+const { Readable } = require("stream");
+
+const start = process.cwd();
+let isOpen = false; // a runner that a test starts is not observed
+
+// The file of one test runner's results.
+class Results {
+  constructor() {
+    hide();
+    isOpen = true;
+    const settings = JSON.parse(readFileSync(path.join(__dirname, "settings.json"), "utf8"));
+    this.root = settings.root;
+    this.excused = new Set(settings.excused);
+    this.files = new Map();
+    this.failures = 0;
+    this.excusedFailures = 0;
+    mkdirSync(path.join(__dirname, "results"), { recursive: true });
+    this.descriptor = openSync(path.join(__dirname, "results", `${Date.now()}000000-${process.pid}`), "a");
+  }
+
+  // Record a test. Set `stops` if the runner skips the remaining tests after a failure.
+  add(source, titles, status, stops = false) {
+    if (!this.files.has(source)) {
+      const real = source && existsSync(source) ? realpathSync(source) : start;
+      this.files.set(source, path.relative(this.root, real) || ".");
+    }
+    const file = this.files.get(source);
+    const joined = [file, ...titles].filter((part) => part && part !== ".").join("::");
+    const name = Buffer.from(joined.split(this.root).join(".")).toString();
+    const isExcused = status === "failed" && !stops && this.excused.has(name);
+    this.failures += status === "failed";
+    this.excusedFailures += isExcused;
+    writeSync(this.descriptor, JSON.stringify({ name, status, file, is_excused: isExcused }) + "\n");
+  }
+
+  get onlyKnownFailures() {
+    return this.failures > 0 && this.failures === this.excusedFailures;
+  }
+}
+
+// Restore the variables that made this process, and would make its children, load an observer.
+function hide() {
+  for (const [name, added, separator] of [
+    ["PATH", path.join(__dirname, "bin"), path.delimiter],
+    ["PYTHONPATH", __dirname, path.delimiter],
+    ["NODE_OPTIONS", `--require "${path.join(__dirname, "node.cjs")}"`, " "],
+  ]) {
+    if (process.env[name] && process.env[name].includes(added)) {
+      const value = (process.env[name] + separator).split(added + separator).join("").slice(0, -1);
+      if (value) process.env[name] = value;
+      else delete process.env[name];
+    }
+  }
+}
+
+function observeJest({ SummaryReporter: { prototype } }) {
+  const { onRunStart, onRunComplete } = prototype;
+  let results;
+  prototype.onRunStart = function (...args) {
+    results = results || new Results();
+    return onRunStart.apply(this, args);
+  };
+  prototype.onRunComplete = function (contexts, run) {
+    const stops = Boolean(this._globalConfig.bail);
+    for (const { testFilePath, testResults, testExecError } of run.testResults) {
+      if (testExecError) results.add(testFilePath, [], "failed", stops);
+      for (const { ancestorTitles, title, status } of testResults) {
+        const hasRun = status === "passed" || status === "failed";
+        results.add(testFilePath, [...ancestorTitles, title], hasRun ? status : "skipped", stops);
+      }
+    }
+    const printed = onRunComplete.call(this, contexts, run);
+    if (results.onlyKnownFailures) {
+      run.numFailedTests = run.numRuntimeErrorTestSuites = 0;
+      if (run.snapshot.unmatched) run.snapshot.failure = false;
+    }
+    return printed;
+  };
+}
+
+function observeMocha({ prototype }) {
+  const { run } = prototype;
+  prototype.run = function (done) {
+    if (isOpen) return run.call(this, done);
+    const results = new Results();
+    const runner = run.call(this, (failures) => {
+      isOpen = false;
+      if (done) done(Math.max(0, failures - results.excusedFailures));
+    });
+    for (const [event, status] of Object.entries({ pass: "passed", fail: "failed", pending: "skipped" })) {
+      runner.on(event, (test) => results.add(test.file, test.titlePath(), status, this.options.bail));
+    }
+    return runner;
+  };
+}
+
+class VitestReporter {
+  onInit(vitest) {
+    this.vitest = vitest;
+    this.results = new Results();
+    // Otherwise a known failure would keep the thresholds from being checked.
+    if (this.results.excused.size && vitest.config.coverage) vitest.config.coverage.reportOnFailure = true;
+  }
+
+  onFinished() {
+    if (this.hasFinished) return;
+    this.hasFinished = true;
+    const { state, config } = this.vitest;
+    for (const file of state.getFiles()) this.add(file, file.filepath, [file.projectName], Boolean(config.bail));
+    if (this.results.onlyKnownFailures && !state.getUnhandledErrors().length) process.exitCode = 0;
+  }
+
+  onTestRunEnd() {
+    this.onFinished();
+  }
+
+  add(task, source, titles, stops) {
+    const { state, errors } = task.result || {};
+    if (!task.tasks) {
+      this.results.add(source, titles, { pass: "passed", fail: "failed" }[state] || "skipped", stops);
+      return;
+    }
+    if (state === "fail" && errors && errors.length) this.results.add(source, titles, "failed", stops);
+    for (const child of task.tasks) this.add(child, source, [...titles, child.name], stops);
+  }
+}
+
+function observeVitest() {
+  hide();
+  globalThis[Symbol.for("tessera.reporter")] = VitestReporter;
+  const reporters = [path.join(__dirname, "vitest.mjs")];
+  if (!process.argv.some((word) => word.startsWith("--reporter"))) reporters.unshift("default");
+  const end = process.argv.includes("--") ? process.argv.indexOf("--") : process.argv.length;
+  process.argv.splice(end, 0, ...reporters.map((reporter) => `--reporter=${reporter}`));
+}
+
+// Reporters can only be added on the command line, where they conflict with the project's own. So listen to the
+// stream that feeds them.
+function observeNodeTest() {
+  const inherited = Object.getPrototypeOf(Readable.prototype);
+  const titles = [];
+  let results;
+  let stream;
+  let hasOtherError = false;
+  function listen(event, { name, nesting, file, skip, todo, message, details = {} }) {
+    if (event === "test:start") titles.splice(nesting, titles.length, name);
+    if (event === "test:diagnostic" && /^(Error|Warning): /.test(message)) hasOtherError = true;
+    if (event !== "test:pass" && event !== "test:fail") return;
+    const source = file && file.startsWith("file:") ? require("url").fileURLToPath(file) : file;
+    const ownTitles = source && path.resolve(name) === source ? [] : [...titles.slice(0, nesting), name];
+    if (skip !== undefined || todo !== undefined) results.add(source, ownTitles, "skipped");
+    else if (event === "test:pass" && details.type !== "suite") results.add(source, ownTitles, "passed");
+    else if (event === "test:fail" && details.error.failureType !== "subtestsFailed") {
+      results.add(source, ownTitles, "failed");
+    }
+  }
+  function open() {
+    results = new Results();
+    // The runner sets its exit code in a listener of its own, so this one is added as late as possible.
+    process.once("beforeExit", () =>
+      process.on("exit", () => {
+        if (results.onlyKnownFailures && !hasOtherError && process.exitCode === 1) process.exitCode = 0;
+      }),
+    );
+  }
+  if (process.execArgv.includes("--test")) open();
+  Object.defineProperty(Readable.prototype, "emit", {
+    configurable: true,
+    writable: true,
+    value(event, ...args) {
+      if (!stream && (results || !isOpen) && this.constructor.name === "TestsStream") {
+        stream = this;
+        if (!results) open();
+      }
+      if (this === stream && String(event).startsWith("test:")) listen(event, args[0] || {});
+      return inherited.emit.call(this, event, ...args);
+    },
+  });
+}
+
+function observeImports() {
+  const load = Module._load;
+  const observed = new WeakSet();
+  Module._load = function (request, ...args) {
+    const loaded = load.call(this, request, ...args);
+    const mocha = /(^|\/)mocha(\.c?js)?$/.test(request) && loaded && (loaded.default || loaded);
+    const runner = request === "@jest/reporters" ? loaded : mocha && mocha.Runner && mocha;
+    if (runner && !isOpen && !observed.has(runner)) {
+      observed.add(runner);
+      (mocha ? observeMocha : observeJest)(runner);
+    }
+    return loaded;
+  };
+}
+
+if (!process.env.NODE_TEST_CONTEXT && require("worker_threads").isMainThread) {
+  const program = path.basename(process.argv[1] || "");
+  if (/^vitest(\.mjs)?$/.test(program) && !["bench", "list", "init"].includes(process.argv[2])) {
+    observeVitest();
+  } else if (!/^(npm|npx|pnpm|yarn|corepack)\b/.test(program)) {
+    observeImports();
+    observeNodeTest();
+  }
+}
