@@ -32,6 +32,7 @@ from tessera.worker import Failed
 
 FLAKY_TESTS_MAX: Final = 10
 SHOWN_CHARS: Final = 100  # of a command or a title in a progress line
+Examine = Callable[[Worktree, CheckResult], object]
 
 
 def label_for(titles: Sequence[str]) -> str:
@@ -76,6 +77,7 @@ class Checker:
         label: str = "checking",
         on_start: Callable[[], object] = lambda: None,
         reuses: Callable[[CheckResult], bool] = lambda _: True,
+        examine: Examine = lambda *_: None,
     ) -> CheckResult:
         """Return the result of the user's setup, check and teardown commands on `commit`.
 
@@ -85,7 +87,7 @@ class Checker:
 
         Each progress line starts with `label`. One lock covers all three commands, because checks may share
         an installation, a port or a database, and would then test each other's code. `on_start` is called
-        before the first command.
+        before the first command, and `examine` before teardown.
 
         Raises:
             Stopped: `should_stop` returned True.
@@ -101,7 +103,7 @@ class Checker:
                 return earlier
             with self.worktree(commit) as worktree:
                 on_start()
-                result = self._run_in(worktree, commit, excused, should_stop, label)
+                result = self._run_in(worktree, commit, excused, should_stop, label, examine)
             result = replace(
                 _after(earlier, _without_retries(result)), finished_at=repository.runtime.now_us()
             )
@@ -123,6 +125,7 @@ class Checker:
         excused: frozenset[str],
         should_stop: Callable[[], bool],
         label: str,
+        examine: Examine,
     ) -> CheckResult:
         result = CheckResult(in_sandbox=self._workspaces.sandbox is not None, excused=excused)
         try:
@@ -136,9 +139,12 @@ class Checker:
             )
             failure = result.failure
             blocked = self._workspaces.blocked_hosts(worktree, failure.output) if failure else NONE_BLOCKED
+            examine(worktree, result)
         except SetupFailed as error:
             error.blocked.ask_if_needed("the setup command failed", error.output)
-            return replace(result, setup_error=error.cause, blocked=error.blocked)
+            result = replace(result, setup_error=error.cause, blocked=error.blocked)
+            examine(worktree, result)
+            return result
         finally:
             self._workspaces.release(worktree)
         # A check that fails silently is common, so the target branch is checked first.
