@@ -32,7 +32,7 @@ tools-durable: browser cloudflare pgbouncer .venv/newest/installed
 tools-packaging: actionlint browser bubblewrap caddy cloudflare curl docker-compose jq postgres procps prometheus typescript .venv/mermaid/$(MERMAID_VERSION)
 tools-service: browser cloudflare curl jq postgres
 tools-store: cloudflare pgbouncer
-tools-swarm: agent-programs cloudflare curl forges git-lfs lsof oldest-git openssh package-managers postgres procps tmux
+tools-swarm: agent-programs cloudflare curl forges git-lfs lsof oldest-git openssh package-managers postgres procps test-runners tmux
 
 # The only thing that the tests need and cannot install.
 user-namespaces:
@@ -49,6 +49,8 @@ agent-programs: .venv/agents/installed .venv/opencode2/installed .venv/adapters/
 sandbox-runtime: .venv/sandbox-runtime/installed bubblewrap
 
 package-managers: .venv/package-managers/installed
+
+test-runners: .venv/test-runners/installed
 
 cloudflare: .venv/cloudflare/installed
 
@@ -119,6 +121,7 @@ suite chaos: $(if $(findstring postgres,$(BACKEND)),postgres)
 .venv/package-managers/installed: make/npm/package-managers/package*.json
 .venv/peers/installed: benchmarks/peers/package*.json
 .venv/sandbox-runtime/installed: make/npm/sandbox-runtime/package*.json
+.venv/test-runners/installed: make/npm/test-runners/package*.json
 .venv/typescript/installed: make/npm/typescript/package*.json
 # The adapters' optional dependencies are further copies of the agent programs.
 .venv/adapters/installed: NPM += --omit=optional

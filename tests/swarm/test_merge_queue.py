@@ -168,13 +168,13 @@ def test_partial_fixes_that_arrive_apart_land_together(project, tmp_path, monkey
 
 
 @pytest.mark.costly
-def test_a_fix_that_met_an_outage_is_checked_again(project, tmp_path, monkeypatch):
-    monkeypatch.setattr(schedule, "PAUSE_SECONDS_MIN", 3)
+def test_a_fix_that_met_an_outage_is_checked_again_on_request(project, tmp_path):
     finish(project, {"fix": {"fix": "text"}})
 
     with lander(project, check=f"test -e fix && test -e {tmp_path}/online"):
-        until(lambda: blockers.open_questions(project.store, LANDINGS), "the branch to be blocked")
+        (asked,) = until(lambda: blockers.open_questions(project.store, LANDINGS), "the branch to be blocked")
         (tmp_path / "online").touch()
+        project.store.answer(asked.question_id, "retry")
         until(lambda: project.outputs("land:fix"), "the fix to land")
 
     assert files(project) == {"fix"}
