@@ -11,7 +11,6 @@ import pytest
 from tessera.core.errors import Unavailable
 from tessera.swarm import blockers
 from tessera.swarm.config import Landing
-from tessera.swarm.landing import schedule
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.processes.launcher import Launcher
 from tessera.worker import Context

@@ -31,7 +31,9 @@ class Sums(unittest.TestCase):
 """
 JAVASCRIPT = """\
 describe("Sums", () => {
-  it("test_good", () => { if (JSON.stringify(process.env).includes("tessera-tests")) throw new Error("seen"); });
+  it("test_good", () => {
+    if (JSON.stringify(process.env).includes("tessera-tests")) throw new Error("seen");
+  });
   it("test_bad", () => { throw new Error("wrong"); });
   it.skip("test_later", () => {});
 });
@@ -55,7 +57,9 @@ def package(script):
 
 
 def python_case(id, command, files=None, marks=()):
-    return pytest.param("test_sums.py", PYTHON, files or {}, command, id=id, marks=marks or pytest.mark.costly)
+    return pytest.param(
+        "test_sums.py", PYTHON, files or {}, command, id=id, marks=marks or pytest.mark.costly
+    )
 
 
 def node_case(id, script, name="sums.test.js", text=JAVASCRIPT):
@@ -103,9 +107,15 @@ class Sample:
         observation.mark_environments()
         env |= observation.start(env, excused)
         done = subprocess.run(
-            command, shell=True, cwd=self.root, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True
+            command,
+            shell=True,
+            cwd=self.root,
+            env=env,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
         )
-        print(done.stdout, done.stderr)
+        sys.stdout.write(done.stdout + done.stderr)
         self.code = done.returncode
         self.tests = observation.tests()
         return self.tests and Counter((test.name, test.status) for test in self.tests)
@@ -173,7 +183,9 @@ def test_a_known_failure_excuses_no_other_error(sample):
 
 
 @external
-@pytest.mark.parametrize("command", ["jest --bail", "mocha --bail sums.test.js", "vitest run --globals --bail=1"])
+@pytest.mark.parametrize(
+    "command", ["jest --bail", "mocha --bail sums.test.js", "vitest run --globals --bail=1"]
+)
 def test_a_runner_that_skips_the_remaining_tests_is_not_excused(sample, command):
     sample.write({"sums.test.js": JAVASCRIPT, "package.json": "{}"})
 

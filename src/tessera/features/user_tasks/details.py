@@ -87,5 +87,6 @@ def _landing(task_id: str, outcome: stored.Outcome | None, saved: stored.Checkpo
     if not checks and saved.pull_request and saved.pull_request.checked:
         checks = (saved.pull_request.checked,)
     if not checks and saved.advance and saved.advance.check:
-        checks = (stored.Checked(saved.advance.check, saved.advance.tip),)
+        tested = saved.advance.tested
+        checks = (stored.Checked(saved.advance.check, saved.advance.tip, tested.result, tested=tested),)
     return Landing(task_id, outcome, saved.review, checks)

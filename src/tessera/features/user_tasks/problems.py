@@ -38,6 +38,11 @@ def kind_of(question: Question) -> Kind | None:
     return Kind.DEPENDENCY if question.purpose == "dependency" else None
 
 
+def takes_answer(question: Question) -> bool:
+    """Return False for a problem that only closes when its cause is fixed."""
+    return question.purpose != "problem" or kind_of(question) is Kind.TARGET_FAILS
+
+
 def idle_since(question: Question) -> int:
     """Return when the agent that `question` reports as idle was last active."""
     seconds = question.subject.get("seconds", "")[:9]

@@ -42,6 +42,14 @@ def waiting_text(awaited: Awaited, detail: str = "") -> str:
     return f"waiting for {awaited}" + (f": {detail}" if detail else "")
 
 
+class Tested(Struct, frozen=True, omit_defaults=True):
+    """What a check that has let a change through has shown about it."""
+
+    summary: str = ""  # such as "212 passed, 3 skipped"
+    gaps: tuple[str, ...] = ()  # sentences on the tests that gave no protection, and on flaky ones
+    result: str = "passed"  # or "passed except for known failures"
+
+
 class Checked(Struct, frozen=True, omit_defaults=True):
     """The result of a CI job, or of the `[landing]` check command, on a pull request's commit."""
 
@@ -49,6 +57,7 @@ class Checked(Struct, frozen=True, omit_defaults=True):
     commit: str
     result: str = "passed"  # or a job's other state, such as "skipped" or "failed"
     tree: str | None = None  # only for the local check, whose commit may never have been pushed
+    tested: Tested = Tested()  # likewise
 
 
 class Excerpt(Struct, frozen=True, omit_defaults=True):
@@ -138,13 +147,6 @@ class Publication(Struct, omit_defaults=True):
     detail: str = ""  # such as the name of the awaited job
 
 
-class Tested(Struct, frozen=True, omit_defaults=True):
-    """What a passed check has shown about a change."""
-
-    summary: str  # such as "212 passed, 3 skipped"
-    gaps: tuple[str, ...] = ()  # sentences on the tests that gave no protection, and on flaky ones
-
-
 class Advance(Struct, frozen=True, omit_defaults=True):
     """A record that the merge queue is about to merge one agent's branch as `commit`.
 
@@ -159,7 +161,7 @@ class Advance(Struct, frozen=True, omit_defaults=True):
     only_ticks: bool = False
     file_count: int | None = None  # between `base` and `commit`; only for a lead's change
     files: tuple[str, ...] = ()  # the first of them
-    tested: Tested | None = None
+    tested: Tested = Tested()
 
 
 class Checkpoint(Struct, frozen=True):

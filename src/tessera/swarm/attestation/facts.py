@@ -39,7 +39,7 @@ def collect(repository: Repository, candidate: Candidate, landed: Landed, now: s
         base = _base_of_pull_request(git, commit, landed.head)
     elif (advance := advances.read(candidate.context)) and advance.commit == commit:
         if advance.check:
-            check = Run(redact(advance.check), "passed", advance.tip)
+            check = Run(redact(advance.check), advance.tested.result, advance.tip)
         if advance.base != commit:
             method = "tick" if advance.only_ticks else "merge-queue"
             base = advance.base

@@ -81,7 +81,7 @@ class Checker:
     ) -> CheckResult:
         """Return the result of the user's setup, check and teardown commands on `commit`.
 
-        They run unless the same files have a stored result that `reuses` accepts, other than a failed setup.
+        They run unless the same files have a stored result that `reuses` accepts, in which the check started.
         Test runners continue past the
         tests that are known to fail on the target branch, which the result still lists as failed.
 
@@ -99,7 +99,7 @@ class Checker:
         with locked(repository.clone.state / "result.lock"):  # another process may be checking these files
             excused = frozenset(known_failures.failing(repository.clone.state, repository.target))
             earlier = self.stored(commit)
-            if earlier and earlier.parts and reuses(earlier):
+            if earlier and earlier.has_started and reuses(earlier):
                 return earlier
             with self.worktree(commit) as worktree:
                 on_start()

@@ -145,6 +145,11 @@ class CheckResult(Struct, frozen=True):
         return bool(self.parts) and all(part.tests is not None for part in self.parts)
 
     @property
+    def has_started(self) -> bool:
+        """True unless setup failed, or the shell could run no part of the check."""
+        return any(part.tests or part.code not in CANNOT_RUN for part in self.parts)
+
+    @property
     def cannot_run(self) -> bool:
         """True if the check fails without a single passing test."""
         return self.failure is not None and not self.named(Status.PASSED)

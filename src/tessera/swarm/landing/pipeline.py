@@ -300,6 +300,6 @@ def _landed_line(candidate: Candidate, landed: Landed, task_ids: Iterable[str]) 
     cost = total_text(f", ${amount}", costs.count(None)) if any(costs) else ""
     title = listing.with_id(candidate.title, candidate.task)
     advance = advances.read(candidate.context)
-    gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance and advance.tested else ""
+    gaps = "".join(f"\n  {gap}" for gap in advance.tested.gaps) if advance else ""
     line = f"landed: {title} ({files:,} file{'' if files == 1 else 's'}{cost})"
     return line + worth_reading.log_suffix(landed) + gaps

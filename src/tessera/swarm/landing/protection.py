@@ -98,7 +98,9 @@ def hold_for_unchecked_projects(
 def report(repository: Repository, before: str, after: str, result: CheckResult) -> Tested:
     """Return what the check has shown about the change `before..after`."""
     redact = recording.current().redact
-    return Tested(redact(result.summary), tuple(map(redact, _gaps(repository, before, after, result))))
+    gaps = tuple(map(redact, _gaps(repository, before, after, result)))
+    ending = " except for known failures" if result.named(Status.FAILED) else ""
+    return Tested(redact(result.summary), gaps, f"passed{ending}")
 
 
 def _gaps(repository: Repository, before: str, after: str, result: CheckResult) -> Iterator[str]:

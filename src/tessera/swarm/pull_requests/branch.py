@@ -9,6 +9,7 @@ import msgspec
 
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
+from tessera.features.user_tasks.stored import Tested
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.checks.checker import Checker
 from tessera.swarm.gates import verdicts
@@ -198,8 +199,8 @@ class Branches:
         """Have the gates run the tests that `commit` changes. Return True if it needs a new message."""
         return judging.judge(self._repository, self._checker, candidate, tip, commit)
 
-    def check(self, candidate: Candidate, commit: str, tip: str) -> str | None:
-        """Run the local check on `commit`. Return a description of the failure, or None if it passes.
+    def check(self, candidate: Candidate, commit: str, tip: str) -> str | Tested:
+        """Run the local check on `commit`. Return a description of the failure, or what a pass has shown.
 
         Raise `Blocked` if the failure seems to come from the target branch, because `tip` also fails the
         check. Raise `Held` if the user must agree to tests that fail on `tip` too, or that have not run.
@@ -225,7 +226,7 @@ class Branches:
             held = protection.hold_for_unchecked_projects(repository, candidate, tip, commit, check.result)
         if held:
             raise Held(held)
-        return None
+        return protection.report(repository, tip, commit, check.result)
 
     def share(self, candidate: Candidate, commit: str) -> None:
         """Keep a pull request's `commit` available wherever its work is, even if its branch is rewritten."""

@@ -171,10 +171,11 @@ class Visit:
         tree = self.branches.tree(commit)
         if not command or (self.state.checked and self.state.checked.tree == tree):
             return None
-        why = self.branches.check(self.candidate, commit, tip)
-        if why is None:
-            self.state.checked = Checked(command[: state.COMMAND_CHARS_MAX], commit, tree=tree)
-        return why
+        tested = self.branches.check(self.candidate, commit, tip)
+        if isinstance(tested, str):
+            return tested
+        self.state.checked = Checked(command[: state.COMMAND_CHARS_MAX], commit, tested.result, tree, tested)
+        return None
 
     def wait(self, awaited: Awaited, until_us: int | None = None, detail: str = "") -> Postponed:
         """Return a `Postponed` that delays the merge task while it waits for `awaited`.

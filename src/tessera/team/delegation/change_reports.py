@@ -75,8 +75,9 @@ def _of_check(advance: Advance | None) -> Iterator[str]:
         yield "It is unchecked: Tessera ran no tests on it."
         return
     tested = advance.tested
-    yield f"It passed the check `{advance.check}`{f': {tested.summary}' if tested else ''}."
-    if tested and (gaps := "\n".join(tested.gaps)):
+    ending = tested.result.removeprefix("passed") + (tested.summary and f": {tested.summary}")
+    yield f"It passed the check `{advance.check}`{ending}."
+    if gaps := "\n".join(tested.gaps):
         yield f"What the check does not show. Tell the user:\n{quote(gaps)}"
 
 

@@ -14,6 +14,7 @@ from tessera.core.text.safe_text import shortened
 from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.chains import Chain, Status
 from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
+from tessera.features.user_tasks.problems import takes_answer
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.features.user_tasks.stored import Landed
 from tessera.library.briefing.untrusted import quote
@@ -110,7 +111,8 @@ class Reports:
         if asked.subject == MISSING_WORK:
             return f"is blocked:\n{question}\n{_DECIDE.format(question_id=question_id, repair='')}"
         if asked.purpose == "problem":
-            return f"is blocked. Tell the user:\n{question}"
+            how = f"\n{relay(question_id)}" if takes_answer(asked) else ""
+            return f"is blocked. Tell the user:\n{question}{how}"
         if not is_for_person(asked.purpose, asked.subject, is_delegated=asked.task_id == task.task_id):
             if asked.purpose == "dependency":
                 advice = _DECIDE.format(question_id=question_id, repair=_REPAIR if is_started(task) else "")

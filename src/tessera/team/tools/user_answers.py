@@ -15,6 +15,7 @@ from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.system.user_name import user_name
 from tessera.core.text.safe_text import shortened
+from tessera.features.user_tasks.problems import takes_answer
 from tessera.features.user_tasks.reviews import questions, verdicts
 from tessera.library import Tessera
 from tessera.mcp.answer_authors import described
@@ -48,7 +49,7 @@ def _ask(session: JoinedSession, question_id: str, caller: Caller) -> Result:
     asked = store.question(question_id)
     if asked.answered_at or asked.awaited is False:
         return Result(_closed(asked))
-    if asked.purpose == "problem":
+    if not takes_answer(asked):
         return Result(_PROBLEM)
     question = _with_review(store, asked)
     terminal = session.terminal()
