@@ -82,6 +82,30 @@ def test_both_are_told_which_files_a_change_lacks_and_that_it_is_unchecked(team,
     assert "cannot start others" in answer
 
 
+def test_both_are_told_of_an_ignored_file_that_the_task_names(team, project):
+    """The file is not copied. A `read` agent also learns how to install the dependencies."""
+    project.commit(".gitignore", ".plans/\n*.local\nbuild")
+    for name in (".plans/cove.md", "shared.local", "build/out"):
+        project.write(name, "private words")
+    team.set_up(landing=LANDING, workspace={"copy": ["shared.local"], "setup": "echo installed"})
+    lead = team.lead()
+    title = "Implement .plans/cove.md. See `shared.local` and README, and build it"
+
+    response = lead.call(
+        "delegate", text=f"{title}\nshow test -e .pla?s && touch copied\nprompt\nwrite a a", worktree="change"
+    )
+    task_id = re.search(r"as (\S+)\.", response)[1]
+    lead.result(task_id)
+    answer = project.outputs(task_id)[0]["answer"]
+    reader = lead.ask(f"show test -e {project.path}/.plans/cove.md", "prompt")
+
+    assert re.search(r"because git ignores them:\n> .plans/cove.md\n[^>]", response)
+    assert "because git ignores them:\n- .plans/cove.md\nIf" in answer
+    assert "copied" not in project.files()
+    assert ".plans/cove.md (ignored by git)" in reader
+    assert "run the project's setup command: `echo installed`" in reader
+
+
 def test_a_change_is_not_done_while_an_edit_of_the_users_is_in_its_way(team, project):
     team.set_up(landing=LANDING)
     project.write("README", "The user's.")

@@ -44,6 +44,7 @@ class Change(Struct, frozen=True, omit_defaults=True):
         None  # when an earlier branch lost the name `target`; later renames are followed
     )
     has_default_review: bool = False  # its lead has neither named a reviewer nor declined one
+    ignored: tuple[str, ...] = ()  # the ignored files that the task names, and that its agent lacks
 
 
 class Call(Struct, frozen=True, omit_defaults=True):

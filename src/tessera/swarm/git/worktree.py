@@ -29,6 +29,7 @@ SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase
 # files that an agent adds are committed.
 GENERATED_FILES_MAX: Final = 20
 SCANNED_BYTES_MAX: Final = 100_000_000  # a larger file is not searched for conflict markers
+CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
 COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
 DISPOSABLE: Final = "tessera-disposable"  # exists if the worktree is a copy of a lead's checkout
 # Git starts another git in each nested repository, for example to see if it has changes. That one would obey
@@ -74,6 +75,8 @@ class Worktree:
         is_with_state = any((clone.state / kind / name).exists() for kind in ("worktrees", "private"))
         self.area = clone.state if is_with_state else clone.areas[0]
         self.path = self.area / "worktrees" / name
+        if name == CHECK_WORKTREE and not os.path.lexists(self.path / ".git"):  # an earlier release's has one
+            self.path /= clone.checkout.root.name.lstrip(".") or name  # tests may expect this name
         self.git_dir = clone.git_dir / "worktrees" / name
         self.private = self.area / "private" / name
         self.agent = AgentRepository(clone, self.private / "git", self.git_dir)

@@ -25,9 +25,9 @@ from tessera.swarm.git.clone import Clone
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.exchange import BRANCH_FILE
 from tessera.swarm.git.state_directory import remove_tree
+from tessera.swarm.git.worktree import CHECK_WORKTREE as CHECK_WORKTREE
 from tessera.swarm.git.worktree import COMPLETE, DISPOSABLE, Worktree
 
-CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
 PLAN_WORKTREE: Final = "plan."  # followed by the process id of `tessera plan`; holds no work
 REVIEW_WORKTREE: Final = "review."  # followed by the process id of a lander; holds no work
 TASK_FILE: Final = "tessera-task"  # in a worktree's git directory

@@ -13,7 +13,7 @@ from tessera.core.text.safe_text import shortened
 from tessera.swarm.config import Landing, Part
 from tessera.swarm.git import submodules
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.init import evidence, projects, workflows
+from tessera.swarm.init import evidence, projects, siblings, workflows
 from tessera.swarm.init.toolchain import Directory, Toolchain
 
 GAP_CHARS_MAX: Final = 100
@@ -84,7 +84,7 @@ def detect(checkout: Checkout) -> Detected:
         test_commands=tuple(command for toolchain in toolchains for command in toolchain.test_commands),
         env=env,
         uncommitted=tuple(name for name in manifests if name not in root.committed),
-        read=tuple(dict.fromkeys(path for toolchain in toolchains for path in toolchain.read)),
+        read=(*siblings.find(root), *dict.fromkeys(path for tool in toolchains for path in tool.read)),
         remote=_remote(checkout),
         signs=git.is_enabled("commit.gpgSign"),
         jobs=jobs,

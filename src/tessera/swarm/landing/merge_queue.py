@@ -29,7 +29,7 @@ from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import advances, blame, gating, judging, protection
+from tessera.swarm.landing import advances, blame, gating, judging, migrations, protection
 from tessera.swarm.landing.branch_check import BranchCheck
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.destinations import Base, Destination
@@ -281,6 +281,8 @@ class MergeQueue:
         merged = self._merged[tip, work.commit]
         if not candidate.task.children and not git.changed_files(tip, merged):
             return Redundant()
+        if clash := migrations.clash(git, candidate, tip, merged):
+            return clash
         trial = judging.pending(self._repository, self._checker, candidate, tip, merged)
         if trial and trial.only_adds and candidate not in self._suspects:
             batch.additions[candidate] = trial

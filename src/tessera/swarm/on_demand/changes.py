@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from tessera.core.errors import InvalidRequest
@@ -14,10 +15,10 @@ from tessera.swarm.git.checkout import BRANCH_PREFIXES, TAKE_OVER_PREFIX, Checko
 from tessera.swarm.on_demand import snapshots
 
 
-def describe(directory: Path, landing: Landing, own_settings: str) -> Call:
+def describe(directory: Path, landing: Landing, own_settings: str, ignored: Sequence[str] = ()) -> Call:
     """Return the options of a change for the checkout that contains `directory`.
 
-    Raise `InvalidRequest` if no change may land in its branch. See `snapshots.take` for `own_settings`.
+    Raise `InvalidRequest` if no change may land in its branch. The last arguments are as in `snapshots.take`.
     """
     checkout = Checkout(directory)
     target = checkout.current_branch()
@@ -34,4 +35,11 @@ def describe(directory: Path, landing: Landing, own_settings: str) -> Call:
     missing = snapshots.abridged(list(map(snapshots.printable, statuses)))
     subdirectory = snapshots.printable(os.path.relpath(directory, checkout.root))
     last_rename = renames.last_time(Reader(checkout.git_dir), target)
-    return Call(change=Change(target, subdirectory=subdirectory, missing=missing, last_rename=last_rename))
+    change = Change(
+        target,
+        subdirectory=subdirectory,
+        missing=missing,
+        last_rename=last_rename,
+        ignored=snapshots.abridged(list(ignored)),
+    )
+    return Call(change=change)

@@ -20,10 +20,11 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store, store_urls, worktree_owner
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
+from tessera.swarm.config import Workspace
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.on_demand import changes, snapshots
+from tessera.swarm.on_demand import changes, named_files, snapshots
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes, progress
@@ -73,10 +74,16 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
     if request.worktree is None:
         return Started()
     if request.worktree == "change":
-        return Started(call=changes.describe(Path.cwd(), swarm.landing, consent.created), notice=notice)
+        ignored = named_files.lacking(Path.cwd(), request.text, swarm.workspace)
+        return Started(
+            call=changes.describe(Path.cwd(), swarm.landing, consent.created, ignored), notice=notice
+        )
     repository = Repository(root, runtime, swarm.landing, forge=swarm.forge)
     secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
-    return Started(call=snapshots.take(repository, Path.cwd(), secrets, consent.created), notice=notice)
+    ignored = named_files.lacking(Path.cwd(), request.text, Workspace(include=()))  # a copy gets none
+    return Started(
+        call=snapshots.take(repository, Path.cwd(), secrets, consent.created, ignored), notice=notice
+    )
 
 
 def _require_permission(records: Records, root: Path) -> None:

@@ -6,7 +6,7 @@ import os
 import re
 import stat
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -30,12 +30,19 @@ _ONE_FLUSH: Final = "core.fsyncMethod=batch"  # instead of one for each file
 _DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same commit
 
 
-def take(repository: Repository, directory: Path, secrets: Iterable[str], own_settings: str) -> Call:
+def take(
+    repository: Repository,
+    directory: Path,
+    secrets: Iterable[str],
+    own_settings: str,
+    ignored: Sequence[str] = (),
+) -> Call:
     """Take a snapshot of the checkout that contains `directory`, and return the options of a task on it.
 
     It has the uncommitted and new files, except those that are ignored, too large or contain a secret. A
     tracked file that is left out keeps its committed content. An untracked `swarm.toml` with the text
-    `own_settings` is not the user's work, so it is left out too.
+    `own_settings` is not the user's work, so it is left out too. `ignored` lists the ignored files
+    that the task names.
     """
     checkout = Checkout(directory)
     clone = repository.clone
@@ -54,6 +61,7 @@ def take(repository: Repository, directory: Path, secrets: Iterable[str], own_se
     included = written | deleted
     commit = _commit(repository, checkout.root, head, deleted, written) if included else head
     clone.git.run("update-ref", SNAPSHOT_REFS + commit, commit)
+    omitted = dict.fromkeys(ignored, "ignored by git") | omitted
     names = abridged([f"{printable(path)} ({reason})" for path, reason in omitted.items()])
     subdirectory = os.path.relpath(directory, checkout.root)
     snapshot = Snapshot(printable(checkout.root), printable(subdirectory), len(included), names)

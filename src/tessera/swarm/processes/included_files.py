@@ -58,8 +58,13 @@ def select(checkout: Checkout, settings: Workspace) -> dict[str, str]:
     """
     patterns = patterns_of(checkout.root, settings)
     selected = _select(checkout, patterns, _private_paths(checkout.root)) if patterns else {}
-    installed = {name for name, command in _INSTALLED.items() if re.search(command, settings.setup or "")}
-    return {name: entry for name, entry in selected.items() if installed.isdisjoint(name.split("/"))}
+    return {name: entry for name, entry in selected.items() if not is_installed(name, settings)}
+
+
+def is_installed(name: str, settings: Workspace) -> bool:
+    """Return True if a path is in a directory that the setup command creates, such as `.venv`."""
+    commands = (_INSTALLED[part] for part in name.split("/") if part in _INSTALLED)
+    return any(re.search(command, settings.setup or "") for command in commands)
 
 
 def left_out(checkout: Checkout, settings: Workspace) -> list[str]:

@@ -34,6 +34,7 @@ SILENCE_SECONDS: Final = 60.0  # without output, after which the last output is 
 SHOWN_CHARS_MAX: Final = 1_500
 POLL_SECONDS: Final = 0.1
 SERVER_POLL_SECONDS: Final = 1.0
+FALLBACK_PATH: Final = "TESSERA_FALLBACK_PATH"  # as an additional variable, it is appended to PATH
 NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
 
 
@@ -85,7 +86,10 @@ class Launcher:
         env |= caches.environment(self._repository.clone.state, settings.caches)
         for name, value in settings.env.items():
             env[name] = environment.expand(value, {**inherited, **env, **extra})
-        return self.without_tokens({**env, **extra})
+        env |= extra
+        if fallback := env.pop(FALLBACK_PATH, ""):
+            env["PATH"] = os.pathsep.join([env.get("PATH", os.defpath), fallback])
+        return self.without_tokens(env)
 
     def without_tokens(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return `env` without the access token of the forge (such as GitHub).

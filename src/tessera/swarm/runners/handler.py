@@ -458,16 +458,18 @@ class TaskHandler(ABC):
         results.finish(self._repository, worktree, context, saved, answer, run, self._settings.say)
         return self._output(context, saved)
 
-    def _run_hook(self, context: Context, worktree: Worktree, argv: list[str], label: str) -> CommandResult:
+    def _run_hook(
+        self, context: Context, worktree: Worktree, argv: list[str], **options: Any
+    ) -> CommandResult:
         workspaces = self._workspaces
         workspaces.blocked_hosts(worktree)  # what came before has not needed them
         result = workspaces.launcher(worktree).run(
-            argv, timeout=workspaces.settings.timeout_seconds, should_stop=lambda: context.lost, label=label
+            argv, timeout=workspaces.settings.timeout_seconds, should_stop=lambda: context.lost, **options
         )
         if result.ok:
             return result
         blocked = workspaces.blocked_hosts(worktree, result.output)
-        blocked.ask_if_needed(f"the {label} hook failed", result.output)
+        blocked.ask_if_needed(f"the {options['label']} hook failed", result.output)
         return replace(result, output=result.output + blocked.note)
 
     def _output(self, context: Context, saved: Checkpoint) -> Any:

@@ -25,6 +25,7 @@ class Backend(ABC):
 
     name: ClassVar[str]
     tracks_processes: ClassVar[bool] = True  # False if a sandboxed daemon can keep running unnoticed
+    has_mounts: ClassVar[bool] = False  # True if it applies `Policy.mounts`
 
     def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
         """Create a backend for the `[sandbox]` settings. `say` prints warnings for the user."""

@@ -53,6 +53,7 @@ class Bubblewrap(Backend):
     """Sandboxes commands with bubblewrap (`bwrap`), which isolates them in Linux namespaces."""
 
     name = "bubblewrap"
+    has_mounts = True
 
     def __init__(self, settings: config.Sandbox, say: Callable[[str], object]) -> None:
         super().__init__(settings, say)
@@ -143,6 +144,8 @@ class Bubblewrap(Backend):
                 yield from ("--bind-try" if mode is Mode.WRITE else "--ro-bind-try", str(path), str(path))
             else:
                 yield from ("--tmpfs", str(path)) if path in covers else ("--ro-bind", os.devnull, str(path))
+        for source, place, mode in policy.mounts:
+            yield from ("--bind-try" if mode is Mode.WRITE else "--ro-bind-try", str(source), str(place))
         for link, target in policy.links.items():
             yield from ("--symlink", target, str(link))
         if self.temporary_directory(policy) == TEMPORARY:

@@ -19,6 +19,7 @@ from tessera.swarm.sandbox import package_settings
 PATH_COPY: Final = "SANDBOX_PATH"
 _PROFILES: Final = (".profile", ".zprofile")
 _PNPM: Final = ".local/share/pnpm"
+_YARN: Final = ".yarnrc"
 _MISE: Final = ".config/mise/config.toml"
 
 
@@ -53,9 +54,22 @@ def create(private: Path, real: Path, visible: Iterable[Path], npmrc: Path | Non
     for name, file in (*settings, *([(".npmrc", npmrc)] if npmrc else [])):
         if linked.isdisjoint([real / name, *(real / name).parents]):
             _copy_package_settings(name, file, partial / name)
+    if real / _YARN not in linked:
+        _quiet_yarn(partial / _YARN, private)
     with suppress(OSError):  # another thread was faster
         partial.rename(private)
     remove_tree(partial)
+
+
+def _quiet_yarn(file: Path, home: Path) -> None:
+    """Prevent the warnings that Yarn 1 prints only in a sandbox, because tests may compare its output.
+
+    It warns if there is no network interface, and for root, if /usr/local is read-only.
+    """
+    lines = [f"--{command}.offline true" for command in ("run", "exec", "node")]
+    directories = {"prefix": home / ".yarn", "cache-folder": home / ".cache/yarn"}
+    lines += [f"{name} {json.dumps(str(path), ensure_ascii=False)}" for name, path in directories.items()]
+    file.write_text("\n".join([package_settings.text_of(file), *lines, ""]))
 
 
 def _copy_package_settings(name: str, source: Path, copy: Path) -> None:

@@ -6,6 +6,7 @@ import errno
 import os
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,7 +21,7 @@ from tessera.swarm.git.state_directory import homes, signing_directory
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import caches, strays
 from tessera.swarm.processes.launcher import NO_VARIABLES, Command, Launcher
-from tessera.swarm.sandbox import allowed_hosts, certificates, home, policy, toolchains, variables
+from tessera.swarm.sandbox import allowed_hosts, certificates, home, policy, siblings, toolchains, variables
 from tessera.swarm.sandbox.backend import PYTHON
 from tessera.swarm.sandbox.policy import Access, Mode, Policy
 from tessera.swarm.sandbox.sandbox import Sandbox
@@ -78,6 +79,14 @@ class SandboxLauncher(Launcher):
         if not self.home.exists():
             self._policy(self.environment(), [])
         return self.home
+
+    def provide_siblings(self) -> None:
+        """Prepare the granted paths beside the checkout, such as `../library`, for use from the worktree."""
+        settings = self.sandbox.settings
+        if not self.sandbox.backend.has_mounts:
+            siblings.link(self.worktree, settings)
+        elif any(entry.startswith("..") for entry in settings.read):
+            siblings.copy_packages(self.worktree, settings, self._policy(self.environment(), []).secrets)
 
     def _inherit(self, env: Mapping[str, str]) -> dict[str, str]:
         requested = (*self.sandbox.settings.env, *self._access.env)
@@ -153,7 +162,8 @@ class SandboxLauncher(Launcher):
         listed = allowed_hosts.for_settings(settings, self._repository.clone.state)
         hosts = None if settings.network == "open" else (*listed, *access.hosts)
         secrets = tuple(path for mode, group in rules if mode is Mode.HIDDEN for path in group)
-        return Policy(self.worktree.path, temporary, paths, links, hosts, secrets)
+        allowed = Policy(self.worktree.path, temporary, paths, links, hosts, secrets)
+        return replace(allowed, mounts=tuple(siblings.mounts(self.worktree, settings, allowed)))
 
 
 def _is_backend(identity: str) -> bool:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 LINKS_MAX: Final = 40  # in one path, as in Linux
 
@@ -43,6 +43,14 @@ class Access:
 NO_ACCESS: Final = Access()
 
 
+class Mount(NamedTuple):
+    """A file or directory that appears at another `place` in the sandbox."""
+
+    source: Path
+    place: Path
+    mode: Mode
+
+
 @dataclass(frozen=True)
 class Policy:
     """The files and hosts that one sandboxed process may use."""
@@ -54,6 +62,7 @@ class Policy:
     links: Mapping[Path, str]  # symbolic links that lead to visible paths but are not visible themselves
     hosts: tuple[str, ...] | None  # None if the network is open
     secrets: tuple[Path, ...] = ()  # the paths that were hidden on purpose, whether or not `paths` has them
+    mounts: tuple[Mount, ...] = ()
 
     def with_mode(self, mode: Mode) -> list[Path]:
         """Return the paths whose rule is `mode`."""

@@ -172,7 +172,7 @@ def _unmerged_branches(
 def _worktrees(checkout: Checkout) -> Iterator[str]:
     parents = (*state_directory.areas(state_directory.find(checkout)), checkout.root / CONTROL_DIRECTORY)
     paths = sorted(path for parent in parents for path in parent.glob("worktrees/*"))
-    paths = [path for path in paths if path.name != CHECK_WORKTREE]
+    paths = [path for path in paths if path.name != CHECK_WORKTREE and not path.is_symlink()]
     for path in paths[:LINES_MAX]:
         command = shlex.join(["git", "-C", str(path), "status"])
         yield f"kept: the worktree {path.name} ({_size(path) / 1e6:.1f} MB). To see its changes: {command}"

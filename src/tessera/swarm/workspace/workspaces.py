@@ -214,6 +214,8 @@ class Workspaces:
         if worktree.name != CHECK_WORKTREE:
             agent_settings.copy(repository, worktree, self.sandbox_settings)
             submodules.provide(worktree)
+        if isinstance(launcher := self.launcher(worktree), SandboxLauncher):
+            launcher.provide_siblings()
         if worktree.is_disposable:
             return
         if settings.setup is not None:

@@ -51,7 +51,7 @@ def send(
         change = call_in(current.task.brief).change
         is_gone = change is not None and branches.is_gone(change)
         if recipient or current.task.state not in UNFINISHED or (is_gone and current.task.state == "ready"):
-            call = _options(session, current, None if is_gone else branches.target_of(change))
+            call = _options(session, current, text, None if is_gone else branches.target_of(change))
             await_task()
             if _begin_round(current, text, message, call, recipient):
                 return [_MOVED if to else "Sent. The conversation continues.", *started_tasks.remarks(call)]
@@ -63,15 +63,15 @@ def send(
     raise InvalidState("its agent is just finishing, so the message was not sent", next="Call tell again.")
 
 
-def _options(session: JoinedSession, current: Round, target: str | None) -> Call:
+def _options(session: JoinedSession, current: Round, text: str, target: str | None) -> Call:
     """Return the options of the next round. A change keeps its reviewer, its approval and its `target`.
 
     Without a `target`, it moves to the branch that is checked out.
     """
     call = call_in(current.task.brief)
     if call.change is None:
-        return replace(session.starter.prepare("read"), runs_after_failures=call.runs_after_failures)
-    now = session.starter.prepare("change").change
+        return replace(session.starter.prepare("read", text), runs_after_failures=call.runs_after_failures)
+    now = session.starter.prepare("change", text).change
     assert now is not None
     is_here = target in (None, now.target)
     if not is_here and current.last.state not in UNFINISHED:
@@ -80,7 +80,10 @@ def _options(session: JoinedSession, current: Round, target: str | None) -> Call
             next="Delegate a new change, or ask the user to switch back.",
         )
     change = replace(
-        call.change, missing=(), needs_approval=call.change.needs_approval or session.is_read_only()
+        call.change,
+        missing=(),
+        ignored=now.ignored,
+        needs_approval=call.change.needs_approval or session.is_read_only(),
     )
     if is_here:
         change = replace(change, target=now.target, last_rename=now.last_rename, missing=now.missing)

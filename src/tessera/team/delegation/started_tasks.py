@@ -36,7 +36,7 @@ def options(session: JoinedSession, request: Delegate) -> Call | None:
     if request.worktree is None:
         return None
     lander = session.starter.lander(request.review)
-    call = session.starter.prepare(request.worktree)
+    call = session.starter.prepare(request.worktree, request.text)
     change = call.change
     if change:
         change = replace(
@@ -105,6 +105,12 @@ def _remarks_on(change: Change) -> list[str]:
     if missing := "\n".join(change.missing):
         lines.append(f"The agent lacks your uncommitted changes to:\n{quote(missing)}")
         lines.append("If it edits one of these files, its change waits until yours is committed or stashed.")
+    if ignored := "\n".join(change.ignored):
+        lines.append(f"The agent lacks these named files, because git ignores them:\n{quote(ignored)}")
+        lines.append(
+            "If it needs one without secrets, send the content with tell. To give it to every agent, the"
+            " user can add it to `copy` under [workspace] in swarm.toml, and run `tessera team`."
+        )
     return lines
 
 

@@ -91,6 +91,7 @@ class Start(msgspec.Struct, frozen=True):
 
     worktree: Worktree | None = None  # also describe the lead's checkout for such a task
     renews: bool = False  # replace one that is resting, because the caller's environment may have a new key
+    text: str = ""  # of the task, which may name files
 
 
 class Started(msgspec.Struct, frozen=True):

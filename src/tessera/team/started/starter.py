@@ -98,7 +98,7 @@ class Starter:
         except OSError:
             return False
 
-    def prepare(self, worktree: Worktree) -> Call:
+    def prepare(self, worktree: Worktree, text: str) -> Call:
         """Start the supervisor, and return the options of a task on the lead's checkout as it is now."""
         self._consent()
         if not self._directory.is_dir():
@@ -107,7 +107,7 @@ class Starter:
                 next="Ask the user to restart you in a checkout of the repository.",
             )
         before = self._supervisor()
-        started = launch(Start(worktree, renews=before != self._own), self._directory, self._environ())
+        started = launch(Start(worktree, before != self._own, text), self._directory, self._environ())
         self._note_start(before)
         self.notice = started.notice
         if started.call is None:

@@ -30,7 +30,7 @@ class Contribution(NamedTuple):
     model: str | None
     summary: str = ""
     is_repair: bool = False
-    subject: str = ""
+    message: str = ""
 
     @property
     def name(self) -> str:
@@ -53,12 +53,12 @@ def message(context: Context, saved: checkpoint.Checkpoint, title: str, answer: 
     return commit_message.compose(title, [part.summary for part in parts], trailers)
 
 
-def earlier_subject(context: Context, saved: checkpoint.Checkpoint) -> str:
-    """Return the subject of the work that the leased task continues, or "" if none is known."""
+def earlier_message(context: Context, saved: checkpoint.Checkpoint) -> str:
+    """Return the commit message of the work that the leased task continues, or "" if none is known."""
     store = context.store
     output = {"includes": saved.includes}
     parts = contributions(store, store.task(context.lease.task_id), output)
-    return parts[-2].subject if parts[1:] else ""
+    return parts[-2].message if parts[1:] else ""
 
 
 def roles(parts: Sequence[Contribution]) -> tuple[Contribution, tuple[str, ...], tuple[str, ...]]:
@@ -109,7 +109,7 @@ def _contribution(store: Tessera, task: TaskView, output: dict[str, Any]) -> Con
         *_agent_of(store, task, output),
         "" if returned and _resolves_conflicts(returned) else summary,
         is_repair=returned is not None and returned.cause != Cause.REDO,
-        subject=output.get("message", "").partition("\n")[0],
+        message=output.get("message", ""),
     )
 
 

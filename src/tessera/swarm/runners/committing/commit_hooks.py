@@ -1,34 +1,36 @@
-"""Run the repository's `pre-commit` and `commit-msg` hooks on a task's complete change.
+"""Run the repository's `pre-commit`, `prepare-commit-msg` and `commit-msg` hooks on a task's complete change.
 
 The hooks run in the agent's worktree, where their tools are installed, before the work is pushed anywhere.
 The hook files come from the user's own checkout, so an agent cannot weaken them. If that checkout has none,
 Tessera uses any hooks that the `setup` command in `swarm.toml` installed, for example with husky.
 
-Only these two hooks are run, because a hook such as `post-commit` might push or deploy unchecked work.
+Only these hooks are run, because a hook such as `post-commit` might push or deploy unchecked work.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+import re
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Final
 
 from tessera.swarm import untrusted_files
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import ref_files
-from tessera.swarm.git.clone import files_in
+from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
-from tessera.swarm.processes.launcher import CommandResult
-from tessera.swarm.runners.committing.commit_message import SUBJECT_HINT, with_subject
+from tessera.swarm.processes.launcher import FALLBACK_PATH, CommandResult
+from tessera.swarm.runners.committing.commit_message import HINT, with_subject, wrapped
+from tessera.swarm.runners.committing.hook_files import HOOKS, HookFiles
 from tessera.worker import Failed
 from tessera.worker.program import CANNOT_RUN
 
 OUTPUT_CHARS_MAX: Final = 4_000
-_HOOKS: Final = ("pre-commit", "commit-msg")
+_NEEDS_BRANCH: Final = re.compile(r"symbolic-ref|--show-current|--abbrev-ref|branch.?name", re.I)
 _MESSAGE: Final = "COMMIT_EDITMSG"
 RunCommand = Callable[..., CommandResult]  # `Launcher.run` with its time limit
 
@@ -38,7 +40,7 @@ class Rejected(Failed):
 
 
 class CommitHooks:
-    """Runs the repository's `pre-commit` and `commit-msg` hooks on one attempt's finished work.
+    """Runs the repository's commit hooks on one attempt's finished work.
 
     All of the work must already be committed. The hooks see those commits as a single staged change.
     """
@@ -55,14 +57,14 @@ class CommitHooks:
         self._place = place
         self._run = run
         self._directory = repository.checkout.hooks_directory()
-        if not self.has_any():
+        self._files = HookFiles(worktree, self._directory)
+        self._is_users = self.has_any()
+        if not self._is_users:
             self._directory = _installed_hooks(repository, worktree) or self._directory
-        elif worktree.agent.is_sandboxed:
-            self._directory = _readable_copy(self._directory, worktree)
 
     def has_any(self) -> bool:
         """Return True if there is a hook to run."""
-        return any(map(self.runs, _HOOKS))
+        return any(map(self.runs, HOOKS))
 
     def runs(self, hook: str) -> bool:
         """Return True if hooks are enabled and the repository has a hook named `hook`."""
@@ -72,37 +74,83 @@ class CommitHooks:
     def run(self, message: str, subjects: Iterable[str]) -> str:
         """Run the hooks on the task's change. Return the commit message, which they may have edited.
 
-        If `commit-msg` rejects the message, it is tried with each of the other `subjects`.
+        If `commit-msg` rejects the message, it is tried with a wrapped body, and with the other `subjects`.
 
         Files that the hooks fix are left staged. Raise `Rejected` if a hook rejects the change. Raise
         `Blocked` if a hook is broken and fails even without the change.
         """
         if not self.has_any():
             return message
-        agent = self._worktree.agent
         with self._worktree.staged_since(self._place.base):
-            failure = self._failure_of("pre-commit")
+            failure = self._objection_to_files()
             if self._stage_fixes() and failure is not None:  # some formatters fail when they fix a file
-                failure = self._failure_of("pre-commit")
+                failure = self._objection_to_files()
             if failure is not None:
                 self._reject("pre-commit", failure, is_broken=self._fails_without_change(failure))
-            failure = self._objection_to(message)
-            if failure and all(self._objection_to(with_subject(message, each)) for each in subjects):
-                self._reject("commit-msg", failure, is_broken=failure.code in CANNOT_RUN, hint=SUBJECT_HINT)
-                return message
-        edited = untrusted_files.read(agent.path, _MESSAGE, ref_files.TEXT_BYTES_MAX)
+            self._check_message(message, subjects)
+        edited = untrusted_files.read(self._worktree.agent.path, _MESSAGE, ref_files.TEXT_BYTES_MAX)
         return message if edited is None else edited.decode(errors="replace")
 
-    def _objection_to(self, message: str) -> CommandResult | None:
-        self._worktree.agent.write(_MESSAGE, message.encode(errors="replace"))
-        return self._failure_of("commit-msg", str(self._worktree.agent.path / _MESSAGE))
+    def _objection_to_files(self) -> CommandResult | None:
+        """Run `pre-commit`, first on no branch, because many hooks forbid commits to the target."""
+        failure = self._failure_of("pre-commit")
+        if failure and _NEEDS_BRANCH.search(self._files.text("pre-commit")):
+            return self._failure_of("pre-commit", is_on_target=True) and failure
+        return failure
 
-    def _failure_of(self, hook: str, *args: str) -> CommandResult | None:
+    def _check_message(self, message: str, subjects: Iterable[str]) -> None:
+        """Leave the first form of `message` that the hooks accept in the message file, or else raise."""
+        forms = [message, wrapped(message), *(with_subject(wrapped(message), each) for each in subjects)]
+        failures = {}
+        for form in dict.fromkeys(forms):
+            if (failure := self._objection_to(form)) is None:
+                return
+            failures[form] = failure
+        failure = failures[wrapped(message)]
+        self._reject("commit-msg", failure, is_broken=failure.code in CANNOT_RUN, hint=HINT)
+
+    def _objection_to(self, message: str) -> CommandResult | None:
+        """Let `prepare-commit-msg` complete a message, and run `commit-msg` on the result."""
+        agent = self._worktree.agent
+        file = str(agent.path / _MESSAGE)
+        content = message.encode(errors="replace")
+        agent.write(_MESSAGE, content)
+        is_interactive = "/dev/tty" in self._files.text("prepare-commit-msg")
+        if not is_interactive and self._failure_of("prepare-commit-msg", file, "message", is_on_target=True):
+            agent.write(_MESSAGE, content)  # it may need a service, and only `commit-msg` is a check
+        return self._failure_of("commit-msg", file, is_on_target=True)
+
+    def _failure_of(self, hook: str, *args: str, is_on_target: bool = False) -> CommandResult | None:
         if not self.runs(hook):
             return None
-        # Like git, let the shell run a script that has no #! line.
-        result = self._run(["/bin/sh", "-c", '"$0" "$@"', str(self._directory / hook), *args], label=hook)
+        env = {FALLBACK_PATH: os.pathsep.join(self._files.tool_directories())}
+        try:
+            with (
+                self._files.provided() if self._is_users else nullcontext(self._directory) as directory,
+                self._on_target() if is_on_target else nullcontext(),
+            ):
+                # Like git, let the shell run a script that has no #! line.
+                command = ["/bin/sh", "-c", '"$0" "$@"', str(directory / hook), *args]
+                result = self._run(command, label=hook, env=env)
+        except (NotADirectoryError, IsADirectoryError) as error:
+            raise Rejected(f"the change has replaced a path that the {hook} hook needs: {error}") from error
         return result if result.code or result.timed_out else None
+
+    @contextmanager
+    def _on_target(self) -> Iterator[None]:
+        """Show hooks the name of the target branch, from which some take a ticket's number."""
+        agent = self._worktree.agent
+        ref = HEADS + self._repository.target
+        base = f"{self._place.base}\n".encode()
+        self._worktree.synchronize()
+        tip = ref_files.resolve(agent.path, ref)
+        agent.write(ref, base)
+        agent.write("HEAD", os.fsencode(f"{ref_files.SYMBOLIC}{ref}\n"))
+        try:
+            yield
+        finally:
+            agent.write("HEAD", base)
+            agent.write(ref, f"{tip}\n".encode() if tip else base)
 
     def _stage_fixes(self) -> bool:
         """Stage what a hook has changed in tracked files. Return True if it changed anything."""
@@ -142,13 +190,3 @@ def _installed_hooks(repository: Repository, worktree: Worktree) -> Path | None:
         name = repository.clone.git.text(*query, stdin=config, exit_codes=(0, 1, 128)) or name
     path = Path(os.path.normpath(worktree.path / name))
     return path if name and path.is_relative_to(worktree.path) else None
-
-
-def _readable_copy(directory: Path, worktree: Worktree) -> Path:
-    """Copy the user's hooks to a directory that is read-only in the sandbox. Return the copy's path."""
-    top = directory.parent if directory.name == "_" else directory  # husky's hooks run `../NAME`
-    copy = worktree.agent.provided / "hooks"
-    remove_tree(copy)
-    for name, content, mode in files_in(top):
-        untrusted_files.write(worktree.agent.provided, f"hooks/{name}", content, mode=mode)
-    return copy / directory.relative_to(top)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import textwrap
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -10,9 +11,11 @@ from tessera.core.text.safe_text import visible
 from tessera.swarm.runners.prompts.task_prompt import DONE, last_line
 
 SUMMARY_CHARS_MAX: Final = 4_000
-SUBJECT_HINT: Final = (
-    "The subject is the task's title. To choose another one, put a line such as `Subject: fix: handle empty"
-    " input` in your final message."
+LINE_CHARS_MAX: Final = 72  # of a wrapped body
+HINT: Final = (
+    "The commit message is the task's title, followed by your final message. Correct the part that the hook"
+    " objects to. To choose another subject, put a line such as `Subject: fix: handle empty input` in your"
+    " final message. A line such as `Signed-off-by: NAME <ADDRESS>` or `Refs: ID` there becomes a trailer."
 )
 INTERIM_SUBJECTS: Final = ("Unfinished: ", "Unfinished work ")  # of Tessera's commits that only save work
 _SUBJECT: Final = re.compile(r"^[ *`]*Subject:[ *]*(\S.{0,200}?)[ *`]*$\n?", re.MULTILINE)
@@ -21,6 +24,11 @@ _SERVICE: Final = r"(?:ci|actions|azp|azpipelines|azurepipelines|appveyor|netlif
 _CI_MARKER: Final = re.compile(
     rf"\[\s*(?:(?:skip|no)[\s_-]*{_SERVICE}|{_SERVICE}[\s_-]*skip)\s*\]|skip-checks\s*:|\*{{3}}NO_CI\*{{3}}",
     re.IGNORECASE,
+)
+# Other lines of a summary, such as "Tests: 3 passed", only look like trailers.
+_STATED_TRAILER: Final = re.compile(
+    r"^[ `]*((?!Continued|Repaired)[\w-]+-by|Change-Id|Refs|Ticket): +(\S.{0,200}?)[ `]*$\n?",
+    re.MULTILINE | re.IGNORECASE,
 )
 _TRAILER_BLOCK: Final = re.compile(r"\n\n(?:[\w-]+: .*\n?)+\Z")
 
@@ -32,10 +40,14 @@ def compose(title: str, answers: Sequence[str], trailers: Iterable[tuple[str, st
     omitted.
     """
     subjects = [subject for text in answers for subject in subjects_in(text)]
-    summaries = dict.fromkeys(_SUBJECT.sub("", summary_of(text)).strip() for text in answers)
+    texts = [_SUBJECT.sub("", summary_of(text)) for text in answers]
+    summaries = dict.fromkeys(_STATED_TRAILER.sub("", text).strip() for text in texts)
+    stated = [trailer for text in texts for trailer in _STATED_TRAILER.findall(text)]
     paragraphs = [subjects[-1] if subjects else title, *filter(None, summaries)]
     # Tessera's trailers get their own paragraph, even if the summary ends in lines such as "Tests: 3 passed".
-    return without_ci_markers("\n\n".join([*paragraphs, "\n".join(_lines(trailers))]).rstrip() + "\n")
+    return without_ci_markers(
+        "\n\n".join([*paragraphs, "\n".join(dict.fromkeys(_lines([*trailers, *stated])))]).rstrip() + "\n"
+    )
 
 
 def subjects_in(answer: str) -> list[str]:
@@ -46,6 +58,14 @@ def subjects_in(answer: str) -> list[str]:
 def with_subject(message: str, subject: str) -> str:
     """Replace the first line of a commit message."""
     return without_ci_markers(subject) + "\n" + message.partition("\n")[2]
+
+
+def wrapped(message: str) -> str:
+    """Break the long lines of a commit message's body. Long words and trailers stay whole."""
+    block = _TRAILER_BLOCK.search(message)
+    subject, *body = message[: block.start() if block else None].split("\n")
+    wrapper = textwrap.TextWrapper(LINE_CHARS_MAX, break_long_words=False, break_on_hyphens=False)
+    return "\n".join([subject, *map(wrapper.fill, body)]) + (block[0] if block else "")
 
 
 def body_of(message: str) -> str:

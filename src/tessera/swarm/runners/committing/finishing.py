@@ -3,24 +3,37 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterable
 from typing import Final
 
 from tessera.core.text.safe_text import visible
 from tessera.swarm.git import markerless_conflicts, side_work, submodules
 from tessera.swarm.git.checkout import HEADS
+from tessera.swarm.git.clone import content_of
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.committing import authorship, commit_check, squashing
 from tessera.swarm.runners.committing.commit_hooks import CommitHooks, Rejected, RunCommand
-from tessera.swarm.runners.committing.commit_message import INTERIM_SUBJECTS, subjects_in
+from tessera.swarm.runners.committing.commit_message import (
+    INTERIM_SUBJECTS,
+    subjects_in,
+    trailers_of,
+    with_trailers,
+    without_ci_markers,
+)
 from tessera.worker import Context, Failed
 
 MEGABYTE: Final = 1_000_000
 FILES_SHOWN_MAX: Final = 20
 SUBJECTS_TRIED_MAX: Final = 10
+# Tessera and CI act on these, so an agent's commit must not supply them.
+_OWN_TRAILERS: Final = re.compile(
+    "Task|Agent|Model|Continued-By|Repaired-By|Source-Commit|Merged-Tree|Behavior-Change|skip-checks",
+    re.IGNORECASE,
+)
 
 
 def stage_work(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:
@@ -69,7 +82,10 @@ def commit_work(
             )
         warn(f"the result does not include the work that the agent left {where}")
     hooks = CommitHooks(repository, worktree, place, run)
-    subjects = _other_subjects(worktree, saved, context) if hooks.runs("commit-msg") else []
+    earlier = _earlier_messages(worktree, saved, context)
+    subjects = [each.partition("\n")[0] for each in earlier[:SUBJECTS_TRIED_MAX]]
+    subjects += subjects_in(saved.answer or "")[-1:]
+    message = without_ci_markers(with_trailers(message, _users_trailers(repository, message, earlier)))
     has_committed = worktree.commit(message, sign=repository.signs, is_staged=bool(files))
     if worktree.head() == place.base:
         return message
@@ -83,27 +99,30 @@ def commit_work(
     return final
 
 
-def _other_subjects(worktree: Worktree, saved: Checkpoint, context: Context) -> list[str]:
-    """Return the subjects that agents have given this change, starting with that of its earlier round."""
-    log = (
-        "log",
-        "-z",
-        "--reverse",
-        "--ignore-missing",
-        "--no-merges",
-        "--first-parent",
-        "--format=%s",
-        "HEAD",
-    )
-    own = worktree.git.fields(
-        *log, *(f"^{commit}" for commit in (saved.worktree.base, *saved.includes)), "--"
-    )
-    subjects = [
-        each
-        for each in (authorship.earlier_subject(context, saved), *own)
-        if each and not each.startswith(INTERIM_SUBJECTS)
+def _earlier_messages(worktree: Worktree, saved: Checkpoint, context: Context) -> list[str]:
+    """Return the commit messages that agents have given this change, starting with its earlier round's."""
+    options = ("-z", "--reverse", "--ignore-missing", "--no-merges", "--first-parent", "--format=%B")
+    excluded = (f"^{commit}" for commit in (saved.worktree.base, *saved.includes, *saved.other_bases))
+    own = worktree.git.fields("log", *options, "HEAD", *excluded, "--")
+    messages = (authorship.earlier_message(context, saved), *own)
+    return [each for each in messages if each and not each.startswith(INTERIM_SUBJECTS)]
+
+
+def _users_trailers(repository: Repository, message: str, earlier: list[str]) -> list[tuple[str, str]]:
+    """Return the trailers of the `earlier` messages, and a sign-off if the user's git settings add one."""
+    trailers = [
+        each for text in earlier for each in trailers_of(text) if not _OWN_TRAILERS.fullmatch(each[0])
     ]
-    return subjects[:SUBJECTS_TRIED_MAX] + subjects_in(saved.answer or "")[-1:]
+    ids = [each for each in (*trailers_of(message), *trailers) if each[0] == "Change-Id"]
+    trailers = [each for each in trailers if each not in ids or each == ids[0]]  # a change has only one
+    clone = repository.clone
+    settings = dict(clone.user_settings)
+    template = content_of(repository.root / os.path.expanduser(settings.get("commit.template") or ""))
+    is_set = "format.signoff" in settings and repository.checkout.git.is_enabled("format.signOff")
+    if is_set or re.search(rb"(?m)^Signed-off-by:", template):
+        env = clone.git.env
+        trailers.append(("Signed-off-by", f"{env['GIT_COMMITTER_NAME']} <{env['GIT_COMMITTER_EMAIL']}>"))
+    return trailers
 
 
 def _require_finished(repository: Repository, worktree: Worktree, place: TaskBranch) -> None:

@@ -171,6 +171,8 @@ def first(
         task_id=lease.task_id,
         server=TOOL_SERVER,
     )
+    if call.snapshot:
+        how = _on_snapshot(call.snapshot, place, rules, spec.workspace.setup)
     parts += [
         *situation,
         section(
@@ -179,17 +181,19 @@ def first(
         section("Results of this task's subtasks", map(_result, lease.children)),
         section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
         *sections,
-        f"# How you work\n\n{_on_snapshot(call.snapshot, place, rules) if call.snapshot else how}",
+        f"# How you work\n\n{how}",
     ]
     return "\n\n".join(filter(None, parts))
 
 
-def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules) -> str:
+def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules, setup: str | None = None) -> str:
     """Describe a copy of a lead's checkout, and how to end the task."""
     changes = "It has no uncommitted changes."
     if snapshot.changed:
         changes = "`git diff HEAD` shows its uncommitted changes, including new files."
     lines = [_SNAPSHOT.format(path=place.path, checkout=snapshot.checkout, changes=changes)]
+    if setup:
+        lines.append(f"If you need the dependencies, run the project's setup command: `{setup}`")
     if snapshot.subdirectory != ".":
         lines.append(f"The sender works in the subdirectory {snapshot.subdirectory}.")
     if snapshot.omitted:
@@ -205,6 +209,11 @@ def _of_change(change: Change) -> str:
     if change.missing:
         lines.append(f"You lack the sender's uncommitted changes to:\n{bullets(change.missing)}")
         lines.append("If the task needs those changes, ask. Do not recreate them.")
+    if change.ignored:
+        lines.append(
+            f"You lack these files of the sender, because git ignores them:\n{bullets(change.ignored)}"
+        )
+        lines.append("If the task needs their content, ask. Do not guess it.")
     return "".join(f"{line}\n" for line in lines)
 
 
