@@ -95,7 +95,7 @@ def _land(project: Project, settings: dict[str, Any], run: dict[str, str]) -> No
     swarm.sandbox = {**settings, "write": [*settings["write"], str(project.path.with_name("scripts"))]}
     swarm.workspace = {"caches": {"build": ""}}
     for kind in ("setup", "teardown"):  # the check's worktree stays prepared, so its servers keep running
-        swarm.workspace[kind] = f"case $TESSERA_WORKTREE in */landing) ;; *) {run[kind]} ;; esac"
+        swarm.workspace[kind] = f"case $TESSERA_WORKTREE in */landing/*) ;; *) {run[kind]} ;; esac"
     project.write(".git/hooks/pre-commit", f"#!/bin/sh\n{run['hook']}", executable=True)
     swarm.task("a", f"{run['agent']} && {COMMIT}")
 

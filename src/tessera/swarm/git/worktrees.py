@@ -272,6 +272,7 @@ class Worktrees:
     def _unregister(self, worktree: Worktree) -> None:
         """Delete a worktree's git directory. It is moved away first, so git never sees it half deleted."""
         remove_tree(worktree.private)
+        remove_tree(worktree.area / "worktrees" / worktree.name)  # that of the check is one level deeper
         partial = self._clone.state / "worktree.partial"
         remove_tree(partial)
         with suppress(FileNotFoundError):

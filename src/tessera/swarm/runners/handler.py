@@ -368,8 +368,9 @@ class TaskHandler(ABC):
             "" if is_script or call_in(brief).is_read_only else task_context.other_tasks(context),
             *lessons.sections(context.store, lease, _title(context)),
         ]
-        target = self._repository.toward(call_in(brief).change).target
-        failing = known_failures.failing(self._repository.clone.state, target)
+        call = call_in(brief)
+        repository = self._repository.toward(call.change)
+        failing = () if call.snapshot else known_failures.failing(repository.clone.state, repository.target)
         return task_prompt.first(
             lease, context.handover, saved.worktree, self.rules, spec, situation, sections, failing
         )
