@@ -58,7 +58,8 @@ def test_changes_land_in_the_leads_branch_despite_a_conflict_and_a_failed_check(
     for title, text in zip(("Add a", "Add b", "Add c"), results, strict=True):
         assert project.git("log", "-1", "--format=%s", commit_in(text)).strip() == title
         assert "It has landed in feature as commit" in text
-        assert "It passed the check `test ! -e broken`.\nNot reviewed." in text
+        assert "It passed the check `test ! -e broken`: it gave no results for single tests" in text
+        assert "\nNot reviewed." in text
     assert 'Changed files (1): ["c"]' in results[2]
     assert sorted(subjects(project, "feature")[:3]) == ["Add a", "Add b", "Add c"]
     assert (project.path / "shared").read_text() == "a+b\n"
