@@ -36,6 +36,7 @@ from tests.swarm.pull_request_actions import accept, head, merge_with_own_messag
 from tests.swarm.reports import report_lines
 from tests.swarm.scripted_reviewer import APPROVE, Reviewer, changes
 from tests.swarm.shell_swarm import QUEUE, QUEUES
+from tests.swarm.test_red_branch import NEW, OLD, TESTS, UNITTEST
 from tests.system.agents.waiting import until
 
 # ruff: noqa: F811 - the imported fixture is an argument of the tests
@@ -655,3 +656,21 @@ def test_a_merged_task_is_redone_in_a_new_pull_request(swarm: ForgeSwarm, cli: I
     swarm.run_until(lambda: swarm.status("a") == "landed")
     cli.run("redo", "a", "Add two.")
     assert swarm.reach("a", "CI", rounds=2)["number"] != first["number"]
+
+
+def test_a_pull_request_on_a_red_branch_needs_an_agreement(project: Project, make_team) -> None:
+    project.commit("test_files.py", TESTS)
+    project.commit("old", "text")
+    team = make_team("github", protected=False)
+    swarm = ForgeSwarm(project, team)
+    swarm.landing["check"] = UNITTEST
+    swarm.task("a", "touch new", "rm new; touch a")
+
+    swarm.run_until(lambda: project.store.questions(open=True).questions)
+    (question,) = project.store.questions(open=True).questions
+    assert f"in 1 test: {NEW}" in swarm.prompts("a")[1]
+    assert f"while it fails 1 test: {OLD}?" in question.question
+    assert not team.pulls()
+
+    project.store.answer(question.question_id, "allow")
+    assert swarm.reach("a", "CI")["state"] == "open"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 from collections.abc import Callable
 
 from tests.system.agents import tool_calls
@@ -14,6 +15,10 @@ from tests.system.agents.wire import Request
 GOAL = "Add these three features in parallel, and have Codex review each one."
 FEATURES = ("red", "green", "blue")
 REVIEW = "# Review: "  # begins a reviewer's first prompt
+TESTS = """\
+import unittest
+Shop = type("Shop", (unittest.TestCase,), {f"test_{number}": lambda self: None for number in range(212)})
+"""
 
 
 class Features(Team):
@@ -25,9 +30,10 @@ class Features(Team):
         self.review: str | None = "codex"
         self.features: tuple[str, ...] = FEATURES
         self.command: Callable[[str, str], str] = lambda feature, _: f"echo 'X = 1' > {feature}.py"
-        self.home.write("api/Makefile", "test:\n\ttest ! -e broken\n")
+        self.home.write("api/Makefile", f"test:\n\ttest ! -e broken\n\t{sys.executable} -B -m unittest\n")
+        self.home.write("api/test_shop.py", TESTS)
         self.git("switch", "-c", "feature")
-        self.git("add", "Makefile")
+        self.git("add", "Makefile", "test_shop.py")
         self.git("commit", "-m", "Add a check")
 
     def git(self, *args: str) -> str:

@@ -234,9 +234,8 @@ def test_opencode_asks_without_a_sandbox(own_home: Home) -> None:
     with tessera.open(str(home.project / "tessera.db")) as store:
         store.define_queue("tasks")
         store.enqueue(queue="tasks", kind="code", brief={"do": "Copy a file"}, task_id="a")
-        home.run(
-            "tessera", "work", "tasks", "--worker", "w", "--agent", "opencode", "--once", "--answer-wait=0"
-        )
+        options = ("--agent", "opencode", "--no-sandbox", "--once", "--answer-wait=0")
+        home.run("tessera", "work", "tasks", "--worker", "w", *options)
         assert "cp edited.txt asked" in store.task("a").park_reason
     (worktree,) = home.worktrees()
     assert {path.name for path in worktree.glob("[a-z]*")} == {"edited.txt", "allowed"}

@@ -96,7 +96,9 @@ def test_the_readme_quick_start():
         team.set_up_and_start(page)
         team.terminal.enter(sentence)
 
-        assert "It passed the check `make test`.\nApproved by codex, reviewer agent." in team.wake()
+        assert (
+            "It passed the check `make test`: 212 passed.\nApproved by codex, reviewer agent." in team.wake()
+        )
         assert team.git("log", "-1", "--format=%s") == "Add CSV export"
 
 
