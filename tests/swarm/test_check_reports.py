@@ -5,7 +5,7 @@ import re
 import pytest
 
 from tests.swarm.landings import RecordedCheck
-from tests.swarm.test_red_branch import NEW, OLD, TESTS, UNITTEST
+from tests.swarm.small_suite import NEW, OLD, TESTS, UNITTEST
 
 pytestmark = pytest.mark.costly
 

@@ -36,7 +36,7 @@ from tests.swarm.pull_request_actions import accept, head, merge_with_own_messag
 from tests.swarm.reports import report_lines
 from tests.swarm.scripted_reviewer import APPROVE, Reviewer, changes
 from tests.swarm.shell_swarm import QUEUE, QUEUES
-from tests.swarm.test_red_branch import NEW, OLD, TESTS, UNITTEST
+from tests.swarm.small_suite import NEW, OLD, TESTS, UNITTEST
 from tests.system.agents.waiting import until
 
 # ruff: noqa: F811 - the imported fixture is an argument of the tests

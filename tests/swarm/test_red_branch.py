@@ -1,28 +1,15 @@
 """A landing knows the check's tests: which fail already, which are flaky, and which never ran."""
 
-import sys
-
 import pytest
 
 from tessera.swarm import blockers
 from tessera.swarm.landing import silence
 from tests.swarm.gate_questions import answer
 from tests.swarm.landings import LANDINGS, RecordedCheck, files, finish, land, lander, outcome, problem
+from tests.swarm.small_suite import NEW, OLD, TESTS, UNITTEST
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
-
-UNITTEST = f"{sys.executable} -B -m unittest"
-# Each test fails if a file of its name exists.
-TESTS = """\
-import os, unittest
-class Files(unittest.TestCase):
-    def test_old(self): assert not os.path.exists("old")
-    def test_new(self): assert not os.path.exists("new")
-    def test_other(self): pass
-"""
-OLD = "test_files.py::Files::test_old"
-NEW = "test_files.py::Files::test_new"
 
 
 @pytest.fixture

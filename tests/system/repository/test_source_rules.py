@@ -49,6 +49,7 @@ BANNED = {
         "stored/custom.py",
         "inputs/display.py",
         "inputs/run_state.py",
+        "observers/sitecustomize.py",  # runs in the user's Python, without Tessera
     ),
     r"^\s*import apsw": (
         "connection.py",

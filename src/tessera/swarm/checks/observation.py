@@ -111,7 +111,7 @@ class Observation:
         directory = self._part.directory
         with suppress(SyntaxError, junitparser.JUnitXmlError):
             report = junitparser.JUnitXml.fromstring(content)
-            outside_suites = report.iterchildren(junitparser.TestCase)  # type: ignore[no-untyped-call]
+            outside_suites = report.iterchildren(junitparser.TestCase)
             for case in [*outside_suites, *(case for suite in report for case in suite)]:
                 has_ended = Status.PASSED if case.is_passed else Status.FAILED
                 status = Status.SKIPPED if case.is_skipped else has_ended

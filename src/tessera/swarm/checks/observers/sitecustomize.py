@@ -206,7 +206,8 @@ def pass_on(_: Any) -> None:
     """Keep the observer in the environments of tox and nox, which drop or replace PYTHONPATH."""
     import subprocess
 
-    start = subprocess.Popen.__init__
+    popen: Any = subprocess.Popen
+    start = popen.__init__
 
     def observed_start(process: Any, *args: Any, **options: Any) -> None:
         env = options.get("env")
@@ -215,7 +216,7 @@ def pass_on(_: Any) -> None:
             options["env"] = {**env, "PYTHONPATH": os.pathsep.join(paths)}
         start(process, *args, **options)
 
-    subprocess.Popen.__init__ = observed_start  # type: ignore[assignment, method-assign]
+    popen.__init__ = observed_start
 
 
 class Finder:

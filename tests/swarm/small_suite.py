@@ -1,0 +1,15 @@
+"""A project's tests, which a change can break one at a time."""
+
+import sys
+
+UNITTEST = f"{sys.executable} -B -m unittest"
+# Each test fails if a file of its name exists.
+TESTS = """\
+import os, unittest
+class Files(unittest.TestCase):
+    def test_old(self): assert not os.path.exists("old")
+    def test_new(self): assert not os.path.exists("new")
+    def test_other(self): pass
+"""
+OLD = "test_files.py::Files::test_old"
+NEW = "test_files.py::Files::test_new"
