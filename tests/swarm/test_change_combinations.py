@@ -171,7 +171,9 @@ def test_the_lead_is_told_the_files_that_the_landing_has_changed(team, project, 
 
 @pytest.mark.slow
 def test_a_failed_landing_continues_after_retry_or_tell(team, project):
-    team.set_up(landing={**LANDING, "check": f"test -e {team.sessions}/go || kill -9 $$"})
+    team.set_up(
+        landing={**LANDING, "check": f"test -e {team.sessions}/go || kill -9 $$", "preflight": "skip"}
+    )
     lead = team.lead()
     first = lead.change("await start", "write a a")
     second = lead.change("await start", "write b b")

@@ -119,7 +119,9 @@ def test_a_renamed_branch_is_followed(lead, team, project):
 
 
 def test_a_rename_during_the_check_needs_no_attention(team, project):
-    team.set_up(landing={"check": f"git -C {project.path} branch --move main trunk || true"})
+    team.set_up(
+        landing={"check": f"git -C {project.path} branch --move main trunk || true", "preflight": "skip"}
+    )
     lead = team.lead()
 
     assert "landed in trunk" in lead.result(lead.change("write a a"))

@@ -79,7 +79,8 @@ def test_a_failing_setup_refuses_to_start(project: Project, cli: InProcess) -> N
     project.write_config(COMMAND, workspace={"setup": "echo no registry; exit 3"})
     project.task("a")
     output = cli.run("up", "--drain", code=1)
-    assert "failed with exit code 3:\nno registry\nFix `setup` under [workspace]" in output
+    assert "failed with exit code 3:\nno registry\n" in output
+    assert "Fix `setup` under [workspace]" in output
     assert project.store.task("a").attempts == 0
 
 

@@ -301,7 +301,7 @@ def test_a_change_can_be_steered_during_its_check(team, project, tool):
 
 def test_a_landing_continues_after_its_worker_is_killed(team, project):
     go = team.sessions / "go"
-    team.set_up(landing={**LANDING, "check": f"until test -e {go}; do sleep 0.1; done"})
+    team.set_up(landing={**LANDING, "check": f"until test -e {go}; do sleep 0.1; done", "preflight": "skip"})
     lead = team.lead()
     task_id = lead.change("write a a")
     lead.until(task_id, "running until")

@@ -103,7 +103,8 @@ def test_an_incomplete_update_is_reported_without_a_team_too(team, project):
 def test_the_reason_of_a_blocked_landing_follows_the_checkout_and_ends_before_the_check(team, project):
     checking = team.sessions / "checking"
     project.commit("other", "Other.")
-    team.set_up(landing={"check": f"touch {checking}; until test -e {team.sessions}/go; do sleep 0.1; done"})
+    check = f"touch {checking}; until test -e {team.sessions}/go; do sleep 0.1; done"
+    team.set_up(landing={"check": check, "preflight": "skip"})
     project.write("README", "The user's.")
     lead = team.lead()
     task_id = lead.change("write README new", "write other new")

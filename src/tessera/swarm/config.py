@@ -300,8 +300,9 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
         timeout_seconds: The time limit of the check. Exceeding it is a failure. `tessera init` writes 1800.
         batch: The most branches that are checked together.
         preflight: What `tessera up` does if the check fails on the target: `"require"` refuses to start,
-            `"warn"` explains and continues, and `"skip"` does not run it. `tessera init` writes `"require"`
-            for a check that it detected.
+            unless you agree to the failing tests, `"warn"` explains and continues, and `"skip"` does not run
+            it. A team verifies its settings unless this is `"skip"`. `tessera init` writes `"require"` for a
+            check that it detected.
         sign: Whether to sign commits. A failure to sign is only a warning, unless you set `sign = true`.
             Default: git's `commit.gpgsign`.
         hooks: Whether to run `pre-commit` and `commit-msg`.

@@ -602,6 +602,11 @@ sandbox = click.option(
     default=None,
     help="Confine agents.  [default: as in swarm.toml]",
 )
+accept_failures = click.option(
+    "--accept-failures",
+    is_flag=True,
+    help="Let changes land despite the tests that already fail, if no other test fails.",
+)
 keep_settings = click.option("--keep-settings", is_flag=True, help="Keep 0.8's unsafe values in swarm.toml.")
 kinds = click.option(
     "--kind", "kinds", multiple=True, metavar="KIND", help="Claim only this kind of task. Repeatable."

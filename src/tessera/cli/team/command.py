@@ -15,6 +15,8 @@ from tessera.cli.common import options
 )
 @click.option("--open-network", is_flag=True, help="Let sandboxed agents reach any server.")
 @options.keep_settings
+@click.option("--verify", is_flag=True, help="Run the check again, and exit with 1 if it cannot run.")
+@options.accept_failures
 @click.option("--remove", is_flag=True, help="Stop the agents, and undo the set-up. Results are kept.")
 @options.key_file
 @options.takes_url
@@ -28,6 +30,9 @@ def team(url: str, key_file: str | None, programs: tuple[str, ...], remove: bool
     installed. Creates `swarm.toml` unless it exists. Then shows what a lead may start, and asks for your
     consent. An agent cannot give it for you. If no sandbox works on this machine, --yes is not enough:
     answer the question, or add --no-sandbox.
+
+    It then runs your setup, check and commit hooks once in a worktree, and explains what fails. No change
+    starts while the check cannot run. Without a terminal, this continues in the background after 20 seconds.
 
     Run the command again to see the state, to agree to a changed `swarm.toml`, or to allow agents after
     `tessera down`. To watch the team in a browser, run `tessera serve` here, and open the link that it

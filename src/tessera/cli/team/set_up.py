@@ -19,7 +19,7 @@ from tessera.cli.common import confinement, options
 from tessera.cli.common.agent_files import confirm
 from tessera.cli.common.confinement import Proposal
 from tessera.cli.mcp import config_files
-from tessera.cli.team import leads, relocation, settings_source, summary
+from tessera.cli.team import leads, relocation, settings_source, summary, verifying
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime, real_runtime
@@ -47,6 +47,8 @@ class Answers(NamedTuple):
     no_sandbox: bool
     open_network: bool
     keep_settings: bool
+    verify: bool
+    accept_failures: bool
 
 
 def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -> None:
@@ -72,12 +74,12 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
         with _opened(records, key_file) as store:
             _resume(records, store)
             summary.show(f"A lead may start agents in {checkout.root}:", rows | summary.state(records, store))
+        if marker_in(os.environ) and not (answers.verify or answers.accept_failures):
+            verifying.show(records)
+        else:
+            _verify(records, checkout, runtime, answers)
         return
-    if marker := marker_in(os.environ):
-        raise Forbidden(
-            f"only the user can allow agents to be started, but {marker} shows that an agent runs this"
-            " command. Run `tessera team` in a terminal of your own"
-        )
+    _require_user()
     rows |= summary.consequences(swarm, files, changed)
     summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
     for warning in missing_access.all_warnings(swarm, checkout, os.environ):
@@ -102,6 +104,7 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
         records.stopped.unlink(missing_ok=True)
         _resume(records, store)
     _conclude(checkout, clients, consent, [*source.warnings, *cancelled, *pending.warnings])
+    _verify(records, checkout, runtime, answers)
 
 
 def remove(url: str, key_file: str | None, *, yes: bool) -> None:
@@ -130,6 +133,21 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
         click.echo(f"kept: {config.FILE}. To remove it and the agents' worktrees: tessera down --undo")
     kept = options.without_password(location)
     click.echo(f"Removed. Restart any running agents. Tasks and results stay in {kept}.")
+
+
+def _require_user() -> None:
+    if marker := marker_in(os.environ):
+        raise Forbidden(
+            f"only the user can allow agents to be started, but {marker} shows that an agent runs this"
+            " command. Run `tessera team` in a terminal of your own"
+        )
+
+
+def _verify(records: Records, checkout: Checkout, runtime: Runtime, answers: Answers) -> None:
+    _require_user()
+    works = verifying.run(records, checkout, runtime, again=answers.verify, accepts=answers.accept_failures)
+    if answers.verify and not works:
+        raise click.exceptions.Exit(1)
 
 
 def _repository() -> repository_store.Repository:

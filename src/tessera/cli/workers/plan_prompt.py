@@ -29,6 +29,11 @@ START: Final = Answer("start")
 QUIT: Final = Answer("quit without storing anything")
 
 
+def agrees(question: str, *, default: bool = False) -> bool:
+    """Ask a yes/no question. Return False without a terminal."""
+    return is_possible() and click.confirm(question, default=default, err=True)
+
+
 def is_possible() -> bool:
     """Return True if this process has a terminal, and is not a background job, which reading would stop."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):

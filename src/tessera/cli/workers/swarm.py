@@ -41,6 +41,7 @@ if TYPE_CHECKING:
 @click.option("--unit", is_flag=True, help="Print a systemd unit that runs this command, and exit.")
 @click.option("--launchd", is_flag=True, help="Print a launchd job for ~/Library/LaunchAgents, and exit.")
 @options.keep_settings
+@options.accept_failures
 @options.key_file
 @options.takes_url
 def up(
@@ -59,6 +60,7 @@ def up(
     unit: bool,
     launchd: bool,
     keep_settings: bool,
+    accept_failures: bool,
 ) -> None:
     """Start the agents in `swarm.toml` and keep them running.
 
@@ -110,6 +112,7 @@ def up(
     from tessera.swarm.supervisor import default_store, processes, team_service, units, validation
     from tessera.swarm.supervisor.advice import Advice
     from tessera.swarm.supervisor.console import Console
+    from tessera.swarm.supervisor.preflight import Agreement
     from tessera.swarm.supervisor.report import Run
     from tessera.swarm.supervisor.target_check import Target
     from tessera.swarm.supervisor.up import RunningSwarm
@@ -202,7 +205,7 @@ def up(
             run = plan.store(store, target, advice, say) if plan else Run()
             plans = WatchedPlans(swarm, repository, store, advice, say)
             plans.start(plan, options.without_password(env["TESSERA_STORE"]))
-            succeeded = running.run(signals, run, plans)
+            succeeded = running.run(signals, run, plans, Agreement(accept_failures, plan_prompt.agrees))
             if workers and workers.task:
                 if problem := workers.report(store, click.echo):
                     raise click.ClickException(problem)

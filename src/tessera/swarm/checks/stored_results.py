@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from tessera.core.documents import lenient
 from tessera.core.system.atomic_write import write_atomically
@@ -40,6 +41,8 @@ def _path(workspaces: Workspaces, commit: str) -> Path:
     clone = workspaces.repository.clone
     sandbox = workspaces.sandbox_settings
     hosts = allowed_hosts.read(clone.state) if sandbox else None
-    settings = (workspaces.settings, sandbox, hosts, landing.check, landing.junit, landing.timeout_seconds)
+    # A default time limit is an integer, but reaches a worker's process as a float.
+    workspace = replace(workspaces.settings, timeout_seconds=float(workspaces.settings.timeout_seconds))
+    settings = (workspace, sandbox, hosts, landing.check, landing.junit, float(landing.timeout_seconds))
     digest = hashlib.sha256(msgspec.json.encode((clone.git.tree(commit), settings))).hexdigest()
     return clone.state / "checks" / f"{digest}.json"

@@ -177,10 +177,13 @@ class Worktree:
     def staged_since(self, base: str) -> Iterator[None]:
         """Context manager that points HEAD at `base`, so that all changes since `base` appear staged.
 
-        Before entering, a branch must be checked out, with no uncommitted changes. If this process is killed
-        inside the block, call `recover_head`.
+        Before entering, a branch or `base` must be checked out, with no uncommitted changes. If this process
+        is killed inside the block, call `recover_head`.
         """
-        ref = self.git.text("symbolic-ref", "HEAD")
+        ref = self.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1))
+        if not ref and self.git.resolve("HEAD") == base:
+            yield
+            return
         write_atomically(self.git_dir / _REAL_HEAD, ref.encode(), sync=False)
         try:
             self.git.run("update-ref", "--no-deref", "HEAD", base)

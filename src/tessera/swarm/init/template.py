@@ -138,9 +138,7 @@ def _landing(choices: Choices, detected: Detected) -> str:
         None if choices.check or detected.check else _NO_CHECK,
         *_check(choices.check or detected.check),
         *(f"# Not covered: {gap}" for gap in detected.not_covered(choices.check or detected.tests)),
-        _setting(
-            "preflight", "require" if is_detected else None, "start no agent if the check already fails"
-        ),
+        _setting("preflight", "require" if is_detected else None, "start no agent if the check cannot run"),
         _setting("timeout_seconds", 1_800, "for one run of the check"),
         _setting("into", choices.into, "the branch that work lands in"),
         _setting("strategy", "squash", 'one commit per task; or "merge" or "rebase"'),

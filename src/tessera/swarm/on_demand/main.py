@@ -21,13 +21,14 @@ from tessera.core.locations import repository_store, store_urls, worktree_owner
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
 from tessera.swarm.config import Workspace
-from tessera.swarm.git.checkout import CONTROL_DIRECTORY
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.on_demand import changes, named_files, snapshots
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes, progress
+from tessera.swarm.verification import briefing
 from tessera.team.started.records import Records, Start, Started, Supervisor
 from tessera.wake.reporting.presence import this_process
 
@@ -75,9 +76,10 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
         return Started()
     if request.worktree == "change":
         ignored = named_files.lacking(Path.cwd(), request.text, swarm.workspace)
-        return Started(
-            call=changes.describe(Path.cwd(), swarm.landing, consent.created, ignored), notice=notice
-        )
+        call = changes.describe(Path.cwd(), swarm.landing, consent.created, ignored)
+        assert call.change is not None
+        baseline = briefing.for_change(records, Checkout(root), swarm, call.change.target)
+        return Started(call=call, notice=notice, baseline=baseline)
     repository = Repository(root, runtime, swarm.landing, forge=swarm.forge)
     secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
     ignored = named_files.lacking(Path.cwd(), request.text, Workspace(include=()))  # a copy gets none

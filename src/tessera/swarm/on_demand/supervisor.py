@@ -1,6 +1,6 @@
 """Supervise the workers of the agents that leads start, for as long as a task is unfinished.
 
-Unlike `tessera up`, this takes no other tasks, runs no preflight and serves no web UI.
+Unlike `tessera up`, this takes no other tasks and serves no web UI.
 """
 
 from __future__ import annotations

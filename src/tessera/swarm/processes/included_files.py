@@ -67,12 +67,6 @@ def is_installed(name: str, settings: Workspace) -> bool:
     return any(re.search(command, settings.setup or "") for command in commands)
 
 
-def left_out(checkout: Checkout, settings: Workspace) -> list[str]:
-    """Return the checkout's ignored `.env` files that a worktree does not get."""
-    found = select(checkout, Workspace(copy=(".env*", "!.env*/"), include=()))
-    return sorted(found.keys() - select(checkout, settings).keys())
-
-
 def copy(checkout: Checkout, worktree: Worktree, settings: Workspace) -> None:
     """Copy selected git-ignored files, such as `.env`, from the user's `checkout` to `worktree`.
 

@@ -1,53 +1,54 @@
 """Test the repository before any agent starts.
 
-Fetch the target branch, try signing a commit, and run the configured `setup` and `check` commands.
+Fetch the target branch, try signing a commit, and verify the setup, the check and the hooks.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
-from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
-from tessera.core.runtime import Runtime
-from tessera.core.text.safe_text import last_lines
-from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked
+from tessera.swarm.checks import known_failures
 from tessera.swarm.checks.checker import Checker
-from tessera.swarm.checks.results import CheckFailure
+from tessera.swarm.checks.results import Status
 from tessera.swarm.config import FILE
 from tessera.swarm.git.command import GitError
-from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import visible_part
 from tessera.swarm.git.worktree import SIGNING_SECONDS
-from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.levels import Detail, step
-from tessera.swarm.processes import included_files
+from tessera.swarm.processes import known_secrets
+from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.processes import Signals
+from tessera.swarm.verification.verifier import Verifier, obstacle_in
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.worker import Failed, Stopped
+from tessera.team.started.verification import AGREEMENT, Verification
+from tessera.worker import Stopped
 
-OUTPUT_CHARS_MAX: Final = 2_000
 SILENT_SECONDS_MAX: Final = 2  # before a terminal shows why no agent has started yet
-_STALE_LOCK: Final = re.compile(r"--locked`?\s+was\s+(provided|passed)")
-_MISSING_DEPENDENCY: Final = re.compile(
-    r"No module named|Cannot find (module|package)|not found|No such file or directory|ENOENT"
-)
+
+
+class Agreement(NamedTuple):
+    """How the user agrees to tests that already fail: with a flag, or else by answering a question."""
+
+    is_given: bool = False
+    ask: Callable[[str], bool] = lambda _: False
 
 
 class Preflight:
     """The checks that `tessera up` runs once, before it starts any process."""
 
     def __init__(
-        self, repository: Repository, workspaces: Workspaces, say: Callable[[str], object], runtime: Runtime
+        self, spec: WorkerSpec, workspaces: Workspaces, agreement: Agreement, say: Callable[[str], object]
     ) -> None:
-        self._repository = repository
+        self._spec = spec
+        self._repository = workspaces.repository
         self._workspaces = workspaces
+        self._accepts_failures, self._ask = agreement
         self._say = say
-        self._runtime = runtime
+        self._runtime = workspaces.repository.runtime
 
     def run(self, signals: Signals) -> bool:
         """Run the checks. Return True if agents may start, or False if a signal interrupted the checks.
@@ -59,7 +60,7 @@ class Preflight:
                 commit = self._fetch()
                 self._describe_landing(commit)
             if self._repository.landing.preflight != "skip":
-                self._check(commit, signals.any_arrived)
+                self._check(commit, signals)
         except (KeyboardInterrupt, Stopped):
             return False
         except Blocked as error:
@@ -163,113 +164,80 @@ class Preflight:
         else:
             self._say(Detail("commits are signed"))
 
-    def _check(self, commit: str, should_stop: Callable[[], bool]) -> None:
-        """Run the `setup` and `check` commands in a fresh worktree of `commit`.
-
-        Skip them if its files have already passed with the same settings.
-        """
+    def _check(self, commit: str, signals: Signals) -> None:
+        """Verify `commit`, unless its files have a result with which agents may start."""
         repository = self._repository
         landing = repository.landing
         target = repository.target
-        checker = Checker(repository, self._workspaces, self._say)
-        if (stored := checker.stored(commit)) and stored.parts and not stored.failure:
+        stored = Checker(repository, self._workspaces).stored(commit)
+        agreed = known_failures.read(repository.clone.state).agreed
+        if stored and stored.parts and not stored.failure:
             self._say(Detail(f"preflight: skipped, because this commit of {target} has passed before"))
             return
         text = f"preflight: creating a fresh worktree of {target}"
         short = f"preflight: checking {target} before any agent starts"
         started_us = self._runtime.elapsed_us()
-        try:
-            with step(self._say, text, short, SILENT_SECONDS_MAX):
-                result = checker.run(commit, should_stop, label="preflight", reuses=lambda _: False)
-            checker.note_target(result)
-            failure = result.failure
-            if failure and failure.in_setup:
-                failure.blocked.ask_if_needed("the setup command failed", failure.output, is_stuck=True)
-        except HostsNeeded as needed:
-            if landing.preflight == "require":
-                raise
-            self._say(
-                f"warning: {needed}\nAgents start anyway. The first task that needs these hosts asks you"
+        secrets = known_secrets.of_worker(self._spec, self._runtime)
+        verifier = Verifier(self._workspaces, "", secrets, self._say, signals.any_arrived, "preflight")
+        with step(self._say, text, short, SILENT_SECONDS_MAX):
+            found = verifier.run(
+                commit,
+                lambda earlier: (
+                    not obstacle_in(earlier)
+                    and (self._accepts_failures or agreed.issuperset(earlier.named(Status.FAILED)))
+                ),
             )
-            return
-        except Failed as error:
-            failure = CheckFailure("the check does not finish", str(error))
-        if failure is not None:
-            self._explain(failure)
-            return
-        if not landing.check:
+        if found.obstacle:
+            self._explain(found)
+        elif found.failing:
+            self._agree_to_failures(found, agreed, signals)
+        elif not landing.check:
             self._say(
                 "warning: nothing was tested, so a person approves each change unless CI checks it: set"
                 f' `check` under [landing] in {FILE}, to "true" if there are no tests'
             )
-        if not landing.tests:
-            return
-        self._say(
-            Detail(f"preflight: passed in {(self._runtime.elapsed_us() - started_us) / SECOND_US:.0f} s")
-        )
+        elif landing.tests:
+            seconds = (self._runtime.elapsed_us() - started_us) / SECOND_US
+            self._say(Detail(f"preflight: passed in {seconds:.0f} s"))
+            if not found.is_clean:
+                self._say(found.describe())
 
-    def _explain(self, failure: CheckFailure) -> None:
-        """Report a failed preflight run, as an error or as a warning.
-
-        A failed `setup` command always raises `InvalidRequest`. A failed `check` command raises it only with
-        `preflight = "require"`, and otherwise prints a warning.
-        """
-        target = self._repository.target
-        worktree = self._repository.worktrees.find(CHECK_WORKTREE)
-        if failure.in_sandbox and worktree and (links := included_files.outside_links(worktree)):
-            self._say(
-                f"warning: the sandbox may hide the targets of copied links, such as {', '.join(links[:3])}."
-                f" List the targets in `read` under [sandbox] in {FILE}"
-            )
-        if failure.in_setup and _STALE_LOCK.search(failure.output):
+    def _explain(self, found: Verification) -> None:
+        """Raise `InvalidRequest` if the setup fails, or a required check cannot run. Otherwise warn."""
+        is_required = self._repository.landing.preflight == "require"
+        if found.hosts and not is_required:
+            outlook = "Agents start anyway. The first task that needs these hosts asks you"
+        elif found.has_failed_setup:
             raise InvalidRequest(
-                f"no agent was started: {failure.output}\nUpdate the lock file on {target} and commit it. To"
-                f" accept stale lock files, remove `--locked` from `setup` in {FILE} (uv: use `--frozen`)"
+                f"no agent was started: {found.describe()}\nFix `setup` under [workspace] in {FILE}."
             )
-        if failure.in_setup:
+        elif found.has_failed_hook:
+            outlook = "Agents start anyway, but their work may then wait for this hook"
+        elif is_required:
             raise InvalidRequest(
-                f"no agent was started: {failure.output}{failure.hint}\n"
-                f"Fix `setup` under [workspace] in {FILE}."
-                f" The setup command runs in a fresh worktree of {target}, without your uncommitted or"
-                " ignored files. To include ignored files, list them in the `copy` setting"
-            )
-        shortened = replace(failure, output=last_lines(failure.output, OUTPUT_CHARS_MAX))
-        text = "\n".join(
-            filter(None, (shortened.describe(target) + failure.hint, self._likely_cause(failure)))
-        )
-        if self._repository.landing.preflight == "require":
-            raise InvalidRequest(
-                f"{text}\nNo agent was started. If the tests pass in your checkout, correct `setup` under"
-                " [workspace] or `check` under [landing]."
+                f"{found.describe()}\nNo agent was started. If the tests pass in your checkout, correct"
+                " `setup` under [workspace] or `check` under [landing]."
                 f' To start anyway, set preflight = "warn" under [landing] in {FILE}'
             )
-        self._say(
-            f"warning: {text}\nAgents start anyway, because a task may be meant to fix this."
-            " Only work that makes the check pass can land"
-        )
+        else:
+            outlook = (
+                "Agents start anyway, because a task may be meant to fix this."
+                " Only work that makes the check pass can land"
+            )
+        self._say(f"warning: {found.describe()}\n{outlook}")
 
-    def _likely_cause(self, failure: CheckFailure) -> str | None:
-        """Return advice if the user's `check` command seems to fail because of how it is run, or else None.
-
-        Examples are a timeout that is too short and dependencies that are missing from a fresh worktree.
-        """
-        if failure.code is None:
-            return f"If the check needs more time, raise timeout_seconds under [landing] in {FILE}."
-        if failure.cannot_run or _MISSING_DEPENDENCY.search(failure.output):
-            remedy = (
-                'Install them with a `setup` command, such as setup = "npm ci" or setup = "uv sync"'
-                if self._workspaces.settings.setup is None
-                else "Make sure that `setup` installs all that the check needs"
-            )
-            return (
-                "The check runs in a fresh worktree, without ignored files such as .venv, node_modules or"
-                f" .env. {remedy}, or list files in `copy`, under [workspace] in {FILE}."
-            )
-        if missing := included_files.left_out(self._repository.checkout, self._workspaces.settings):
-            return (
-                f"The check runs without your {', '.join(missing)}. If it needs that, and agents may read it,"
-                f" add it to `copy` under [workspace] in {FILE}."
-            )
-        if self._repository.checkout.git.run("--no-optional-locks", "status", "--porcelain", "-uno"):
-            return "The check runs on the committed files only, without your uncommitted changes."
-        return None
+    def _agree_to_failures(self, found: Verification, agreed: frozenset[str], signals: Signals) -> None:
+        """Raise `InvalidRequest` if the preflight is required, and the user does not accept the failures."""
+        self._say(f"warning: {found.describe()}")
+        with signals.interrupting():
+            if agreed.issuperset(found.failing) or self._accepts_failures:
+                known_failures.agree(self._repository.clone.state, found.failing)
+            elif self._repository.landing.preflight != "require":
+                self._say("You are asked before a change lands while these tests fail")
+            elif self._ask(AGREEMENT):
+                known_failures.agree(self._repository.clone.state, found.failing)
+            else:
+                raise InvalidRequest(
+                    "no agent was started, because tests already fail. To let changes land if no other test"
+                    " fails, run again with --accept-failures"
+                )

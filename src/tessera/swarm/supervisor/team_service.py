@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from tessera.core.errors import TesseraError
 from tessera.core.grouping import group_by
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
@@ -37,6 +38,8 @@ from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes
 from tessera.swarm.supervisor.queues import define_queues
 from tessera.swarm.supervisor.team_obstacles import Obstacles, Route
+from tessera.swarm.verification import gate
+from tessera.swarm.verification.settings_digest import digest_of
 from tessera.team.started.records import ANY, Consent, Records, Supervisor
 from tessera.wake.reporting.presence import store_id, this_process
 
@@ -52,10 +55,12 @@ class TeamService:
         self._runtime = runtime
         self._report = Supervisor(this_process(), is_on_demand)
         self._routes: list[Route] = []
+        self._settings = ""  # a digest
 
     def join(self, store: Tessera, swarm: Swarm, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
         """Return the settings of a swarm's agent workers, so that they also take the team's tasks."""
         define_queue(store)
+        self._settings = digest_of(swarm)
         if not unchecked.is_missing(swarm.landing):
             unchecked.release(store, TEAM_LANDINGS)
         budgets = consents.with_budget(swarm).budgets
@@ -114,6 +119,7 @@ class TeamService:
 
         `broken` has the reason for each worker that cannot run.
         """
+        self._release_changes(store)
         found = Obstacles(store, broken, self._runtime.now_us())
         routes = group_by(self._routes, lambda route: route.address)
         held = {to: own[0] for to, own in routes.items() if all(map(found.of, own))}
@@ -123,6 +129,14 @@ class TeamService:
             trouble="",
         )
         return routes.keys() - held.keys()
+
+    def _release_changes(self, store: Tessera) -> None:
+        """Resume this team's changes that wait for an outdated verification."""
+        root = Path(self._consent.root)
+        with suppress(TesseraError):  # this key may not read questions
+            for asked in list(gate.outdated(store, self._records, self._settings, root)):
+                if team_of(recipient_of(store.task(asked.task_id).labels) or "") == self._consent.team:
+                    blockers.withdraw(store, asked)
 
     def needs_space_for(self, repository: Repository) -> None:
         """Report the directories in which a full disk would stall the agents."""
@@ -217,6 +231,7 @@ def stop(directory: Path, number: signal.Signals) -> bool:
     if repository is None or not (records := Records(repository)).consent():
         return False
     records.stopped.touch()  # a starting supervisor writes its report first, and then looks for this file
+    processes.end(records.verifier, signal.SIGTERM)
     return _end_on_demand(records, number)
 
 

@@ -39,7 +39,7 @@ from tessera.swarm.supervisor import (
 )
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.drain import Drain
-from tessera.swarm.supervisor.preflight import Preflight
+from tessera.swarm.supervisor.preflight import Agreement, Preflight
 from tessera.swarm.supervisor.processes import LOCK, Signals, only_one, stop_all, supervised_worker
 from tessera.swarm.supervisor.progress import OpenQuestions
 from tessera.swarm.supervisor.queues import define_queues
@@ -144,7 +144,7 @@ class RunningSwarm:
         self._is_finishing = False
         self._locks = ExitStack()
 
-    def run(self, signals: Signals, run: Run, plans: Plans) -> bool:
+    def run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
         """Run the preflight checks, and then keep all processes running until a signal arrives.
 
         `run` describes the plan that the user gave, if any. Return False if any task is unfinished, if a task
@@ -152,9 +152,9 @@ class RunningSwarm:
         `InvalidRequest` if the preflight checks fail.
         """
         with job_control.pausing(self._processes, self._store_url, self._runtime), self._locks:
-            return self._run(signals, run, plans)
+            return self._run(signals, run, plans, agreement)
 
-    def _run(self, signals: Signals, run: Run, plans: Plans) -> bool:
+    def _run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
         if self._workspaces.sandbox is not None:
             self._say(choice.summary(self._workspaces.sandbox))
             for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
@@ -164,7 +164,8 @@ class RunningSwarm:
             if self._swarm.forge is not None and self._swarm.forge.is_polled:
                 self._say(choice.FORGE_WARNING)
         self._clean_up_after_all()  # an earlier swarm may have been killed
-        if not Preflight(self._repository, self._workspaces, self._say, self._runtime).run(signals):
+        spec = parts.lander_spec(self._swarm, self._repository.root)
+        if not Preflight(spec, self._workspaces, agreement, self._say).run(signals):
             self._say("stopped before any agent started")
             return self._drain.is_empty()
         last_target.record(self._repository, self._swarm.queues)

@@ -21,6 +21,7 @@ from tessera.swarm.runners.handler import Settings
 from tessera.swarm.runners.starting.dependency_gate import Gate
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor import leftovers
+from tessera.swarm.verification import gate as verification
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Worker
 from tessera.worker.attempt import Handler
@@ -125,7 +126,8 @@ def agent_worker(
             return await asyncio.to_thread(gate.claim_delay, spec.queues) or decision
 
         watched = reporter.watch(handler, is_agent=agents.program is not None)
-        worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(watched))
+        verified = verification.Gate(spec, workspaces, say).guard(watched)
+        worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(verified))
         survive_pauses(worker)
         worker.ask_before_claims(before_claim)
         yield worker

@@ -48,6 +48,16 @@ def attempt(context: Context, secrets: Iterable[str]) -> Iterator[Recorder]:
         finish(context)
 
 
+@contextmanager
+def without_task(secrets: Iterable[str]) -> Iterator[None]:
+    """Context manager that records nothing, but redacts `secrets` from the output of commands."""
+    token = _current.set(Recorder(None, secrets))
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
 def finish(context: Context) -> None:
     """Store the rest of an attempt's transcript, and stop recording."""
     recorder = _by_attempt.pop(context, None)

@@ -27,8 +27,9 @@ from tessera.team.delegation.branches import Branches
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.started.records import relay
+from tessera.team.started.verification import REPAIR, START_ANYWAY
 
-QUESTION_CHARS_MAX: Final = 3_000
+QUESTION_CHARS_MAX: Final = 6_000
 _ANSWER: Final = (
     "If you know, call answer with question_id {question_id}. If only the user can decide, ask them to run: "
     "tessera answer"
@@ -126,6 +127,8 @@ class Reports:
             diff = _page(task.task_id, change_reports.diff_text(review.diff), first)
             reason = f"\n{_excerpt(review.escalation)}" if review.escalation else ""
             question += f"{reason}\nThe diff, which `{review.git_command}` also prints:\n{diff}"
+        if asked.subject.get("action") == START_ANYWAY:
+            question += f"\n{REPAIR}"
         return f"waits for the user's answer:\n{question}\n{relay(question_id)}"
 
     def _ending(self, task_id: str, state: str, reason: str | None, first: int) -> str:

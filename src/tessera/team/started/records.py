@@ -20,6 +20,7 @@ from tessera.core.system.host_name import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.features.user_tasks.calls import Call
 from tessera.team.started import unsafe_settings
+from tessera.team.started.verification import Verification
 from tessera.wake.reporting.presence import Process
 
 ANY: Final = "*"  # in place of a name, in the address of every agent
@@ -100,6 +101,7 @@ class Started(msgspec.Struct, frozen=True):
     problem: str = ""  # why no agent can start, and what the user can do
     call: Call | None = None  # the options of the task
     notice: str = ""  # which edits of `swarm.toml` are not in effect
+    baseline: str = ""  # for a change: what fails on its target already
 
 
 class Records:
@@ -111,6 +113,10 @@ class Records:
         self.log = repository.state / "team.log"
         self.stopped = repository.state / "team.stopped"  # exists after `tessera down`
         self.limits = repository.state / "team-limits.json"  # the settings that `swarm.toml` last had
+        self.verifier = repository.state / "team-verifier.lock"  # of the process that `tessera team` starts
+        self.verification_lock = repository.state / "team-verification.lock"
+        self.verification_log = repository.state / "team-verification.log"
+        self._verification = repository.state / "team-verification.json"
         self._consent = repository.state / TEAM_CONSENT
         self._exit = repository.state / "team.exited"
         self._supervisor = repository.state / "team-supervisor.json"
@@ -118,6 +124,10 @@ class Records:
     def consent(self) -> Consent | None:
         """Return the user's consent, which may be outdated, or None."""
         return lenient.read(self._consent, Consent)
+
+    def verification(self) -> Verification | None:
+        """Return the last verification, which may be of other settings, or None."""
+        return lenient.read(self._verification, Verification)
 
     def belongs(self, root: Path) -> bool:
         """Return True if `root` is a checkout of the repository, and not of one from which it was copied."""
@@ -151,12 +161,10 @@ class Records:
         report = self.running()
         return report is None or (renews and report.is_resting)
 
-    def save(self, record: Consent | Supervisor) -> None:
-        """Replace the consent or the supervisor's report."""
-        is_consent = isinstance(record, Consent)
-        write_atomically(
-            self._consent if is_consent else self._supervisor, msgspec.json.encode(record), sync=is_consent
-        )
+    def save(self, record: Consent | Supervisor | Verification) -> None:
+        """Replace the record of the same type."""
+        paths = {Consent: self._consent, Supervisor: self._supervisor, Verification: self._verification}
+        write_atomically(paths[type(record)], msgspec.json.encode(record), sync=isinstance(record, Consent))
 
     def forget_supervisor(self) -> None:
         """Delete the report of a supervisor that exits."""
@@ -181,6 +189,7 @@ class Records:
             self.stopped,
             self.log,
             self.lock,
+            *self.repository.state.glob("team-verifi*"),
         ):
             path.unlink(missing_ok=True)
 

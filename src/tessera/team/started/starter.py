@@ -45,7 +45,8 @@ class Starter:
         )
         self._started_us = self._polled_us = runtime.elapsed_us() - RETRY_SECONDS * SECOND_US
         self._own: Process | None = None  # the supervisor that has this lead's environment
-        self.notice = ""  # the edits of `swarm.toml` that were not in effect at the last `prepare`
+        self.notice = ""  # of the last `prepare`: edits of `swarm.toml` that are not in effect, and failures
+        self._baselines: set[str] = set()  # that the lead has been told
 
     @property
     def is_set_up(self) -> bool:
@@ -109,7 +110,9 @@ class Starter:
         before = self._supervisor()
         started = launch(Start(worktree, before != self._own, text), self._directory, self._environ())
         self._note_start(before)
-        self.notice = started.notice
+        news = "" if started.baseline in self._baselines else started.baseline
+        self._baselines.add(started.baseline)
+        self.notice = "\n".join(filter(None, (started.notice, news)))
         if started.call is None:
             raise InvalidState(f"no agent was started: {started.problem}", next=_FOR_USER)
         return started.call

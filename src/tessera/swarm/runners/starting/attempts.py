@@ -11,6 +11,7 @@ import msgspec
 
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
+from tessera.core.locations.repository_store import repository_of
 from tessera.features.queue.models import Lease, TaskView
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.swarm import blockers
@@ -31,6 +32,7 @@ from tessera.swarm.runners.prompts import issue_messages, task_prompt
 from tessera.swarm.runners.prompts.mailbox import Mailbox
 from tessera.swarm.runners.starting import earlier_work
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
+from tessera.team.started.records import Records
 from tessera.worker import Context
 from tessera.worker.command_handler import lease_environment
 
@@ -222,9 +224,11 @@ class Attempts:
         except SetupFailed as failure:
             is_stuck = not (has_work or call_in(context.lease.brief).after)
             failure.blocked.ask_if_needed("the setup command failed", failure.output, is_stuck=is_stuck)
-            if is_stuck:
-                raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
             introduction = "Your worktree's setup failed, perhaps because of its changes:"
+            if self._may_lack_setup(context.lease):
+                introduction = "The setup fails without your change too. Fix that only if it is your task:"
+            elif is_stuck:
+                raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
             notes.append(task_prompt.quoted(introduction, failure.cause))
         finally:
             context.shows_life(lambda: False)
@@ -236,6 +240,12 @@ class Attempts:
         if saved.answer is None:
             blockers.resolve(context, keep=Kind.PROGRAM)
         return notes
+
+    def _may_lack_setup(self, lease: Lease) -> bool:
+        """Return True for a lead's change, if the user lets it start although the setup fails."""
+        found = repository_of(self.repository.root) if call_in(lease.brief).change else None
+        verification = found and Records(found).verification()
+        return bool(verification and verification.goes_ahead and verification.has_failed_setup)
 
     def leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:
         """Commit a worktree's remaining changes with `message`, then remove the worktree.

@@ -1,0 +1,157 @@
+"""Verify a team's settings while the user watches, explain the outcome, and ask what follows from it."""
+
+from __future__ import annotations
+
+import select
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+from typing import Final
+
+import click
+from msgspec.structs import replace
+
+from tessera.cli.workers import plan_prompt
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.text.safe_text import visible
+from tessera.swarm.checks import known_failures
+from tessera.swarm.config import Swarm
+from tessera.swarm.git import state_directory
+from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.on_demand import background
+from tessera.swarm.runners.committing.hook_files import HOOKS
+from tessera.swarm.sandbox import allowed_hosts
+from tessera.swarm.supervisor import consent as consents
+from tessera.swarm.verification import in_checkout
+from tessera.swarm.verification.settings_digest import current, digest_of
+from tessera.team.started.records import Records
+from tessera.team.started.verification import AGREEMENT, Verification
+
+POLL_SECONDS: Final = 0.1
+UNATTENDED_SECONDS: Final = 20  # for which a script waits for the outcome
+_REPAIR: Final = 'To have the settings repaired, ask your lead: "Repair Tessera\'s settings."'
+
+
+def run(records: Records, checkout: Checkout, runtime: Runtime, *, again: bool, accepts: bool) -> bool:
+    """Verify the agreed settings, unless they have worked before. Return False if changes must wait.
+
+    `again` runs the check in any case, and `accepts` agrees to the failing tests. Both wait for the outcome.
+    """
+    swarm = consents.approved(records).swarm
+    last = current(records, swarm)
+    if again or (_is_needed(swarm, checkout) and (last is None or _is_outdated(last, checkout))):
+        last = _verify(records, checkout, swarm, runtime, waits=again or accepts)
+    elif last and not last.is_clean:
+        _show(last.describe())
+    if last is None or last.is_clean:
+        return True
+    state = state_directory.find(checkout)
+    assert state is not None
+    if last.hosts and plan_prompt.agrees(f"May agents and commands connect to {', '.join(last.hosts)}?"):
+        allowed_hosts.decide(state, last.hosts, is_allowed=True)
+        return run(records, checkout, runtime, again=True, accepts=accepts)
+    unagreed = set(last.failing) - known_failures.read(state).agreed
+    if not (accepts or last.comparison) and swarm.landing.parts and plan_prompt.is_possible():
+        last = _compare(records, checkout.root, swarm, last)
+    _conclude(last, state, is_agreed=not unagreed, accepts=accepts)
+    return not last.holds_changes
+
+
+def show(records: Records) -> None:
+    """Print what the last verification of the agreed settings has found, if anything."""
+    last = current(records, consents.approved(records).swarm)
+    if last and not last.is_clean:
+        _show(last.describe())
+
+
+def _is_outdated(last: Verification, checkout: Checkout) -> bool:
+    """Return True if the failure that `last` has found may have been fixed since."""
+    has_moved = checkout.git.resolve(HEADS + last.target) != last.commit
+    return last.holds_changes or (has_moved and bool(last.failing or last.obstacle))
+
+
+def _is_needed(swarm: Swarm, checkout: Checkout) -> bool:
+    hooks = checkout.hooks_directory()
+    has_hooks = swarm.landing.hooks and any((hooks / name).is_file() for name in HOOKS)
+    return swarm.landing.preflight != "skip" and bool(
+        swarm.workspace.setup or swarm.landing.parts or has_hooks
+    )
+
+
+def _verify(
+    records: Records, checkout: Checkout, swarm: Swarm, runtime: Runtime, *, waits: bool
+) -> Verification | None:
+    """Run the verification in a process of its own. Return its outcome, unless the user leaves before."""
+    try:
+        target = swarm.landing.into or Checkout(Path.cwd()).current_branch()
+    except InvalidRequest:
+        click.echo("No branch is checked out, so the check is verified before the first change starts.")
+        return None
+    earlier = records.verification()
+    is_attended = plan_prompt.is_possible()
+    leave = " Press Enter to leave it to finish in the background." if is_attended else ""
+    click.echo(f"Verifying the setup, the check and the hooks on {target}.{leave}")
+    is_running = background.start(records, checkout.root, target, digest_of(swarm))
+    seconds = inf if is_attended or waits else UNATTENDED_SECONDS
+    if not _follow(is_running, records.verification_log, seconds, runtime):
+        click.echo("It continues in the background, and changes wait for it. For the outcome: tessera team")
+        return None
+    last = current(records, swarm)
+    if last is None or last == earlier:
+        if waits:
+            raise InvalidRequest("the verification has not finished: fix the cause above, and run it again")
+        return None
+    _show(last.describe() or "The setup and the hooks work.")
+    return last
+
+
+def _follow(is_running: Callable[[], bool], log: Path, seconds: float, runtime: Runtime) -> bool:
+    """Print a process's log until it exits. Return False after `seconds`, Enter or Ctrl-C."""
+    until_us = runtime.elapsed_us() + seconds * SECOND_US
+    keyboard = [sys.stdin] if plan_prompt.is_possible() else []
+    with suppress(KeyboardInterrupt), log.open(errors="replace") as lines:
+        while runtime.elapsed_us() < until_us:
+            has_exited = not is_running()
+            click.echo(visible(redact(lines.read())), nl=False, err=True)
+            if has_exited:
+                return True
+            if select.select(keyboard, [], [], POLL_SECONDS)[0]:
+                sys.stdin.readline()
+                break
+    return False
+
+
+def _compare(records: Records, root: Path, swarm: Swarm, last: Verification) -> Verification:
+    """Offer a run in the checkout, once for each verification."""
+    if not plan_prompt.agrees(
+        "Run the check in your checkout too, without a sandbox, to compare?", default=True
+    ):
+        result = replace(last, comparison=("It was not compared with your checkout.",))
+    else:
+        result = in_checkout.compared(last, in_checkout.run(root, swarm, click.echo))
+        _show("\n".join(result.comparison))
+    if records.verification() == last:
+        records.save(result)
+    return result
+
+
+def _conclude(last: Verification, state: Path, *, is_agreed: bool, accepts: bool) -> None:
+    if last.causes or last.obstacle:
+        click.echo(_REPAIR)
+    if last.holds_changes:
+        click.echo("No change starts until this works, unless you allow it when your lead asks. Reviews run.")
+    elif last.failing and not (is_agreed or last.obstacle):
+        if accepts or plan_prompt.agrees(AGREEMENT):
+            known_failures.agree(state, last.failing)
+            click.echo("Changes land if no other test fails. The failing ones give no protection.")
+        else:
+            click.echo("You are asked before a change lands. To agree now: tessera team --accept-failures")
+
+
+def _show(text: str) -> None:
+    click.echo(visible(redact(text)))

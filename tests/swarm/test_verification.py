@@ -1,0 +1,216 @@
+"""`tessera team` tries the settings before an agent is paid, explains a failure, and holds changes back."""
+
+import os
+import pty
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from tessera.swarm.runners.launching.programs import TESSERA
+from tests.support.waiting import until
+from tests.swarm.landings import RecordedCheck
+from tests.swarm.started_team import SCRIPTED, users_files
+from tests.swarm.test_check_reports import ASKS, question_id
+from tests.swarm.test_red_branch import OLD, TESTS, UNITTEST
+
+pytestmark = pytest.mark.costly
+
+NEEDS_SAMPLES = (
+    TESTS
+    + """\
+    @unittest.skipUnless(os.path.exists("samples"), "no samples")
+    def test_samples(self): pass
+"""
+)
+
+
+@contextmanager
+def on_terminal(project, *args):
+    """Run `tessera team`. Yield a function that waits for a text, types a reply, and returns the screen."""
+    ours, theirs = pty.openpty()
+    os.set_blocking(ours, False)
+    streams = dict.fromkeys(("stdin", "stdout", "stderr"), theirs)
+    command = ["setsid", "--ctty", *TESSERA, "team", *args]
+    shown = bytearray()
+
+    def expect(text, reply=None):
+        def appears():
+            shown.extend(screen.read() or b"")
+            return text.encode() in shown
+
+        try:
+            until(appears, 90)
+        except AssertionError:
+            raise AssertionError(f"no {text!r} in: {shown.decode()}") from None
+        if reply is not None:
+            os.write(ours, f"{reply}\n".encode())
+        return shown.decode()
+
+    with (
+        open(ours, "rb", buffering=0) as screen,
+        open(theirs, "wb"),
+        subprocess.Popen(command, cwd=project.path, env=project.env, **streams) as process,
+    ):
+        try:
+            yield expect
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
+
+
+def ignore(project, name):
+    project.commit(".gitignore", f"/{name.partition('/')[0]}\n")
+    project.write(name, "text")
+
+
+def test_working_settings_are_verified_once(team, project, tmp_path):
+    project.commit("test_files.py", TESTS)
+    check = RecordedCheck(tmp_path, UNITTEST)
+
+    output = team.set_up(workspace={"setup": "true"}, landing={"check": check.command})
+    project.run("team")
+    project.commit("later", "text")
+    lead = team.lead()
+
+    assert "running the setup `true`" in output
+    assert "3 passed" in output
+    assert "It has landed" in lead.result(lead.change("write a text"))
+    assert check.runs == 2
+
+
+def test_no_change_starts_while_the_check_cannot_run(team, project):
+    output = team.set_up(landing={"check": "no-such-runner"})
+    lead = team.lead()
+
+    response = lead.call("delegate", text="Change\nwrite a text", worktree="change")
+    status = lead.until(lead.change("write b text"), ASKS)
+
+    for text in (output, response, status):
+        assert "The program no-such-runner is missing" in text
+    assert not list(team.sessions.iterdir())
+    assert "ready" in lead.ask("say ready")
+    project.run("team", "--verify", code=1)
+
+
+@pytest.mark.parametrize("broken", ["check", "setup"])
+def test_the_user_lets_a_fix_of_the_build_start(team, project, broken):
+    commands = {"check": "exit 0", "setup": "true", broken: "sh build.sh"}
+    team.set_up(workspace={"setup": commands["setup"]}, landing={"check": commands["check"]})
+    lead = team.lead()
+
+    task_id = lead.change("write build.sh true")
+    project.run("answer", question_id(lead.until(task_id, ASKS)), "allow")
+
+    assert "It has landed" in lead.result(task_id)
+
+
+@pytest.mark.parametrize("fix", ["commit", "settings"])
+def test_a_waiting_change_starts_after_a_fix(team, project, fix):
+    team.set_up(landing={"check": "sh check.sh"})
+    lead = team.lead()
+    task_id = lead.change("write a text")
+    lead.until(task_id, ASKS)
+
+    if fix == "commit":
+        project.commit("check.sh", "true")
+    else:
+        team.set_up(landing={"check": "exit 0"})
+
+    assert "It has landed" in lead.result(task_id)
+
+
+def test_a_script_agrees_to_known_failures_and_the_lead_hears_of_them_once(team, project, tmp_path):
+    project.commit("test_files.py", TESTS)
+    project.commit("old", "text")
+    check = RecordedCheck(tmp_path, UNITTEST)
+    assert f"Already failing, 1 test: {OLD}" in team.set_up(landing={"check": check.command})
+    project.run("team", "--accept-failures")
+    lead = team.lead()
+
+    responses = [lead.call("delegate", text="Change\nwrite a text", worktree="change") for _ in range(2)]
+
+    assert [OLD in each for each in responses] == [True, False]
+    assert "has agreed" in responses[0]
+    until(lambda: "a" in project.files(), 120)
+    assert check.runs == 2
+
+
+def test_the_checkout_is_compared_and_the_user_agrees_on_a_terminal(team, project):
+    project.commit("test_files.py", NEEDS_SAMPLES)
+    project.commit("old", "text")
+    ignore(project, "samples/a")
+    project.write_config(SCRIPTED, landing={"check": UNITTEST})
+    project.run("mcp", "install", "claude", "--queue", "jobs", "--yes")
+
+    with on_terminal(project, "claude", "--yes") as expect:
+        expect("Run the check in your checkout too")
+        before = users_files(project.path)
+        expect("[Y/n]", "y")
+        screen = expect("Let changes land while these tests fail", "y")
+        expect("Changes land if no other test fails")
+
+    assert "A worktree lacks your ignored samples" in screen
+    assert "Passing in your checkout, but skipped in a worktree, 1 test: test_files.py" in screen
+    assert users_files(project.path) == before
+    lead = team.lead()
+    assert "It has landed" in lead.result(lead.change("write a text"))
+
+
+def test_a_change_waits_for_a_verification_in_the_background(team, project, tmp_path):
+    check = RecordedCheck(tmp_path, f"until test -e {tmp_path}/go; do sleep 0.1; done")
+    project.write_config(SCRIPTED, landing={"check": check.command})
+    with on_terminal(project, "claude", "--yes") as expect:
+        expect("running the check", "")
+        expect("It continues in the background")
+    lead = team.lead()
+
+    task_id = lead.change("write a text")
+    lead.until(task_id, "first verifies")
+    assert "ready" in lead.ask("say ready")
+    (tmp_path / "go").touch()
+
+    assert "It has landed" in lead.result(task_id)
+    assert check.runs == 2
+
+
+def test_a_hook_that_always_fails_is_found(team, project):
+    project.write(".git/hooks/pre-commit", "#!/bin/sh\nno-such-linter\n", executable=True)
+
+    output = team.set_up()
+
+    assert "pre-commit hook fails" in output
+    assert "The program no-such-linter is missing" in output
+
+
+@pytest.mark.external
+def test_what_the_sandbox_lacks_is_named(team, project):
+    (project.path.parent / "fare").mkdir()
+    project.write(".venv/bin/own-tool", "#!/bin/sh\n", executable=True)
+    project.write(".venv/pyvenv.cfg", "version = 2.7.1\n")
+    project.commit(".gitignore", ".venv\n")
+    project.commit("check.sh", 'test "$FARE_ZONE"; ls ../fare; own-tool')
+    project.env["FARE_ZONE"] = "a-private-value"
+
+    output = team.set_up(sandbox={"enabled": True}, landing={"check": "sh check.sh"})
+
+    for cause in ("sets FARE_ZONE", "names ../fare", "own-tool is missing. You have", "you use 2.7"):
+        assert cause in output
+    assert "a-private-value" not in output
+
+
+def test_up_starts_on_a_red_branch_after_the_agreement(project, tmp_path):
+    project.commit("test_files.py", TESTS)
+    project.commit("old", "text")
+    check = RecordedCheck(tmp_path, UNITTEST)
+    project.write_config(landing={"check": check.command, "preflight": "require"})
+    project.task("a", "write a text")
+
+    refusal = project.run("up", "--drain", code=1)
+    project.run("up", "--drain", "--accept-failures")
+
+    assert OLD in refusal
+    assert "--accept-failures" in refusal
+    assert "a" in project.files()
+    assert check.runs == 2
+    project.run("up", "--drain")
