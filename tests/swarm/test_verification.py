@@ -90,7 +90,8 @@ def test_no_change_starts_while_the_check_cannot_run(team, project):
         assert "The program no-such-runner is missing" in text
     assert not list(team.sessions.iterdir())
     assert "ready" in lead.ask("say ready")
-    project.run("team", "--verify", code=1)
+    assert "running the check" not in project.run("team")
+    assert "running the check" in project.run("team", "--verify", code=1)
 
 
 @pytest.mark.parametrize("broken", ["check", "setup"])
@@ -163,6 +164,8 @@ def test_a_change_waits_for_a_verification_in_the_background(team, project, tmp_
     with on_terminal(project, "claude", "--yes") as expect:
         expect("running the check", "")
         expect("It continues in the background")
+    with on_terminal(project) as expect:
+        expect("running the check", "")
     lead = team.lead()
 
     task_id = lead.change("write a text")

@@ -36,6 +36,7 @@ from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools import decisions, delegation_tools, identity, tool_sets, user_answers
 from tessera.team.tools.next_task import NextTask, NextTasks
+from tessera.team.tools.settings_tool import ProposeSettings
 
 log = get_logger("tessera.mcp")
 NEWS_SECONDS_MAX: Final = 3  # for which a tool's result may wait for the store's news
@@ -119,6 +120,8 @@ class Teammate:
                 return await self._next_tasks.call(request)
             if isinstance(request, delegation_tools.Request):
                 return Result(await self._send(tool, request))
+            if isinstance(request, ProposeSettings):
+                return await asyncio.to_thread(tool.function, session, request, caller)
             return await asyncio.to_thread(tool.function, session, request)
         except Unavailable as error:
             situation = session.starter.situation()

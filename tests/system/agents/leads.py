@@ -58,7 +58,7 @@ class Team(ExitStack):
         if lead == "claude":  # it offers the tools of a server that connects during a turn only on request
             self.terminal.wait(self.home.path.joinpath("run/tessera-wake/wake.sock").exists, "the MCP server")
 
-    def call(self, tool: str, **arguments: str) -> None:
+    def call(self, tool: str, **arguments: object) -> None:
         """Enter a prompt on which the lead calls a tool and ends its turn."""
         prompt = f"Please {tool}, request {len(self._calls)}."
         self._calls[prompt] = Call(tool, arguments)

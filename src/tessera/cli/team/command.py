@@ -34,9 +34,9 @@ def team(url: str, key_file: str | None, programs: tuple[str, ...], remove: bool
     It then runs your setup, check and commit hooks once in a worktree, and explains what fails. No change
     starts while the check cannot run. Without a terminal, this continues in the background after 20 seconds.
 
-    Run the command again to see the state, to agree to a changed `swarm.toml`, or to allow agents after
-    `tessera down`. To watch the team in a browser, run `tessera serve` here, and open the link that it
-    prints.
+    Run the command again to see the state, to agree to a changed `swarm.toml` or to your lead's proposal, or
+    to allow agents after `tessera down`. To watch the team in a browser, run `tessera serve` here, and open
+    the link that it prints.
 
     \b
     Example:

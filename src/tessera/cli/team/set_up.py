@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import signal
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from tessera.agent_programs import TESTED, marker_in
 from tessera.cli.common import confinement, options
 from tessera.cli.common.agent_files import confirm
-from tessera.cli.common.confinement import Proposal
 from tessera.cli.mcp import config_files
 from tessera.cli.team import leads, relocation, settings_source, summary, verifying
 from tessera.core.errors import Forbidden, InvalidRequest
@@ -30,11 +29,13 @@ from tessera.swarm.git import state_directory
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.clone import content_of
 from tessera.swarm.init import edits
+from tessera.swarm.on_demand import proposals
 from tessera.swarm.runners.launching import missing_access
 from tessera.swarm.sandbox import allowed_hosts
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import processes, team_service, undo, validation
 from tessera.team.started import restarts, stalls
+from tessera.team.started.proposal import Proposal
 from tessera.team.started.records import Consent, Records
 
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"
@@ -61,6 +62,8 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     source = settings_source.find(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
     _require_agents(source.swarm, programs)
     requested, proposal = _proposal(checkout, source.swarm, answers)
+    offered = _offered(records, source.swarm, answers)
+    requested = {**offered, **requested}
     chosen = {**requested, **proposal.edits}
     swarm = edits.applied(source.swarm, chosen)
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
@@ -84,10 +87,20 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
     for warning in missing_access.all_warnings(swarm, checkout, os.environ):
         click.echo(f"warning: {warning}", err=True)
-    if proposal.needs_answer:
-        chosen = {**requested, **proposal.ask("Allow this")}
-    elif not answers.yes:
-        confirm("Allow this?")
+    if offered:
+        click.echo(
+            "\n  ".join([f"This includes your lead's proposal for {config.FILE}:", *Proposal(offered).lines])
+        )
+    try:
+        if proposal.needs_answer:
+            chosen = {**requested, **proposal.ask("Allow this")}
+        elif not answers.yes:
+            confirm("Allow this?")
+    except click.Abort:
+        if offered:
+            records.discard_proposal()
+            click.echo("The proposal was discarded.", err=True)
+        raise
     if earlier and not is_here:
         relocation.end_supervisor(records)
     swarm = edits.applied(source.swarm, chosen)
@@ -102,6 +115,8 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
         cancelled = relocation.cancel_copies(records, checkout.root, store)
         records.save(replace(consent, key_file=key_file, created=created, added_leads=added))
         records.stopped.unlink(missing_ok=True)
+        if offered:
+            records.discard_proposal()
         _resume(records, store)
     _conclude(checkout, clients, consent, [*source.warnings, *cancelled, *pending.warnings])
     _verify(records, checkout, runtime, answers)
@@ -133,6 +148,18 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
         click.echo(f"kept: {config.FILE}. To remove it and the agents' worktrees: tessera down --undo")
     kept = options.without_password(location)
     click.echo(f"Removed. Restart any running agents. Tasks and results stay in {kept}.")
+
+
+def _offered(records: Records, swarm: config.Swarm, answers: Answers) -> dict[str, object]:
+    """Return the settings that a lead has proposed, if the user is to decide on them now."""
+    proposal = records.proposal()
+    if proposal is None or marker_in(os.environ) or answers.verify or answers.accept_failures:
+        return {}
+    with suppress(InvalidRequest):  # it no longer suits the file
+        if proposals.applied(swarm, proposal) != swarm:
+            return proposal.settings
+    records.discard_proposal()
+    return {}
 
 
 def _require_user() -> None:
@@ -167,7 +194,9 @@ def _root(records: Records, earlier: Consent | None) -> Path:
     return next((each for each in checkouts if (each / config.FILE).exists()), checkouts[0])
 
 
-def _proposal(checkout: Checkout, swarm: config.Swarm, answers: Answers) -> tuple[edits.Edits, Proposal]:
+def _proposal(
+    checkout: Checkout, swarm: config.Swarm, answers: Answers
+) -> tuple[edits.Edits, confinement.Proposal]:
     """Return the edits that the flags request, and what is left for the user to decide."""
     requested = {
         **(confinement.NO_SANDBOX if answers.no_sandbox else {}),

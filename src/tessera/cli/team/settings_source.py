@@ -14,8 +14,8 @@ from tessera.cli.workers.init import installed_programs
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.git.clone import content_of
 from tessera.swarm.init import detection, edits, sandbox, template
+from tessera.swarm.on_demand import proposals
 from tessera.swarm.supervisor import consent as consents
 from tessera.team.started.records import Consent
 
@@ -38,9 +38,7 @@ class Source:
             created = edits.in_text(self.draft, chosen)
             self.path.write_text(created, encoding="utf-8")
         elif edits.applied(self.swarm, chosen) != self.swarm and not self.is_from_consent:
-            if content_of(self.path) == created.encode():
-                created = edits.in_text(created, chosen)
-            edits.write(self.path, chosen)
+            created = proposals.write(self.path, chosen, created)
         return created
 
 

@@ -38,7 +38,7 @@ _REPAIR: Final = 'To have the settings repaired, ask your lead: "Repair Tessera\
 
 
 def run(records: Records, checkout: Checkout, runtime: Runtime, *, again: bool, accepts: bool) -> bool:
-    """Verify the agreed settings, unless they have worked before. Return False if changes must wait.
+    """Verify the agreed settings, unless they have worked before. Return False if changes may not start.
 
     `again` runs the check in any case, and `accepts` agrees to the failing tests. Both wait for the outcome.
     """
@@ -49,7 +49,7 @@ def run(records: Records, checkout: Checkout, runtime: Runtime, *, again: bool, 
     elif last and not last.is_clean:
         _show(last.describe())
     if last is None or last.is_clean:
-        return True
+        return last is not None or not again
     state = state_directory.find(checkout)
     assert state is not None
     if last.hosts and plan_prompt.agrees(f"May agents and commands connect to {', '.join(last.hosts)}?"):
@@ -72,7 +72,7 @@ def show(records: Records) -> None:
 def _is_outdated(last: Verification, checkout: Checkout) -> bool:
     """Return True if the failure that `last` has found may have been fixed since."""
     has_moved = checkout.git.resolve(HEADS + last.target) != last.commit
-    return last.holds_changes or (has_moved and bool(last.failing or last.obstacle))
+    return has_moved and bool(last.failing or last.obstacle)
 
 
 def _is_needed(swarm: Swarm, checkout: Checkout) -> bool:
@@ -145,6 +145,7 @@ def _conclude(last: Verification, state: Path, *, is_agreed: bool, accepts: bool
         click.echo(_REPAIR)
     if last.holds_changes:
         click.echo("No change starts until this works, unless you allow it when your lead asks. Reviews run.")
+        click.echo("To try again: tessera team --verify")
     elif last.failing and not (is_agreed or last.obstacle):
         if accepts or plan_prompt.agrees(AGREEMENT):
             known_failures.agree(state, last.failing)

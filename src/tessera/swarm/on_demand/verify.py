@@ -1,4 +1,4 @@
-"""The program with which `tessera team` verifies the agreed settings. It may outlast that command."""
+"""The program that verifies the agreed settings, or tries proposed ones. It may outlast its caller."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from tessera.core.errors import TesseraError
+from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.swarm.blockers import Blocked
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
+from tessera.swarm.on_demand import proposals
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes, progress, team_service
@@ -22,34 +24,61 @@ from tessera.swarm.verification.settings_digest import digest_of
 from tessera.swarm.verification.verifier import Verifier
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.team.started.records import Records
+from tessera.team.started.verification import Verification
 from tessera.worker import Stopped
 
 
 def main() -> None:
-    """Verify the branch that the argument names, print the progress, and store the outcome."""
+    """Verify a branch with the settings of a digest, print the progress, and store the outcome."""
     repository = repository_of(Path.cwd())
     assert repository is not None
     records = Records(repository)
     try:
         with suppress(Stopped), processes.Signals() as signals, processes.only_one(records.verifier):
-            _verify(records, sys.argv[1], signals, real_runtime())
+            _verify(records, sys.argv[1], sys.argv[2], signals, real_runtime())
     except (TesseraError, Blocked, GitError, OSError) as error:
         sys.exit(f"warning: nothing was verified: {error}")
 
 
-def _verify(records: Records, target: str, signals: processes.Signals, runtime: Runtime) -> None:
+def _verify(records: Records, target: str, digest: str, signals: processes.Signals, runtime: Runtime) -> None:
     consent, swarm, _ = consents.approved(records)
     root = Path(consent.root)
+    proposal = records.proposal()
+    is_trial = digest != digest_of(swarm)
+    if is_trial and proposal:
+        swarm = proposals.for_trial(swarm, proposal)
+    if digest != digest_of(swarm):
+        raise InvalidRequest("the settings have changed meanwhile")
     landing = replace(team_service.only_for_team(swarm).landing, into=target)
     repository = Repository(root, runtime, landing, progress.say, swarm.forge)
     workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, lambda _: None)
     secrets = known_secrets.of_worker(parts.lander_spec(swarm, root), runtime)
-    verifier = Verifier(workspaces, digest_of(swarm), secrets, progress.say, signals.any_arrived)
+    verifier = Verifier(workspaces, digest, secrets, progress.say, signals.any_arrived, is_trial=is_trial)
     earlier = records.verification()
     with gate.turn(records, runtime, signals.any_arrived):
+        commit = repository.local_target()
         current = records.verification()
-        if current == earlier or not current or current.settings != verifier.settings:  # no worker was first
-            records.save(verifier.run(repository.local_target(), lambda _: False))
+        if is_trial:
+            records.save_trial(verifier.run(commit, lambda _: False))
+        elif not current or current.settings != digest:
+            records.save(_from_trial(records, verifier, commit) or verifier.run(commit, lambda _: False))
+        elif current == earlier:  # otherwise a worker was first
+            records.save(verifier.run(commit, lambda _: False))
+
+
+def _from_trial(records: Records, verifier: Verifier, commit: str) -> Verification | None:
+    """Return the successful trial of settings that the user has since accepted, and make it the baseline."""
+    trial = records.trial()
+    checker = Checker(verifier.workspaces.repository, verifier.workspaces)
+    stored = checker.stored(commit)
+    if not (trial and stored) or (trial.settings, trial.commit, trial.obstacle) != (
+        verifier.settings,
+        commit,
+        "",
+    ):
+        return None
+    checker.note_target(stored)
+    return trial
 
 
 if __name__ == "__main__":

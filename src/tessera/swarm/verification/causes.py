@@ -146,7 +146,7 @@ class _Search:
         """Yield the checkout's ignored and uncommitted files, first those that the evidence names."""
         options = ("--porcelain", "-z", "--ignored=matching", "--untracked-files=normal", "--no-renames")
         entries = self._checkout.git.fields("--no-optional-locks", "status", *options)
-        entries = [each for each in entries if not _BY_PRODUCTS.fullmatch(PurePath(each[3:]).name)]
+        entries = [each for each in entries if not any(map(_BY_PRODUCTS.fullmatch, each[3:].split("/")))]
         entries.sort(key=lambda each: self._words.isdisjoint([PurePath(each).name, PurePath(each[3:]).stem]))
         ignored = [each[3:] for each in entries if each.startswith("!!")]
         if missing := [name for name in ignored if not os.path.lexists(self._worktree.path / name)]:

@@ -11,17 +11,18 @@ import sys
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.credentials.redaction import redact
 from tessera.core.text.safe_text import last_lines
+from tessera.team.started.proposal import Repair, Repaired
 from tessera.team.started.records import Start, Started
 
 ERROR_CHARS_MAX: Final = 800
-_PROGRAM: Final = (sys.executable, "-P", "-m", "tessera.swarm.on_demand.main")
+Response = TypeVar("Response", Started, Repaired)
 # The variables of the lead's session and terminal, with which an agent could reach the lead or pass for it.
 _PRIVATE: Final = (
     *(name for each in PROGRAMS.values() for name in (*each.session_variables, *each.marker_variables)),
@@ -34,6 +35,21 @@ _PRIVATE: Final = (
 
 def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Started:
     """Start the supervisor of the repository that contains `directory`. Do not wait for its agents."""
+    return _call("main", request, Started, directory, environ)
+
+
+def repair(request: Repair, directory: Path, environ: Mapping[str, str]) -> Repaired:
+    """Store, try or apply the settings that a lead proposes."""
+    return _call("repair", request, Repaired, directory, environ)
+
+
+def _call(
+    module: str,
+    request: Start | Repair,
+    response: type[Response],
+    directory: Path,
+    environ: Mapping[str, str],
+) -> Response:
     env = {
         name: value
         for name, value in environ.items()
@@ -41,7 +57,7 @@ def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Start
     }
     try:
         result = subprocess.run(  # noqa: S603 - Tessera's own module
-            _PROGRAM,
+            (sys.executable, "-P", "-m", f"tessera.swarm.on_demand.{module}"),
             input=msgspec.json.encode(request),
             cwd=directory,
             env=env,
@@ -49,9 +65,11 @@ def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Start
             start_new_session=True,  # so that it survives the terminal
             check=False,
         )
-        return msgspec.json.decode(result.stdout, type=Started)
+        return msgspec.json.decode(result.stdout, type=response)
     except OSError as error:
         cause = str(error)
     except msgspec.MsgspecError:
         cause = last_lines(result.stderr.decode(errors="replace"), ERROR_CHARS_MAX)
-    return Started(redact(f"Tessera could not start its supervisor: {cause}\nRun `tessera team` to check it"))
+    return response(
+        redact(f"Tessera could not start its supervisor: {cause}\nRun `tessera team` to check it")
+    )

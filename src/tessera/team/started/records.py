@@ -20,6 +20,7 @@ from tessera.core.system.host_name import host_name
 from tessera.core.task_addresses import reserved_address
 from tessera.features.user_tasks.calls import Call
 from tessera.team.started import unsafe_settings
+from tessera.team.started.proposal import Proposal
 from tessera.team.started.verification import Verification
 from tessera.wake.reporting.presence import Process
 
@@ -117,6 +118,8 @@ class Records:
         self.verification_lock = repository.state / "team-verification.lock"
         self.verification_log = repository.state / "team-verification.log"
         self._verification = repository.state / "team-verification.json"
+        self._trial = repository.state / "team-verification-trial.json"
+        self._proposal = repository.state / "team-proposal.json"
         self._consent = repository.state / TEAM_CONSENT
         self._exit = repository.state / "team.exited"
         self._supervisor = repository.state / "team-supervisor.json"
@@ -128,6 +131,22 @@ class Records:
     def verification(self) -> Verification | None:
         """Return the last verification, which may be of other settings, or None."""
         return lenient.read(self._verification, Verification)
+
+    def trial(self) -> Verification | None:
+        """Return the last verification of proposed settings, or None."""
+        return lenient.read(self._trial, Verification)
+
+    def save_trial(self, trial: Verification) -> None:
+        """Replace the last verification of proposed settings."""
+        write_atomically(self._trial, msgspec.json.encode(trial), sync=False)
+
+    def proposal(self) -> Proposal | None:
+        """Return a lead's last proposal, unless the user has decided on it."""
+        return lenient.read(self._proposal, Proposal)
+
+    def discard_proposal(self) -> None:
+        """Delete a lead's proposal."""
+        self._proposal.unlink(missing_ok=True)
 
     def belongs(self, root: Path) -> bool:
         """Return True if `root` is a checkout of the repository, and not of one from which it was copied."""
@@ -161,9 +180,14 @@ class Records:
         report = self.running()
         return report is None or (renews and report.is_resting)
 
-    def save(self, record: Consent | Supervisor | Verification) -> None:
+    def save(self, record: Consent | Supervisor | Verification | Proposal) -> None:
         """Replace the record of the same type."""
-        paths = {Consent: self._consent, Supervisor: self._supervisor, Verification: self._verification}
+        paths = {
+            Consent: self._consent,
+            Supervisor: self._supervisor,
+            Verification: self._verification,
+            Proposal: self._proposal,
+        }
         write_atomically(paths[type(record)], msgspec.json.encode(record), sync=isinstance(record, Consent))
 
     def forget_supervisor(self) -> None:
@@ -185,6 +209,7 @@ class Records:
             self._consent,
             self._supervisor,
             self._exit,
+            self._proposal,
             self.limits,
             self.stopped,
             self.log,

@@ -15,7 +15,8 @@ from tessera.features.triage.agent_list import normalized
 from tessera.features.user_tasks.calls import Call
 from tessera.library import Tessera
 from tessera.team.started import restarts
-from tessera.team.started.launching import launch
+from tessera.team.started.launching import launch, repair
+from tessera.team.started.proposal import Repair
 from tessera.team.started.records import ANY, Consent, Records, Start, Startable, Worktree
 from tessera.team.started.stalls import Situation
 from tessera.wake.reporting.presence import Process, store_id
@@ -116,6 +117,15 @@ class Starter:
         if started.call is None:
             raise InvalidState(f"no agent was started: {started.problem}", next=_FOR_USER)
         return started.call
+
+    def repair(self, request: Repair) -> str:
+        """Store, try or apply proposed settings, and return the outcome."""
+        if not self.is_set_up:
+            raise Forbidden(_NOT_SET_UP, next=_SET_UP)
+        response = repair(request, self._directory, self._environ())
+        if response.problem:
+            raise InvalidRequest(response.problem)
+        return response.text
 
     def keep_running(self, store: Callable[[], Tessera], *, has_work: bool) -> None:
         """Start the supervisor for this lead's runnable tasks, or else after a decision about any others."""

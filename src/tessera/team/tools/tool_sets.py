@@ -10,7 +10,7 @@ from tessera.mcp import tool_server
 from tessera.mcp.declarations import Declaration
 from tessera.mcp.protocol import Result
 from tessera.mcp.tool_catalog import Execute, Tool
-from tessera.team.tools import delegation_tools, next_task, peer_tools, search_tool
+from tessera.team.tools import delegation_tools, next_task, peer_tools, search_tool, settings_tool
 from tessera.team.tools.joined_tools import joined_catalog
 
 
@@ -31,7 +31,13 @@ def tool_list(form: tool_server.Form) -> str:
 
 def own_tools(form: tool_server.Form) -> dict[str, Declaration]:
     """Return the tools that the MCP server itself carries out. The wide set keeps the store's `cancel`."""
-    joined = (*peer_tools.TOOLS, *delegation_tools.TOOLS, search_tool.TOOL, next_task.TOOL)
+    joined = (
+        *peer_tools.TOOLS,
+        *delegation_tools.TOOLS,
+        search_tool.TOOL,
+        next_task.TOOL,
+        settings_tool.TOOL,
+    )
     tools = joined if form.startswith("joined") else ()
     return {tool.name: tool for tool in tools if tool.name not in _store_tools(form)}
 
