@@ -23,6 +23,7 @@ from tests.swarm.mcp_client import McpClient
 from tests.swarm.project import AGENT
 
 SCRIPTED = {"program": AGENT, "name": "scripted", "count": 2}
+ASKS = "waits for the user's answer"
 _SHORT_WAITS = """
 import sys
 if "tessera.swarm.on_demand.main" in sys.orig_argv:
@@ -38,6 +39,10 @@ def users_files(root):
     files = {str(path.relative_to(root)): path for path in root.rglob("*") if path.is_file()}
     names = (name for name in files if not (of_git.match(name) or name.startswith(".tessera/")))
     return {name: files[name].read_bytes() for name in names}
+
+
+def question_id(status):
+    return re.search(r"question_id (\w+)", status)[1]
 
 
 def snapshot_refs(project):

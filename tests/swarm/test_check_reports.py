@@ -1,19 +1,12 @@
 """A lead and its agents hear what the check has shown, and the suite runs no more often than it must."""
 
-import re
-
 import pytest
 
 from tests.swarm.landings import RecordedCheck
 from tests.swarm.small_suite import NEW, OLD, TESTS, UNITTEST
+from tests.swarm.started_team import ASKS, question_id
 
 pytestmark = pytest.mark.costly
-
-ASKS = "waits for the user's answer"
-
-
-def question_id(status):
-    return re.search(r"question_id (\w+)", status)[1]
 
 
 def test_a_fix_on_a_red_branch_needs_the_baseline_and_one_run(team, project, tmp_path):

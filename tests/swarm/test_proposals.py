@@ -7,7 +7,7 @@ import pytest
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.supervisor import consent
 from tests.swarm.landings import RecordedCheck
-from tests.swarm.test_check_reports import ASKS
+from tests.swarm.started_team import ASKS
 
 pytestmark = pytest.mark.costly
 

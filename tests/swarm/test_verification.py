@@ -10,9 +10,8 @@ import pytest
 from tessera.swarm.runners.launching.programs import TESSERA
 from tests.support.waiting import until
 from tests.swarm.landings import RecordedCheck
-from tests.swarm.started_team import SCRIPTED, users_files
-from tests.swarm.test_check_reports import ASKS, question_id
-from tests.swarm.test_red_branch import OLD, TESTS, UNITTEST
+from tests.swarm.small_suite import OLD, TESTS, UNITTEST
+from tests.swarm.started_team import ASKS, SCRIPTED, question_id, users_files
 
 pytestmark = pytest.mark.costly
 

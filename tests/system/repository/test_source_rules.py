@@ -25,6 +25,8 @@ BANNED = {
     r"\breal_runtime\b": (
         "tessera/cli/",
         "swarm/on_demand/main.py",
+        "swarm/on_demand/repair.py",
+        "swarm/on_demand/verify.py",
         "swarm/supervisor/worker_process.py",
         "worker/monitoring.py",
         "core/runtime.py",
