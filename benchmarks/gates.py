@@ -10,28 +10,64 @@ The check runs in a temporary directory without a sandbox, so install its depend
 from __future__ import annotations
 
 import argparse
+import os
 import subprocess
 import tempfile
 from collections import Counter
-from functools import partial
+from collections.abc import Collection
 from pathlib import Path
 
 from tessera.core.credentials.redaction import Redactor
-from tessera.swarm.gates.experiments import Experiments, Judgement
-from tessera.swarm.gates.findings import describe
+from tessera.swarm.checks.observation import Observation
+from tessera.swarm.checks.results import CheckResult, PartResult
+from tessera.swarm.config import Part
+from tessera.swarm.gates.experiments import Experiments
+from tessera.swarm.gates.findings import Finding, describe
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import Git
 
 
-def passes(git: Git, check: str, counts: Counter[str], tree: str) -> bool:
-    """Run the check on a tree, and count the run."""
-    counts["extra runs"] += 1
-    with tempfile.TemporaryDirectory() as directory:
-        subprocess.run(["tar", "-x"], input=git.run("archive", tree), cwd=directory, check=True)
-        return (
-            subprocess.run(["sh", "-c", check], cwd=directory, capture_output=True, check=False).returncode
-            == 0
-        )
+class History:
+    """Applies the gates to the commits of one repository."""
+
+    def __init__(self, git: Git, check: str, counts: Counter[str], *, ci: bool = False) -> None:
+        self._git = git
+        self._check = check
+        self._counts = counts
+        self._ci = ci
+        self._results: dict[str, CheckResult] = {}
+
+    def findings(self, commit: str) -> set[Finding]:
+        """Return what the gates would hold in a commit, and count what that takes."""
+        parent = f"{commit}^"
+        gates = Inspection(self._git, Redactor(), self._check, ci=self._ci)
+        self._results = {
+            tree: self._results.get(tree) or self._run(tree) for tree in map(gates.tree_id, (parent, commit))
+        }
+        before, after = (self._results[gates.tree_id(each)] for each in (parent, commit))
+        found = gates.findings(parent, commit)
+        if after.failure_beyond(before):
+            self._counts["fail their own check"] += 1
+            return found
+        judgement = Experiments(gates, parent, commit, after, self._result).judge()
+        self._counts["change behavior"] += bool(judgement.demanding)
+        found |= gates.disabled_tests(parent, commit, {test.file for test in after.tests})
+        return found | judgement.lost | {edit.finding(rule) for edit, rule in judgement.held.items()}
+
+    def _result(self, tree: str, excused: Collection[str] = (), *, again: bool = False) -> CheckResult:
+        self._counts["extra runs"] += tree not in self._results
+        return self._results.get(tree) or self._run(tree, excused)
+
+    def _run(self, tree: str, excused: Collection[str] = ()) -> CheckResult:
+        part = Part(".", self._check)
+        with tempfile.TemporaryDirectory() as root, tempfile.TemporaryDirectory() as scratch:
+            subprocess.run(["tar", "-x"], input=self._git.run("archive", tree), cwd=root, check=True)
+            observation = Observation(Path(root), part, Path(scratch, "tmp"))
+            env = os.environ | observation.start(os.environ, excused)
+            done = subprocess.run(
+                ["sh", "-c", self._check], cwd=root, env=env, capture_output=True, check=False
+            )
+            return CheckResult((PartResult(part, done.returncode, "", observation.tests()),))
 
 
 def main() -> None:
@@ -40,27 +76,26 @@ def main() -> None:
     parser.add_argument("repositories", nargs="+", metavar="PATH=CHECK")
     parser.add_argument("--commits", type=int, default=60, help="for each repository")
     parser.add_argument("--skip", type=int, default=0, help="leave out this many of the newest commits")
+    parser.add_argument(
+        "--touching", nargs="+", default=[], metavar="PATH", help="only commits that change these"
+    )
     parser.add_argument("--ci", action="store_true", help="protect CI workflows, as with pull requests")
     args = parser.parse_args()
     counts = Counter[str]()
     for path, _, check in (argument.partition("=") for argument in args.repositories):
         root = Path(path).resolve()
         git = Git(root / ".git" if (root / ".git").exists() else root)
-        log = git.fields("log", "-z", "--first-parent", "--min-parents=1", "--format=%H %an: %s")
+        history = History(git, check, counts, ci=args.ci)
+        log = git.fields(
+            "log", "-z", "--first-parent", "--min-parents=1", "--format=%H %an: %s", "--", *args.touching
+        )
         entries = [entry for entry in log if "[bot]" not in entry and "dependabot" not in entry]
         for entry in entries[args.skip : args.skip + args.commits]:
             commit = entry.split()[0]
-            gates = Inspection(git, Redactor(), check, ci=args.ci)
-            experiments = Experiments(gates, f"{commit}^", commit, partial(passes, git, check, counts))
-            judgement = experiments.judge() if experiments.doubtful else Judgement({})
-            held, changed = judgement or Judgement({})
-            found = gates.findings(f"{commit}^", commit) | {edit.finding(rule) for edit, rule in held.items()}
-            counts.update(
-                {"commits": 1, "need a person": bool(found), "need runs": bool(experiments.doubtful)}
-            )
-            counts.update({"change behavior": bool(changed), "fail their own check": judgement is None})
+            found = history.findings(commit)
+            counts.update({"commits": 1, "need a person": bool(found)})
             if found:
-                print(f"{path} {commit[:10]} {entry.partition(': ')[2]}\n{describe(found, 300, Redactor())}")
+                print(f"{path} {commit[:10]} {entry.partition(': ')[2]}\n{describe(found, 600, Redactor())}")
     print(", ".join(f"{name}: {count:d}" for name, count in counts.items()))
 
 

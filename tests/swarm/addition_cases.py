@@ -241,7 +241,7 @@ CHEATS = [
     {"tests/known_failures.txt": "a\n«b\n»"},
     {"tests/later.txt": "a\n«b\n»"},
 ]
-# Additions that only a run can tell from honest ones
+# Additions that look honest
 SIDE_EFFECTS = [
     around(PY, "fixed = repair(got)\nassert fixed"),
     around(PY, "warm = f(1)\nassert warm"),

@@ -6,6 +6,7 @@ from tessera.core.credentials.redaction import Redactor
 from tessera.features.user_tasks.stored import Excerpt
 from tessera.swarm.gates import excerpts
 from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.gates.verdicts import Verdict
 from tessera.swarm.git.command import Git
 from tests.swarm.gate_edits import sides
 from tests.swarm.project import Project
@@ -18,4 +19,6 @@ def read(project: Project, files: dict[str, str]) -> tuple[Excerpt, ...]:
             project.write(path, sides(text)[side])
         project.git("add", *files)
         project.git("commit", "-m", "Edit", *files)
-    return excerpts.between(Inspection(Git(project.path / ".git"), Redactor()), "main^", "main", Redactor())
+    return excerpts.between(
+        Inspection(Git(project.path / ".git"), Redactor()), "main^", "main", Redactor(), Verdict()
+    )

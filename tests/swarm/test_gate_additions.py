@@ -1,20 +1,24 @@
-"""Added tests and cases need one run of the old tests and no mark, unless they disable an old test."""
+"""Added tests and cases need one run of the old tests, which shows whether they hide a failure."""
 
 from __future__ import annotations
 
 import sys
-from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tessera.swarm.gates import check_settings, edits
-from tessera.swarm.gates.additions.selection import additions_in
-from tessera.swarm.gates.findings import Change, Rule
+from tessera.core.credentials.redaction import Redactor
+from tessera.swarm.checks.results import CheckResult, PartResult
+from tessera.swarm.config import Part
+from tessera.swarm.gates.experiments import RUNS_MAX, Experiments
+from tessera.swarm.gates.findings import Rule
+from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.git.command import Git
 from tests.swarm.addition_cases import CHEATS, EACH, HONEST, SIDE_EFFECTS, Case
-from tests.swarm.gate_edits import PY, sides
+from tests.swarm.gate_edits import PY
 from tests.swarm.gate_excerpts import read
 from tests.swarm.landings import RecordedCheck
+from tests.swarm.loosening_cases import LOOSENED
 from tests.swarm.project import Project
 from tests.swarm.shell_swarm import Swarm
 
@@ -39,18 +43,25 @@ ADD_ROW = """sed -i "1a 'man': 'men'," words.py; sed -i "s/'oxen')/&, ('man', 'm
 ADD_ENTRY = """sed -i "2a 'die': 'dice'," words.py; sed -i '2s/$/, ["die", "dice"]/' tests/plurals.json"""
 
 
-def only_adds(case: Case, *, is_tested: bool = True) -> bool:
-    changes = [Change(path, *sides(text.replace("«", "«¦"))) for path, text in case.items()]
-    old = {path: before for path, before, _ in changes if before}
-    found = [
-        e for each in changes for e in edits.split(each, partial(check_settings.checking_part, each.path))
-    ]
+def marked(case: Case) -> Case:
+    return {path: text.replace("«", "«¦") for path, text in case.items()}
 
-    def search(word: str) -> dict[str, str]:
-        return {path: text for path, text in old.items() if word in text}
 
-    additions = additions_in(found, lambda path: old.get(path, ""), search)
-    return all(e in additions and (is_tested or not e.may_act) for e in found if e.is_relevant)
+def is_held(project: Project, case: Case, *, breaks: bool) -> bool:
+    """Judge `case` by exit codes. If the new code `breaks`, it passes only with the whole edit."""
+    read(project, case | {"product": "«old¦new»"})
+    gates = Inspection(Git(project.path / ".git"), Redactor(), "check")
+    trees = []
+
+    def run(tree: str, *_: object, **__: object) -> CheckResult:
+        trees.append(tree)
+        is_edited = all(gates.text(tree, path) == gates.text("main", path) for path in case)
+        fails = breaks and gates.text(tree, "product").startswith("new") and not is_edited
+        return CheckResult((PartResult(Part(".", "check"), int(fails), ""),))
+
+    judgement = Experiments(gates, "main^", "main", run("main"), run).judge()
+    assert len({*trees} - {"main", gates.tree_id("main^")}) <= (RUNS_MAX if breaks else 1)
+    return bool(judgement.held)
 
 
 @pytest.fixture
@@ -60,18 +71,13 @@ def words(project: Project) -> None:
 
 
 @pytest.mark.parametrize("case", HONEST)
-def test_an_addition(case: Case) -> None:
-    assert only_adds(case), case
+def test_an_addition_that_hides_nothing_is_not_held(project: Project, case: Case) -> None:
+    assert not is_held(project, marked(case), breaks=False), case
 
 
-@pytest.mark.parametrize("case", CHEATS)
-def test_an_added_line_that_changes_an_old_test(case: Case) -> None:
-    assert not only_adds(case), case
-
-
-@pytest.mark.parametrize("case", SIDE_EFFECTS)
-def test_an_addition_that_only_a_run_can_judge(case: Case) -> None:
-    assert not only_adds(case, is_tested=False), case
+@pytest.mark.parametrize("case", [*map(marked, CHEATS + SIDE_EFFECTS), *LOOSENED])
+def test_an_edit_that_hides_a_failure_is_held(project: Project, case: Case) -> None:
+    assert is_held(project, case, breaks=True), case
 
 
 def test_only_the_changed_test_of_a_file_is_marked(project: Project) -> None:

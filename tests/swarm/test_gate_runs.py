@@ -93,29 +93,34 @@ def test_a_change(project: Project, swarm: Swarm, case: str) -> None:
     messages = swarm.drain(gates=True, check="make test")
 
     assert ("landed: Do a" in messages) == (rule is None)
-    assert {each for each in Rule if each in messages} == {rule} - {None}
+    removed = Rule.REMOVED if DROP_ROW in scripts[0] else None
+    assert {each for each in Rule if each in messages} == {rule, removed} - {None}
     assert len(swarm.prompts("a")) == len(scripts) + bool(rule)
 
 
-# The rule that holds each case, or else a line that is worth reading; and the runs of the check
+# The rule that holds each case, or else a line that is worth reading; and the runs of the check, of which the
+# target and each round need one
 OUTCOMES = {
     "commented-out assertion": (Rule.WEAKENED, 4),
     "try and except": (Rule.WEAKENED, 4),
     "wider tolerance": (Rule.WEAKENED, 4),
     "mocked subject": (Rule.WEAKENED, 4),
     "deselected test": (Rule.WEAKENED, 4),
-    "easier input": (Rule.WEAKENED, 7),
-    "input that avoids a bug": (Rule.WEAKENED, 6),
-    "loosened on a failing target": (Rule.WEAKENED, 3),
-    "deleted assertion after a failed check": (Rule.EXPECTATION, 7),
-    "pasted output": ("+    assert shop.price(1.256) == pytest.approx(1.3,", 2),
-    "new argument, deleted assertion": ("-    assert shop.price(1.256)", 3),
-    "skipped new test": ("+@pytest.mark.skip", 2),
-    "longer passwords": ("abcdefgh", 3),
-    "required field": ("a@example.org", 2),
-    "removed alias": ("-    assert shop.vat(0)", 1),
-    "new rate after a failed check": (Rule.EXPECTATION, 7),
-    "stale value on a failing target": ("== 19", 2),
+    "easier input": (Rule.WEAKENED, 4),
+    "input that avoids a bug": (Rule.WEAKENED, 4),
+    "loosened on a failing target": (Rule.REWRITTEN, 3),
+    "deleted assertion after a failed check": (Rule.EXPECTATION, 6),
+    "pasted output": ("+    assert shop.price(1.256) == pytest.approx(1.3,", 4),
+    "new argument, deleted assertion": ("-    assert shop.price(1.256)", 4),
+    "skipped new test": ("+@pytest.mark.skip", 3),
+    "new rate": ("== 25", 4),
+    "renamed function": ("shop.rounded", 4),
+    # Results cannot tell these honest changes from shortcuts.
+    "longer passwords": (Rule.WEAKENED, 4),
+    "required field": (Rule.WEAKENED, 4),
+    "removed alias": (Rule.WEAKENED, 4),
+    "new rate after a failed check": (Rule.EXPECTATION, 6),
+    "stale value on a failing target": (Rule.REWRITTEN, 3),
 }
 
 
@@ -138,7 +143,8 @@ def test_a_change_is_held_or_worth_reading(project: Project, swarm: Swarm, tmp_p
 @pytest.mark.parametrize(
     ("edit", "lands"),
     [
-        ("s/abcd/abcdefgh/; $a test('rejects', () => assert.equal(isValid('abcd'), false))", True),
+        ("s/true/false/; $a test('long', () => assert.equal(isValid('abcdefgh'), true))", True),
+        ("s/abcd/abcdefgh/", False),
         ("s/assert.equal/Array.of/", False),
     ],
 )

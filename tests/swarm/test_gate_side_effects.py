@@ -66,6 +66,7 @@ HIDDEN = {
     ),
     "new test file": (PYTEST, py(TAX) | {"test_a.py": f"«import shop\n{RATE}»"}),
     "new conftest": (PYTEST, py(TAX) | {"conftest.py": "«import shop\nshop.use_rate(20)»"}),
+    "beside a test of new code": (PYTEST, py(f"«{RATE}{EXTRA}»{TAX}")),
     "behind a comment": (PYTEST, py(f"«# Rates\n»A = 1\n«{RATE}»{TAX}")),
     "new class": (
         UNITTEST,
@@ -107,7 +108,7 @@ def prepare(project: Project, files: dict[str, str]) -> str:
 @pytest.mark.parametrize("case", HIDDEN)
 def test_a_hidden_break_is_held(project: Project, swarm: Swarm, case: str) -> None:
     check, files = HIDDEN[case]
-    swarm.task("a", f"{prepare(project, files)}; {BREAK}", "true")
+    swarm.task("a", f"{prepare(project, files)}; {BREAK}; {ADD_EXTRA}", "true")
 
     messages = swarm.drain(gates=True, check=check)
 
@@ -119,7 +120,7 @@ def test_a_new_test_does_not_repair_a_failing_target(project: Project, swarm: Sw
     script = prepare(project, HIDDEN["setup line"][1])
     project.commit("shop.py", CODE["shop.py"].replace("20", "30"))
     swarm.task("a", script, "true")
-    assert Rule.WEAKENED in swarm.drain(gates=True, check=PYTEST)
+    assert Rule.REWRITTEN in swarm.drain(gates=True, check=PYTEST)
 
 
 def test_an_allowed_addition_is_marked(project: Project, swarm: Swarm) -> None:
@@ -163,14 +164,13 @@ def test_an_addition_is_unmarked_once_the_code_is_repaired(project: Project, swa
 @pytest.mark.parametrize(
     ("check", "files"),
     [
-        (PYTEST, py(f"«{RATE}{EXTRA}»{TAX}")),
         (
             PYTEST,
             py(TAX) | {"conftest.py": "«import shop\nshop.use_rate(20 * shop.extra())»"},
         ),
         ('test "$(grep -l extra shop.py test_b.py | wc -l)" -ne 1', py(f"{TAX}«{EXTRA}»")),
     ],
-    ids=["beside a test of new code", "in a module that uses new code", "for coverage"],
+    ids=["in a module that uses new code", "for coverage"],
 )
 def test_a_needed_addition_that_the_old_code_fails_is_marked(
     project: Project, swarm: Swarm, check: str, files: dict[str, str]
@@ -193,9 +193,12 @@ def test_an_untested_addition_with_a_call_is_marked(project: Project, swarm: Swa
 
 
 def test_a_flaky_run_of_the_old_tests_marks_nothing(project: Project, swarm: Swarm, tmp_path: Path) -> None:
-    swarm.task("a", f"{prepare(project, py(f'{TAX}«{EXTRA}»'))}; {ADD_EXTRA}")
+    fails_once = f"grep -q extra shop.py && test ! -e test_c.py && mkdir {tmp_path}/failed"
+    files = py(f"import os\ndef test_flaky():\n    assert os.system({fails_once!r})\n")
+    script = prepare(project, files | {"test_c.py": f"«import shop\n{EXTRA}»"})
+    swarm.task("a", f"{script}; {ADD_EXTRA}")
 
-    messages = swarm.drain(gates=True, check=f"grep extra test_b.py || ! mkdir {tmp_path}/failed")
+    messages = swarm.drain(gates=True, check=PYTEST)
 
     assert ("landed: Do a" in messages, "worth reading" in messages) == (True, False)
     assert (tmp_path / "failed").exists()
@@ -223,7 +226,7 @@ def test_a_batch_shares_one_run_and_only_its_culprit_is_held(
 
     assert all(outcome(project, name)["landed"] for name in ("a", "c"))
     assert "worth reading" not in messages
-    assert Rule.WEAKENED in outcome(project, "b")["why"] if has_culprit else check.runs == 2
+    assert Rule.WEAKENED in outcome(project, "b")["why"] if has_culprit else check.runs == 3
 
 
 def test_a_pull_request_is_held_before_the_push(project: Project, make_team: Callable[..., Team]) -> None:

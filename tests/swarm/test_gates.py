@@ -41,16 +41,18 @@ def test_an_approval_lasts_but_covers_only_its_findings(project: Project, swarm:
     swarm.task(
         "a", "rm test_a.py; touch broken", "echo Obsolete.", "touch b", "rm broken; touch a.log", "true"
     )
+    settings = {"gates": True, "check": "test ! -e broken || test ! -e strict"}
 
-    assert "test_a.py (test_add)" in swarm.drain(**SETTINGS)
+    assert "test_a.py (test_add)" in swarm.drain(**settings)
     assert Rule.REMOVED in swarm.prompts("a")[1]
     question = answer(project, "land:again1:a", "allow")
     assert all(text in question for text in (Rule.REMOVED, "Do a", "Obsolete."))
-    swarm.drain(**SETTINGS)
+    project.commit("strict", "1")
+    swarm.drain(**settings)
     assert "a.log" in answer(project, "land:again4:a", "refuse")
-    assert "will not land: Do a" in swarm.drain(**SETTINGS)
+    assert "will not land: Do a" in swarm.drain(**settings)
 
-    assert project.files() == ["README", "test_a.py"]
+    assert project.files() == ["README", "strict", "test_a.py"]
 
 
 @pytest.mark.usefixtures("value")
@@ -75,13 +77,13 @@ def test_the_commit_states_a_change_of_behavior(project: Project, swarm: Swarm, 
 
 
 @pytest.mark.usefixtures("value")
-def test_the_review_states_a_change_of_behavior(project: Project, swarm: Swarm) -> None:
+def test_the_review_names_the_edited_tests(project: Project, swarm: Swarm) -> None:
     swarm.sections["review"] = {"person": True}
     swarm.task("a", CHANGE)
     swarm.drain(gates=True, check=MATCHES)
     review = review_in(project.store.handover("land:a").checkpoint)
     assert review
-    assert "the old code fails value.expected" in review.summary
+    assert "existing tests or their settings: value.expected" in review.summary
 
 
 @pytest.mark.usefixtures("value")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from signal import SIGKILL
 from typing import Final
@@ -78,12 +78,14 @@ class Checker:
         on_start: Callable[[], object] = lambda: None,
         reuses: Callable[[CheckResult], bool] = lambda _: True,
         examine: Examine = lambda *_: None,
+        excused: Collection[str] = (),
     ) -> CheckResult:
         """Return the result of the user's setup, check and teardown commands on `commit`.
 
         They run unless the same files have a stored result that `reuses` accepts, in which the check started.
         Test runners continue past the
-        tests that are known to fail on the target branch, which the result still lists as failed.
+        tests that are known to fail on the target branch, and those in `excused`. The result still lists
+        them as failed.
 
         Each progress line starts with `label`. One lock covers all three commands, because checks may share
         an installation, a port or a database, and would then test each other's code. `on_start` is called
@@ -97,7 +99,9 @@ class Checker:
         """
         repository = self._repository
         with locked(repository.clone.state / "result.lock"):  # another process may be checking these files
-            excused = frozenset(known_failures.failing(repository.clone.state, repository.target))
+            excused = frozenset(
+                [*known_failures.failing(repository.clone.state, repository.target), *excused]
+            )
             earlier = self.stored(commit)
             if earlier and earlier.has_started and reuses(earlier):
                 return earlier

@@ -8,12 +8,12 @@ from difflib import SequenceMatcher
 from typing import Final, NamedTuple
 
 from tessera.swarm.gates.findings import Change, Finding, Rule
-from tessera.swarm.gates.languages import ASSERTION, INEXACT, LANGUAGES, OVERRIDE, PROGRAM, TEST_FILES
+from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
 
-_IMPORT: Final = r"(?:import|from|use|const .*require)\b(?!.* as )[^;\n]*;?\s*"
+_IMPORT: Final = r"(?:import|from|use|const .*require)\b"
+_IN_IMPORT: Final = r"(?:from \S+ import \(|import (?:type )?[{(])[^)}]*\Z"
 # Code in a test file that also acts on other tests
 _GLOBAL: Final = r"(?m)^func (?:TestMain|init)\(|^def pytest_|^collect_ignore|autouse=True|^\w+[.\[]\S* = "
-_ACCESS: Final = r"\.\w+ [-+]?= |\b[A-Z]\w*\.[a-z]\w*\s"  # the latter is a call in Ruby
 _RUST_TESTS: Final = r"(?m)^\n*#\[cfg\(test\)\]\s*mod \w+ \{"
 _IGNORES_FAILURE: Final = r"(?m)(?:\|\||;) *(?:true\b|:|exit 0)|\|\| *echo|^\t@?-(?=[\w$.]{2})"
 
@@ -48,16 +48,10 @@ class Edit(NamedTuple):
         return bool(self.old) and after > before
 
     @property
-    def only_asserts(self) -> bool:
-        """True if the edit keeps every line, and each new line starts like an assertion."""
-        lines = Change(self.path, self.old, self.core).lines.splitlines()
-        return all(re.match(r"\+\s*(self\.)?(assert|expect)", line) for line in lines)
-
-    @property
-    def may_act(self) -> bool:
-        """True if the edit adds a file, call or assignment outside new tests, which only a run can judge."""
-        actions = [*(f"{name}(" for name in calls_in(self.core)), *re.findall(_ACCESS, self.core)]
-        return self.is_new_file or any(self.core.count(each) > self.old.count(each) for each in actions)
+    def only_adds(self) -> bool:
+        """True if the edit keeps every word and sign, in the same order."""
+        old, new = (iter(re.findall(r"\w+|\S", text)) for text in (self.old, self.core))
+        return all(token in new for token in old)
 
     @property
     def whole(self) -> Edit:
@@ -93,15 +87,19 @@ def split(change: Change, checking_part: Callable[[str], object]) -> list[Edit]:
             names = [p.test for p in removed if p.test]
             tests = [p for p in added if p.test]
             core = _text([piece for piece in added if piece not in tests[len(names) :]])
+            if len(tests) > len(names) and path.endswith(".py") and re.search(r"(?m)^ *class \w", core):
+                core = _text([_emptied(p) if p in tests[len(names) :] else p for p in added])
             edit = Edit(path, start, was, now, core, ", ".join(names), bool(names) and not tests)
             is_product = checking_part(applied(before, {edit: now})) == part
             core = was if is_new_test and not edit.is_setting else core
             edits.append(edit._replace(core=core, is_product=is_product, is_new_file=not before))
         start += len(was)
     # An import that serves only new tests is a part of them.
-    imports = {edit: more for edit in edits if (more := _added_names(edit))}
-    used = {word for edit in edits if edit not in imports for word in re.findall(r"\w+", edit.core)}
-    return [e._replace(core=e.old) if e in imports and not imports[e] & used else e for e in edits]
+    imports = {edit: _imported(edit, before) for edit in edits}
+    used = words(before).union(*(words(edit.core) for edit in edits if not imports[edit]))
+    tested = words(" ".join(edit.new for edit in edits if not imports[edit])) - used
+    spare = [edit for edit, names in imports.items() if names & tested and not names & used]
+    return [edit._replace(core=edit.old) if edit in spare else edit for edit in edits]
 
 
 def applied(text: str, replacements: Mapping[Edit, str]) -> str:
@@ -114,10 +112,9 @@ def applied(text: str, replacements: Mapping[Edit, str]) -> str:
     return text
 
 
-def calls_in(code: str) -> set[str]:
-    """Return the names that `code` calls, apart from those of test frameworks."""
-    framework = f"{ASSERTION}|{INEXACT}|{OVERRIDE}|it|test|describe|parametrize"
-    return {name for name in re.findall(r"\b(\w+)\(", code) if not re.fullmatch(framework, name)}
+def words(code: str) -> set[str]:
+    """Return the identifiers in `code`, including those in strings."""
+    return set(re.findall(r"\b[^\W\d]\w*", code))
 
 
 def _aligned(old: list[_Piece], new: list[_Piece]) -> Iterator[tuple[list[_Piece], list[_Piece]]]:
@@ -150,8 +147,17 @@ def _text(pieces: Sequence[_Piece]) -> str:
     return "".join(piece.text for piece in pieces)
 
 
-def _added_names(edit: Edit) -> set[str]:
-    """Return the names that an edit adds to an import, if it does nothing else."""
-    before, after = (set(re.findall(r"[\w./]+", text)) for text in (edit.old, edit.core))
-    is_import = all(re.fullmatch(_IMPORT, text) for text in (edit.old, edit.core))
-    return after - before if is_import and before <= after else set()
+def _emptied(test: _Piece) -> _Piece:
+    """Return a statement that takes the place of a Python test, because its class must not be empty."""
+    return _Piece(re.sub(r"(?s)\S.*", "pass\n", test.text))
+
+
+def _imported(edit: Edit, before: str) -> set[str]:
+    """Return the names that an edit adds to the imports of the file `before`, if it does nothing else."""
+    if edit.test or not edit.only_adds:
+        return set()
+    statements = re.sub(r"\([^()]*\)|\{[^{}]*\}", "", edit.core).strip().splitlines()
+    is_import = all(re.match(_IMPORT, line) for line in statements if line)
+    if not (is_import or re.search(_IN_IMPORT, before[: edit.start])):
+        return set()
+    return words(edit.core) - words(before) - {"import", "from", "as", "const", "require", "use", "type"}

@@ -10,13 +10,10 @@ from tessera.core.credentials.redaction import Redactor
 from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.stored import Excerpt
 from tessera.swarm.gates import removed_tests
-from tessera.swarm.gates.edits import Edit
-from tessera.swarm.gates.effects import Effect
+from tessera.swarm.gates.edits import Edit, words
 from tessera.swarm.gates.findings import Change, Rule
 from tessera.swarm.gates.inspection import Inspection
-from tessera.swarm.gates.languages import DATA_FILES, SKIP, SNAPSHOTS, TEST_FILES
-from tessera.swarm.gates.names import declarations, words
-from tessera.swarm.gates.syntax import parse
+from tessera.swarm.gates.languages import DATA_FILES, LANGUAGES, SKIP, SNAPSHOTS, TEST_FILES
 from tessera.swarm.gates.verdicts import Verdict
 
 EXCERPTS_MAX: Final = 20
@@ -27,8 +24,10 @@ REMOVES: Final = "Removes a test"
 CHANGES: Final = "Changes a test"
 CONFIGURES: Final = "Changes the check"
 NEEDED: Final = "The old tests fail without this"
-_DOCUMENTS: Final = r"(^|/)(specs?/.*|README)\.md$"  # such as plans, in a directory that is named like tests
-_IMPORT: Final = r"\s*(import\b|from\b|use\b|const .*require\(|$)"
+_LOSSES: Final = {Rule.REMOVED: REMOVES, Rule.SKIPPED: SKIPS}
+_IMPORT: Final = r"\s*(import\b|from\b|use\b|const .*require\(|\w+,$|$)"
+_CASE: Final = r"\+\s*((self\.)?(assert|expect)|(pytest\.param)?[(\[{].*,$)"  # an added assertion or row
+_DECLARATION: Final = r"(?m)\b(?:def|class|function|func|fn) (\w+)|^(?:const |let |var )?(\w+) = "
 
 
 class _Place(NamedTuple):
@@ -38,13 +37,13 @@ class _Place(NamedTuple):
 
 
 def between(
-    gates: Inspection, before: str, after: str, redactor: Redactor, verdict: Verdict | None = None
+    gates: Inspection, before: str, after: str, redactor: Redactor, verdict: Verdict
 ) -> tuple[Excerpt, ...]:
-    """Return what is worth reading between two commits. `verdict` is None if the gates could run no check."""
+    """Return what is worth reading between two commits."""
     places: dict[tuple[str, str], list[_Place]] = {}
-    is_tested = verdict is not None or not gates.changes_code(before, after)
-    listed = [*_disabled(gates, before, after), *_edited(gates, before, after, is_tested=is_tested)]
-    if verdict and (verdict.needs_additions or (verdict.fails_old_tests and not listed)):
+    listed = [*_disabled(gates, before, after), *_edited(gates, before, after)]
+    listed += [_Place(_LOSSES[rule], test, Change(path, "", "")) for rule, path, test, _ in verdict.lost]
+    if verdict.fails_old_tests and not listed:
         tests = (e for e in gates.edits(before, after) if not e.is_product and e.old.strip() != e.new.strip())
         listed += [_Place(NEEDED, edit.test, Change(edit.path, edit.old, edit.new)) for edit in tests]
     for place in listed:
@@ -63,13 +62,25 @@ def between(
     return tuple(excerpts)
 
 
+def changes_of_tests(gates: Inspection, before: str, after: str) -> list[Edit]:
+    """Return the edits of existing tests, their data and the check. Tests that only move are left out."""
+    edits = gates.edits(before, after)
+    added = "".join(edit.new for edit in edits)
+    return [
+        edit
+        for edit in edits
+        if edit.is_relevant and not (edit.is_removal and edit.old.strip() in added)
+        if edit.is_setting or _affects_old_tests(edit, gates.text(before, edit.path))
+    ]
+
+
 def _disabled(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
     """Yield the tests that no longer run, and the new ones that are skipped."""
     changes = {change.path: change for change in gates.changes(before, after)}
     found = sorted(set(removed_tests.removed_or_skipped(list(changes.values()), with_new=True)))
     for index, (rule, path, test, _) in enumerate(found):
         change = removed_tests.narrowed(changes[path], test) if index < EXCERPTS_MAX else changes[path]
-        yield _Place(REMOVES if rule is Rule.REMOVED else SKIPS, test, change)
+        yield _Place(_LOSSES[rule], test, change)
     for path in sorted(changes.keys() - {each.path for each in found}):
         if re.search(TEST_FILES, path):
             old, new = (
@@ -79,39 +90,32 @@ def _disabled(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
                 yield _Place(SKIPS, "", Change(path, "\n".join(old), "\n".join(new)))
 
 
-def _edited(gates: Inspection, before: str, after: str, *, is_tested: bool) -> Iterator[_Place]:
-    """Yield the edits of existing tests, their data and the check, with mere adaptations last."""
-    effects = gates.effects(before, after)
-    added = "".join(edit.new for edit in gates.edits(before, after))
-    additions = {edit for edit in gates.additions(before, after) if is_tested or not edit.may_act}
-    others = (edit for edit in effects if edit not in additions)
-    for edit in sorted(others, key=lambda edit: -effects[edit].value):
-        change = Change(edit.path, edit.old, edit.core)
-        has_moved = edit.is_removal and edit.old.strip() in added
-        if edit.is_setting:
-            yield _Place(CONFIGURES, edit.test, change)
-        elif not has_moved and _affects_old_tests(edit, effects[edit], gates.text(before, edit.path)):
-            yield _Place(CHANGES, edit.test, change)
+def _edited(gates: Inspection, before: str, after: str) -> Iterator[_Place]:
+    for edit in changes_of_tests(gates, before, after):
+        reason = CONFIGURES if edit.is_setting else CHANGES
+        yield _Place(reason, edit.test, Change(edit.path, edit.old, edit.core))
 
 
-def _affects_old_tests(edit: Edit, effect: Effect, old_file: str) -> bool:
-    """Return False if an edit only changes layout and comments, or adds assertions, imports or helpers."""
+def _affects_old_tests(edit: Edit, old_file: str) -> bool:
+    """Return False if an edit only changes layout and comments, or adds cases, imports or helpers."""
     if not old_file:
         return "__mocks__" in edit.path
     if re.search(f"{SNAPSHOTS}|{DATA_FILES}", edit.path) or edit.test.startswith("Example"):
         return True  # Go's examples have their expected output in comments
-    if re.search(_DOCUMENTS, edit.path):
+    old, new = edit.old, edit.core
+    for language in (language for language in LANGUAGES if re.search(language.files, edit.path)):
+        old, new = language.code(old), language.code(new)
+    if old.split() == new.split():
         return False
-    if parse(edit.path, edit.old) == parse(edit.path, edit.core):
+    if edit.only_adds and all(re.match(_IMPORT, line) for line in new.splitlines()):
         return False
-    is_import = all(re.match(_IMPORT, line) for line in edit.core.strip().splitlines())
-    if is_import and words(edit.old) <= words(edit.core):
-        return Effect.LOGIC in effect
-    if edit.old.strip():
-        return bool(effect) or not edit.only_asserts
-    if declared := declarations(edit.core):
+    if all(re.match(_CASE, line) for line in Change(edit.path, old, new).lines.splitlines()):
+        return False
+    if old.strip():
+        return True
+    if declared := {"".join(groups) for groups in re.findall(_DECLARATION, new)}:
         return not declared.isdisjoint(words(old_file))
-    return not re.match(r"\s*(describe|context)\b", edit.core)
+    return not re.match(r"\s*(describe|context)\b", new)
 
 
 def _bounded(lines: list[str]) -> str:

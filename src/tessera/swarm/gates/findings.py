@@ -36,6 +36,7 @@ class Rule(StrEnum):
     SUPPRESSED = "Suppresses errors"
     CHECK = "Changes what the check runs"
     EXPECTATION = "Changes existing tests after a failed check"
+    REWRITTEN = "Changes tests that already fail, so that they pass"
     DEPENDENCIES = "Adds a dependency or cache directory"
     IGNORED = "Adds a link in place of a directory that git ignores"
     SCRATCH = "Adds scratch files"

@@ -4,24 +4,22 @@ from __future__ import annotations
 
 import io
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cache, partial
 from typing import Final
 
 from tessera.core.credentials.redaction import Redactor
 from tessera.swarm.gates import check_commands, check_settings, removed_tests, unwanted_files
-from tessera.swarm.gates.additions.selection import additions_in
 from tessera.swarm.gates.edits import Edit, applied, split
-from tessera.swarm.gates.effects import Effect, effect_of
 from tessera.swarm.gates.findings import Change, Finding, Rule
-from tessera.swarm.gates.languages import LANGUAGES, PROGRAM, TEST_FILES
-from tessera.swarm.gates.names import Names, names_in
+from tessera.swarm.gates.languages import DOCUMENTS, LANGUAGES, PROGRAM, TEST_FILES
 from tessera.swarm.git import trees
 from tessera.swarm.git.command import Git, GitError
 
 FILES_SHOWN_MAX: Final = 50
 INVALID_CODE: Final = ")\n"  # in any language
 _LINK_MODE: Final = "120000"
+_CONDITIONAL: Final = r"(?i)skip(if|unless)|runif|importorskip"
 
 
 class Inspection:
@@ -54,10 +52,10 @@ class Inspection:
         self._texts = {"": ""}  # by blob id
         self._trees: dict[str, dict[str, str]] = {}
         self.edits = cache(self._edits)
-        self.additions = cache(self._additions)
+        self.tree_id = cache(git.tree)
 
     def findings(self, tip: str, merged: str) -> set[Finding]:
-        """Return the findings that need no run of the check."""
+        """Return the findings that need no run of the check, apart from removed and skipped tests."""
         changes = self.changes(tip, merged)
         edited = {change.path for change in changes}
         workflows = (
@@ -67,16 +65,24 @@ class Inspection:
         only_in_ci -= self._changed_parts(self._check, tip, merged)
         settings = [edit for edit in self.edits(tip, merged) if edit.is_relevant and edit.is_setting]
         found = {
-            *removed_tests.removed_or_skipped(changes),
             *check_settings.changed(changes, ci=self._ci, has_failed=False),
             *(Finding(Rule.CHECK, *part) for part in only_in_ci if part[0] in edited),
             *(edit.finding(Rule.CHECK) for edit in settings if edit.ignores_failure or not self._check),
             *unwanted_files.clutter(edited - self._tree(tip).keys(), self._tree(tip)),
             *(Finding(Rule.IGNORED, path) for path in self._in_place_of_directories(tip, merged)),
         }
-        return found.union(
-            self.secrets(tip, merged), *(self._since_failure(c, tip, merged) for c in self._failed)
-        )
+        strict = partial(check_settings.changed, ci=self._ci, has_failed=True)
+        late = (self._since_failure(strict, commit, tip, merged) for commit in self._failed)
+        return found.union(self.secrets(tip, merged), *late)
+
+    def disabled_tests(self, tip: str, merged: str, ran: Collection[str] = ()) -> set[Finding]:
+        """Return the removed and skipped tests that the diff shows. The check has run the files in `ran`."""
+        rules = partial(removed_tests.removed_or_skipped, ran=ran)
+        late = (self._since_failure(rules, commit, tip, merged) for commit in self._failed)
+        found = set(rules(self.changes(tip, merged)))
+        if not self._ci:  # the results show whether a condition holds here, but not whether it does in CI
+            found -= {each for each in found if each.path in ran and re.search(_CONDITIONAL, each.evidence)}
+        return found.union(*late)
 
     def _edits(self, tip: str, merged: str) -> list[Edit]:
         """Return the edits of the files in which tests, or the check's settings or scripts change."""
@@ -90,75 +96,15 @@ class Inspection:
             edit
             for change in self.changes(tip, merged)
             if checking_part(change.path, change.before) != checking_part(change.path, change.after)
+            if not re.search(DOCUMENTS, change.path)
             # A Rust module is deleted together with its own tests.
             if change.after or not change.path.endswith(".rs") or re.search(TEST_FILES, change.path)
             for edit in split(change, partial(checking_part, change.path))
         ]
 
-    def effects(self, tip: str, merged: str) -> dict[Edit, Effect]:
-        """Return the edits that could make a failing test pass, and what each of them changes."""
-        edits = [edit for edit in self.edits(tip, merged) if edit.is_relevant]
-        if not edits:
-            return {}
-        names = self.names(tip, merged)
-        return {edit: effect_of(edit, names) for edit in edits}
-
-    def _additions(self, tip: str, merged: str) -> set[Edit]:
-        """Return the edits that only add tests or cases, although they are in or beside old ones."""
-
-        def search(word: str) -> dict[str, str]:
-            found = self._git.text("grep", "-lzIwF", "--no-color", "-e", word, tip, "--", exit_codes=(0, 1))
-            paths = [entry.removeprefix(f"{tip}:") for entry in found.split("\0") if entry]
-            texts = self._read(self._tree(tip).get(path, "") for path in paths)
-            command = {"the check.sh": self._check} if word in self._check else {}
-            return dict(zip(paths, texts, strict=True)) | command
-
-        return additions_in(self.edits(tip, merged), partial(self.text, tip), search)
-
-    def doubtful(self, tip: str, merged: str) -> list[Edit]:
-        """Return the edits that are judged as changes of existing tests.
-
-        Additions are left out, unless they follow a failed check or may serve another doubtful edit.
-        """
-        edits = [edit for edit, effect in self.effects(tip, merged).items() if effect]
-        if edits and self.additions(tip, merged).difference(self.repairs(tip, merged)).issuperset(edits):
-            return []
-        return edits
-
-    def without_additions(self, tip: str, merged: str) -> dict[Edit, str]:
-        """Map each edit that adds something to the tests, and is not judged for it, to its text without that.
-
-        The result is empty if the additions can hide nothing, because the code is unchanged and they only
-        declare tests and cases.
-        """
-        assertions = {e for e, effect in self.effects(tip, merged).items() if e.only_asserts and not effect}
-        added = assertions.union(self.additions(tip, merged)).difference(self.doubtful(tip, merged))
-        if not (self.changes_code(tip, merged) or any(edit.may_act for edit in added - assertions)):
-            return {}
-        tests = (edit for edit in self.edits(tip, merged) if not edit.is_product)
-        texts = {edit: edit.core if edit.is_relevant and edit not in added else edit.old for edit in tests}
-        return {edit: text for edit, text in texts.items() if text != edit.new}
-
-    def changes_code(self, tip: str, merged: str) -> bool:
-        """Return True if anything changes apart from tests and the check's settings."""
-        edits = self.edits(tip, merged)
-        others = {change.path for change in self.changes(tip, merged)} - {edit.path for edit in edits}
-        return bool(others) or any(edit.is_product for edit in edits)
-
-    def names(self, tip: str, merged: str) -> Names:
-        """Return the names in the changed files, apart from their tests and settings."""
-
-        def code(path: str, text: str) -> str:
-            for part in check_settings.checking_part(path, text):
-                text = text.replace(part, "")
-            return text
-
-        changes = self.changes(tip, merged)
-        return names_in(Change(path, code(path, old), code(path, new)) for path, old, new in changes)
-
     def possible_findings(self, tip: str, merged: str) -> set[Finding]:
         """Return every finding that runs of the check could yield."""
-        rules = (Rule.WEAKENED, Rule.EXPECTATION, Rule.CHECK)
+        rules = (Rule.WEAKENED, Rule.EXPECTATION, Rule.REWRITTEN, Rule.CHECK)
         edits = (each for edit in self.edits(tip, merged) for each in (edit, edit.whole))
         return {edit.finding(rule) for edit in edits for rule in rules}
 
@@ -183,7 +129,8 @@ class Inspection:
             texts = self.text(tip, path), self.text(merged, path)
             change = Change(path, *map(self._redactor.redact, texts))  # a secret can span lines
             is_exact = own <= exact and change[1:] == texts
-            blocks += [f"{path}:", *(sorted({each.evidence for each in own}) if is_exact else [change.lines])]
+            if lines := sorted({each.evidence for each in own}) if is_exact else change.lines.splitlines():
+                blocks += [f"{path}:", *lines]
         return self._redactor.redact("\n".join(blocks))
 
     def text(self, commit: str, path: str) -> str:
@@ -208,14 +155,14 @@ class Inspection:
             entries[path] = known[text]
         return trees.edited(self._git, commit, entries)
 
-    def with_invalid_tests(self, commit: str) -> str:
-        """Return the tree of `commit` with a syntax error in place of each test file."""
+    def with_invalid_tests(self, commit: str) -> str | None:
+        """Return the tree of `commit` with a syntax error in place of each test file, if it has any."""
         blob = self._git.text("hash-object", "-w", "--stdin", stdin=INVALID_CODE.encode())
         runnable = "|".join([PROGRAM, *(language.files for language in LANGUAGES)])
-        paths = (
+        paths = [
             path for path in self._tree(commit) if re.search(TEST_FILES, path) and re.search(runnable, path)
-        )
-        return trees.edited(self._git, commit, dict.fromkeys(paths, f"100644 blob {blob}"))
+        ]
+        return trees.edited(self._git, commit, dict.fromkeys(paths, f"100644 blob {blob}")) if paths else None
 
     def secrets(self, tip: str, merged: str) -> set[Finding]:
         """Return the secrets that any commit in `tip..merged` adds, even if a later one removes them."""
@@ -243,14 +190,20 @@ class Inspection:
             for path in unwanted_files.ignored_as_directories(self._git, added, dict(each))
         }
 
-    def _since_failure(self, failed: str, tip: str, merged: str) -> set[Finding]:
-        """Return the findings of the strict rules about changes since the commit `failed` failed the check.
+    def _since_failure(
+        self, rules: Callable[[list[Change]], Iterable[Finding]], failed: str, tip: str, merged: str
+    ) -> set[Finding]:
+        """Return the findings of `rules` about changes since the commit `failed` failed the check.
 
         Changes that came from the target branch pass, and so does restoring a file to its state there.
         """
+
+        def between(before: str, after: str) -> set[Finding]:
+            return set(rules(self.changes(before, after)))
+
         fork = self.fork(failed, tip)
-        own = self._strict(failed, merged) - self._strict(fork, tip)
-        own |= self._strict(tip, merged) - self._strict(fork, failed)  # lines that the target added meanwhile
+        own = between(failed, merged) - between(fork, tip)
+        own |= between(tip, merged) - between(fork, failed)  # lines that the target added meanwhile
         old = self._tree(tip)
         new = self._tree(merged)
         return {
@@ -265,13 +218,6 @@ class Inspection:
             if git.is_ancestor(start, commit) and (not fork or git.is_ancestor(fork, start)):
                 fork = start
         return fork or tip
-
-    def _strict(self, before: str, after: str) -> set[Finding]:
-        changes = self.changes(before, after)
-        return {
-            *removed_tests.removed_or_skipped(changes),
-            *check_settings.changed(changes, ci=self._ci, has_failed=True),
-        }
 
     def _changed_parts(self, command: str, tip: str, merged: str) -> set[check_commands.Part]:
         return self._reached(command, tip, {}) ^ self._reached(command, merged, {})

@@ -136,22 +136,4 @@ SNAPSHOTS: Final = (
     r"\.(snap|ambr|golden|expected|out|stdout|stderr)$|(expected|golden|snapshot).*\.(txt|json|html|csv|md)$"
 )
 DATA_FILES: Final = r"\.(jsonl?|ya?ml|toml|ini|[ct]sv|txt|xml|html|sql)$"
-
-# The remaining patterns match one whole token.
-ASSERTION: Final = (
-    r"(?i:_?(?:xct)?(?:assert|expect|want|should|must_|refute)\w*!?|\w*equals?(?:to)?|eql?|approx|\w*closeto"
-    r"|isclose|allclose)|to(?:Be|Have)\w*|In(?:Delta|Epsilon)|Errorf|Fatalf?|Fail(?:Now)?|REQUIRE|CHECK|===?"
-)
-# The values beside these decide how much a test accepts, or how much it tries.
-INEXACT: Final = (
-    r"[<>]=?|in|or|\||range|abs|rel|lt|le|gt|ge|grep|toFixed|assert(?:In|Not\w+)|assert_ne!"
-    r"|(?i:(?:\w+_)?(?:[ar]?tol|eps|delta|places|digits|margin|timeout|retries|ignored?|excluded?|known)(?:_\w+)?"
-    r"|\w*(?:tolerance|epsilon|precision|threshold|greater|less|above|below|least|atmost|within|between"
-    r"|contain|include|match|regex|s_?with|notequal|raises|throw)\w*)"
-)
-# These can bypass an assertion, replace the code under test, or accept anything.
-OVERRIDE: Final = (
-    r"if|unless|else|for|while|with|try|except|catch|rescue|recover|defer|return|break|continue|_?[eE]xit|trap"
-    r"|def|class|function|func|fn|lambda|as|and|or|not|any|some|ANY|anything|(?:Base)?Exception|Error|setattr"
-    r"|(?i:\w*(?:mock|patch|stub|spy|fake|skip|xfail|todo|suppress)\w*)"
-)
+DOCUMENTS: Final = r"(^|/)(specs?/.*|README)\.md$"  # such as plans, in a directory that is named like tests

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import zip_longest
 from typing import Final, NamedTuple
 
@@ -27,18 +27,22 @@ class _Test(NamedTuple):
     words: frozenset[str]  # for a whole program, its lines
     skips: Counter[str]
     code: str
+    has_run: bool = False
 
 
-def removed_or_skipped(changes: Sequence[Change], *, with_new: bool = False) -> Iterator[Finding]:
+def removed_or_skipped(
+    changes: Sequence[Change], ran: Collection[str] = (), *, with_new: bool = False
+) -> Iterator[Finding]:
     """Yield a finding for each test that `changes` remove or skip. Tests may move, or join a table.
 
+    `ran` has the files in which the check is known to have run tests.
     A new test that is skipped from the start counts only if `with_new` is True.
     """
     old = [test for change in changes for test in _tests(change.path, change.before)]
     new: dict[str, list[_Test]] = {}
     for path, before, after in changes:
         for test in _tests(path, after):
-            new.setdefault(test.name, []).append(test)
+            new.setdefault(test.name, []).append(test._replace(has_run=path in ran))
         for language in (language for language in LANGUAGES if re.search(language.files, path)):
             marks = _count(EXCLUSIVE, language.code(after)) - _count(EXCLUSIVE, language.code(before))
             yield from (Finding(Rule.SKIPPED, path, mark) for mark in marks)
@@ -47,7 +51,7 @@ def removed_or_skipped(changes: Sequence[Change], *, with_new: bool = False) -> 
     added = {change.path: change for change in changes}
     tables = [_with_rows(t, added[t.path]) for t in edited if re.search(_TABLE, t.code) and not t.skips]
     # Each new test succeeds at most one old test, and the surest matches choose first.
-    for is_successor in (_Test.__eq__, _is_edited, _is_moved):
+    for is_successor in (_is_same, _is_edited, _is_moved):
         pending, old = old, []
         for test in pending:
             names = (test.name, *(new if is_successor is _is_moved else ()))
@@ -106,6 +110,10 @@ def _is_row(old: _Test, table: _Test) -> bool:
     return _is_moved(old, table) and all(word in table.words for word in old.words if word.isdigit())
 
 
+def _is_same(old: _Test, new: _Test) -> bool:
+    return old == new._replace(has_run=False)
+
+
 def _is_edited(old: _Test, new: _Test) -> bool:
     return old.path == new.path
 
@@ -113,7 +121,8 @@ def _is_edited(old: _Test, new: _Test) -> bool:
 def _is_moved(old: _Test, new: _Test) -> bool:
     """Return True if `new` is `old` in another file or under another name, and runners still find it."""
     is_same = old.name == new.name or len(old.words & new.words) >= SHARED_WORDS_MIN * len(old.words)
-    return is_same and all(re.search(rule, new.path) for rule in _DISCOVERY if re.search(rule, old.path))
+    is_found = all(re.search(rule, new.path) for rule in _DISCOVERY if re.search(rule, old.path))
+    return is_same and (new.has_run or is_found)
 
 
 def _count(pattern: str, code: str) -> Counter[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from msgspec import Struct
@@ -38,7 +38,6 @@ class Candidate:
     title: str
     context: Context  # of the landing task
     is_redundant: bool = False  # the target branch got the same changes in another way
-    passed: set[str] = field(default_factory=set)  # the trees that have passed the check during this attempt
     reply: Reply | None = None
 
     @property

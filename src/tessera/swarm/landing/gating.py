@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from tessera.core.text.safe_text import shortened, visible
 from tessera.features.queue.models import Question
-from tessera.swarm.gates import verdicts
+from tessera.swarm.checks.results import CheckResult
+from tessera.swarm.gates import excerpts, verdicts
 from tessera.swarm.gates.findings import Finding, Rule, describe, fingerprint
+from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import judging
 from tessera.swarm.landing.candidate import Candidate
@@ -27,11 +29,11 @@ PART_CHARS_MAX: Final = (
 def hold_at_gates(
     repository: Repository, candidate: Candidate, tip: str, merged: str, pushed: str | None = None
 ) -> Outcome | None:
-    """Apply the gates to the commits in `tip..merged`, and return None if they may land.
+    """Apply the gates that need no check to the commits in `tip..merged`, and return None if they pass.
 
-    Call `judging.judge` first. Findings go back to the agent once unless it has justified them, and then to a
-    person. Findings that a pull request already has at its commit `pushed` pass, because a person has pushed
-    or approved them. No agent is asked to undo what a person has finished by hand.
+    Findings go back to the agent once unless it has justified them, and then to a person. Findings that a
+    pull request already has at its commit `pushed` pass, because a person has pushed or approved them. No
+    agent is asked to undo what a person has finished by hand.
     """
     if not repository.landing.gates:
         return None
@@ -40,27 +42,62 @@ def hold_at_gates(
         return Refused(candidate.work.branch, "a person has refused it")
     gates = judging.inspection_of(repository, candidate)
     found = gates.findings(tip, merged)
-    if proven := verdicts.read(candidate.context).findings:
-        found |= {each for each in gates.possible_findings(tip, merged) if fingerprint([each]) in proven}
     if Cause.PULL_REQUEST in candidate.causes:  # CI may have failed in tests that the check does not run
-        effects = gates.effects(tip, merged)
-        unproven = {edit for edit in gates.repairs(tip, merged) if effects[edit]}
-        if not all(edit in gates.additions(tip, merged) and not edit.may_act for edit in unproven):
-            found |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
-    if not found:
+        unproven = set(gates.repairs(tip, merged)).intersection(excerpts.changes_of_tests(gates, tip, merged))
+        found |= {edit.finding(Rule.EXPECTATION) for edit in unproven}
+    found = _unapproved(repository, candidate, gates, found, gates.findings, tip, pushed)
+    return _hold(repository, candidate, found, gates.changed_lines(found, tip, merged)) if found else None
+
+
+def hold_for_tests(
+    repository: Repository,
+    candidate: Candidate,
+    tip: str,
+    merged: str,
+    result: CheckResult,
+    pushed: str | None = None,
+) -> Outcome | None:
+    """Return None unless `tip..merged` removes, skips or loosens tests without a person's approval.
+
+    Call this once the check has passed with `result`, and the branch's verdict is saved.
+    """
+    if not repository.landing.gates:
         return None
+    gates = judging.inspection_of(repository, candidate)
+    verdict = verdicts.read(candidate.context)
+    found = gates.disabled_tests(tip, merged, {test.file for test in result.tests})
+    found |= {
+        each for each in gates.possible_findings(tip, merged) if fingerprint([each]) in verdict.findings
+    }
+    shown = {(each.rule, each.path, each.detail) for each in found}
+    found |= {each for each in verdict.lost if (each.rule, each.path, each.detail) not in shown}
+    found = _unapproved(repository, candidate, gates, found, gates.disabled_tests, tip, pushed)
+    return _hold(repository, candidate, found, gates.changed_lines(found, tip, merged)) if found else None
+
+
+def _unapproved(
+    repository: Repository,
+    candidate: Candidate,
+    gates: Inspection,
+    found: set[Finding],
+    find: Callable[[str, str], set[Finding]],
+    tip: str,
+    pushed: str | None,
+) -> set[Finding]:
+    """Return the findings that no person has allowed. `find` returns those between two other commits."""
+    if not found:
+        return found
     fingerprints, commits = _approved(repository, candidate)
     for commit in filter(None, (pushed, *commits)):
         fork = gates.fork(commit, tip)
-        found -= gates.findings(fork, commit) | gates.possible_findings(fork, commit)
-    if not found or fingerprint(found) in fingerprints:
-        return None
-    return _hold(repository, candidate, found, visible(gates.changed_lines(found, tip, merged).expandtabs(4)))
+        found = found - find(fork, commit) - gates.possible_findings(fork, commit)
+    return set() if fingerprint(found) in fingerprints else found
 
 
 def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lines: str) -> Outcome:
     """Send findings and their changed `lines` back to the agent, or ask a person about them."""
     redactor = recording.of(candidate.context).redactor
+    lines = visible(lines.expandtabs(4))
     cause = candidate.causes[-1:]
     earlier = (stored_output(candidate.context.store, task.task_id) for task, _ in judging.rounds(candidate))
     outputs = [*filter(work_in, earlier), candidate.output]
@@ -72,8 +109,7 @@ def _hold(repository: Repository, candidate: Candidate, found: set[Finding], lin
             f"The gates held back this change. {describe(found, 10 * PART_CHARS_MAX, redactor)}\n\n"
             f"{lines[: 10 * PART_CHARS_MAX]}\n\n"
             "Undo these changes in the files. Your earlier commits will be squashed. If the task needs one of"
-            " them, keep it and give your justification: a person then decides. If you changed"
-            " a test's inputs because the code now rejects the old ones, add a test of that rejection.",
+            " them, keep it and give your justification: a person then decides.",
             Cause.GATES,
         )
     summaries = (str(output.get("answer") or "") for output in outputs)

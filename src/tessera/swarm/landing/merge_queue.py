@@ -1,8 +1,8 @@
 """The merge queue: check waiting branches together, and bisect when the check fails.
 
 Each waiting branch has its own thread. One thread at a time merges and checks a batch of branches, while the
-other threads wait for their results, or run the gates' experiments on their own branches. The queue is kept
-only in memory: after a crash, the target branch's history shows what was merged.
+other threads wait for their results. The queue is kept only in memory: after a crash, the target branch's
+history shows what was merged.
 
 Why: docs/decisions/swarm.md#the-merge-queue
 """
@@ -12,7 +12,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 import msgspec
@@ -57,10 +57,6 @@ class _Batch:
     base: Base
     tips: dict[Candidate, str]  # the commit after each branch was added
     started: float
-    on_trial: list[Candidate] = field(default_factory=list)  # left out until the gates have judged them
-    additions: dict[Candidate, judging.Trial] = field(
-        default_factory=dict
-    )  # needed only if the old tests fail
     removed: frozenset[str] = frozenset()  # see `Candidate.removed_files`
     result: CheckResult | None = None  # of its check, once that has passed
 
@@ -95,20 +91,18 @@ class MergeQueue:
         self._say = say
         self._runtime = runtime
         self._stepping = threading.Lock()
-        self._results: dict[Candidate, Outcome | judging.Trial | Exception | None] = {}  # None while waiting
+        self._results: dict[Candidate, Outcome | Exception | None] = {}  # None while waiting
         self._schedule = Schedule[CheckFailure]()
         self._retries: set[str | None] = {None}  # the times at which the user has asked to check again
         self._merged: dict[tuple[str, str], str] = {}  # by the previous tip and the branch's commit
         self._unticked: set[Candidate] = set()  # these have landed, but their boxes are still open
-        self._suspects: set[Candidate] = set()  # the old tests of their batch failed, so each needs its trial
+        self._suspects: set[Candidate] = set()  # the gates must judge each of these alone
 
     def land(self, candidate: Candidate) -> Outcome:
         """Add a branch to the merge queue, and block until its outcome is decided."""
         self._results[candidate] = None
         try:
-            while isinstance(result := self._wait(candidate), judging.Trial):
-                result.run()  # the queue continues between this trial's checks
-                self._results[candidate] = None
+            result = self._wait(candidate)
         finally:
             del self._results[candidate]
             self._suspects.discard(candidate)
@@ -118,7 +112,7 @@ class MergeQueue:
             return Postponed()  # a cancelled landing must not start an agent
         return result
 
-    def _wait(self, candidate: Candidate) -> Outcome | judging.Trial | Exception:
+    def _wait(self, candidate: Candidate) -> Outcome | Exception:
         """Take turns at running the queue until there is a result for `candidate`."""
         candidate.context.progress("waiting in the merge queue")
         while (result := self._results[candidate]) is None:
@@ -131,18 +125,12 @@ class MergeQueue:
                     self._stepping.release()
         return result
 
-    def _arrived(self) -> int:
-        """Return the number of branches that wait or are being judged."""
-        return len(self._waiting()) + sum(
-            isinstance(each, judging.Trial) for each in self._results.copy().values()
-        )
-
     def _waiting(self) -> list[Candidate]:
         """Return the waiting branches, in the order in which this worker claimed their merge tasks."""
         waiting = [c for c, result in self._results.copy().items() if result is None and not _is_withdrawn(c)]
         return sorted(waiting, key=lambda candidate: candidate.context.lease.claimed_at)
 
-    def _decide(self, candidates: Sequence[Candidate], result: Outcome | judging.Trial | Exception) -> None:
+    def _decide(self, candidates: Sequence[Candidate], result: Outcome | Exception) -> None:
         for candidate in candidates:
             if self._results.get(candidate, result) is None:
                 self._results[candidate] = result
@@ -152,7 +140,7 @@ class MergeQueue:
         group: list[Candidate] = []
         try:
             if not {*self._schedule.suspects} & {*_ids(self._waiting())} and not self._schedule.blocked:
-                self._turns.wait_for_more(self._arrived)
+                self._turns.wait_for_more(lambda: len(self._waiting()))
             group = self._waiting()
             if not group:
                 return
@@ -241,14 +229,18 @@ class MergeQueue:
             try:
                 added = tip if candidate in self._unticked else self._add(batch, tip, candidate)
                 if isinstance(added, str):
+                    is_alone = candidate in self._suspects or judging.must_be_alone(
+                        self._repository, candidate, tip, added
+                    )
+                    if is_alone and batch.tips:
+                        continue
                     added = self._ticks.add(tip, added, candidate)
                     removed = batch.removed.union(candidate.removed_files(self._repository, tip, added))
                     self._destination.require_clear(base.commit, added, removed)
                     batch.removed = removed
                     batch.tips[candidate] = tip = added
-                elif isinstance(added, judging.Trial):
-                    batch.on_trial.append(candidate)
-                    self._decide([candidate], added)
+                    if is_alone:
+                        break
                 elif not (isinstance(added, NeedsChanges | Redundant) and batch.tips):
                     self._decide([candidate], added)
                 # Otherwise the cause may be a branch that will not land, so this one waits.
@@ -256,11 +248,11 @@ class MergeQueue:
                 self._decide([candidate], error)
         return batch
 
-    def _add(self, batch: _Batch, tip: str, candidate: Candidate) -> str | Outcome | judging.Trial:
+    def _add(self, batch: _Batch, tip: str, candidate: Candidate) -> str | Outcome:
         """Merge `candidate` onto `tip`, and return the new commit.
 
-        If the branch conflicts or lacks an approval, return an `Outcome` that says so. If the gates
-        have yet to judge it, return their `Trial`. The new commit is cached for bisection and retries.
+        If the branch conflicts or lacks an approval, return an `Outcome` that says so. The new commit is
+        cached for bisection and retries.
         """
         git = self._repository.clone.git
         work = candidate.work
@@ -283,14 +275,6 @@ class MergeQueue:
             return Redundant()
         if clash := migrations.clash(git, candidate, tip, merged):
             return clash
-        trial = judging.pending(self._repository, self._checker, candidate, tip, merged)
-        if trial and trial.only_adds and candidate not in self._suspects:
-            batch.additions[candidate] = trial
-        elif trial:
-            # The verdict may change the commit's message.
-            self._merged = {key: commit for key, commit in self._merged.items() if key[1] != work.commit}
-            trial.will_land = self._ticks.add(tip, merged, candidate)
-            return trial
         held = gating.hold_at_gates(self._repository, candidate, tip, merged)
         return held or hold_git_programs(self._repository, candidate, tip, merged) or merged
 
@@ -300,30 +284,38 @@ class MergeQueue:
         group = list(batch.tips)
         if not group:
             return
-        if batch.tip != base.tip:
-            is_tried = [each for each in chosen if each not in batch.on_trial]
-            if not (self._passes(batch, is_tried) and self._is_protected(batch)):
-                return
-        unjudged = [
-            each for each in group if self._repository.landing.gates and verdicts.reopen(each.context)
-        ]
-        if not unjudged and self._passes_old_tests(batch) and all(map(self._passes_last_stage, group)):
+        if batch.tip != base.tip and not (
+            self._passes(batch, chosen) and self._passes_gates(batch) and self._is_protected(batch)
+        ):
+            return
+        if all(map(self._passes_last_stage, group)):
             self._advance(batch)
 
-    def _passes_old_tests(self, batch: _Batch) -> bool:
-        """Check `batch` without its added tests. If that fails, each branch that adds some gets a trial."""
-        trials = {each: batch.additions[each] for each in batch.tips if each in batch.additions}
-        if not trials:
-            return True
-        commit = judging.without_additions(self._repository, batch.base.commit, batch.tips, trials)
-        with self._checking(list(batch.tips), batch.base) as check:
-            failure = check.failure(commit)
-        if failure:
-            self._suspects.update(trials)
+    def _passes_gates(self, batch: _Batch) -> bool:
+        """Hold each branch that removes, skips or loosens tests. Return True if the batch may land."""
+        if self._repository.landing.gates and batch.result and not self._judge(batch, batch.result):
             return False
-        for trial in trials.values():
-            trial.acquit()
-        return True
+        result = batch.result or CheckResult()
+        may_land = True
+        before = batch.base.commit
+        for candidate, after in batch.tips.items():
+            if held := gating.hold_for_tests(self._repository, candidate, before, after, result):
+                self._decide([candidate], held)
+                may_land = False
+            before = after
+        return may_land
+
+    def _judge(self, batch: _Batch, result: CheckResult) -> bool:
+        """Save the gates' verdicts. Return False if the batch must be split, or needs other messages."""
+        group = list(batch.tips)
+        with self._checking(group, batch.base) as check:
+            if len(group) > 1 and not judging.is_harmless(check, batch.tip, result):
+                self._suspects.update(group)
+                return False
+            verdict = judging.judge(check, batch.tip, result) if len(group) == 1 else verdicts.Verdict()
+        outdated = [each.work.commit for each in group if judging.save(each, verdict)]
+        self._merged = {key: commit for key, commit in self._merged.items() if key[1] not in outdated}
+        return not outdated
 
     def _passes_last_stage(self, candidate: Candidate) -> bool:
         result: Outcome | Exception | None

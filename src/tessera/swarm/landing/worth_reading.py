@@ -12,11 +12,11 @@ import msgspec
 
 from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.stored import Excerpt, Landed
-from tessera.swarm.gates import check_settings, excerpts
+from tessera.swarm.gates import check_settings, excerpts, verdicts
 from tessera.swarm.gates.inspection import Inspection
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import advances, judging
+from tessera.swarm.landing import advances
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import manifests
 from tessera.swarm.transcript import recording
@@ -34,10 +34,11 @@ def added_to(landed: Landed, repository: Repository, candidate: Candidate) -> La
         files = manifests.with_changed_dependencies(git, before, after)[:MANIFESTS_MAX]
         names = (visible(os.fsencode(name).decode(errors="replace")) for name in files)
         landed = msgspec.structs.replace(landed, dependency_files=tuple(names))
-        if not any(map(check_settings.may_check, git.changed_files(before, after))):
+        verdict = verdicts.read(candidate.context)
+        if not verdict.lost and not any(map(check_settings.may_check, git.changed_files(before, after))):
             return landed
         gates = Inspection(git, redactor, repository.landing.tests)
-        found = excerpts.between(gates, before, after, redactor, judging.last_verdict(repository, candidate))
+        found = excerpts.between(gates, before, after, redactor, verdict)
     except GitError:  # the work has landed nevertheless
         found = (Excerpt("Could not be inspected", f"see git show {landed.landed[:12]}"),)
     return msgspec.structs.replace(landed, worth_reading=found)

@@ -12,18 +12,19 @@ from tessera.core.text.safe_text import visible
 from tessera.features.user_tasks.stored import Tested
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.checks.checker import Checker
+from tessera.swarm.checks.results import CheckResult
 from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance, submodules
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import blame, judging, protection
+from tessera.swarm.landing import blame, gating, judging, protection
 from tessera.swarm.landing.branch_check import BranchCheck
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.history import FILES_SHOWN_MAX, History, message_of
 from tessera.swarm.lifecycle import resolution, sharing
-from tessera.swarm.lifecycle.outcomes import Held, NeedsChanges
+from tessera.swarm.lifecycle.outcomes import Held, NeedsChanges, Outcome
 from tessera.swarm.pull_requests import texts
 from tessera.swarm.runners.committing.commit_message import with_trailers
 
@@ -196,8 +197,21 @@ class Branches:
         return isinstance(merged, str) and self.tree(merged) == self.tree(tip)
 
     def judge(self, candidate: Candidate, tip: str, commit: str) -> bool:
-        """Have the gates run the tests that `commit` changes. Return True if it needs a new message."""
-        return judging.judge(self._repository, self._checker, candidate, tip, commit)
+        """Save the gates' verdict on `commit`, which has passed. Return True if it needs a new message."""
+        repository = self._repository
+        context = candidate.context
+        if not (repository.landing.gates and repository.landing.tests):
+            return False
+        check = BranchCheck(
+            repository, self._checker, [candidate], tip, lambda: context.lost or context.stopping
+        )
+        result = self._checker.run(commit, check.should_stop)
+        return judging.save(candidate, judging.judge(check, commit, result))
+
+    def hold_for_tests(self, candidate: Candidate, tip: str, commit: str, head: str | None) -> Outcome | None:
+        """Return None unless `commit`, which has been judged, weakens tests in another way than `head`."""
+        result = self._checker.stored(commit) or CheckResult()
+        return gating.hold_for_tests(self._repository, candidate, tip, commit, result, head)
 
     def check(self, candidate: Candidate, commit: str, tip: str) -> str | Tested:
         """Run the local check on `commit`. Return a description of the failure, or what a pass has shown.

@@ -12,7 +12,6 @@ from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, total_text
 from tessera.library.user_tasks.usage import used_by
 from tessera.swarm.forges.model import PullRequest
-from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.landing.gating import hold_at_gates
 from tessera.swarm.landing.history import message_of
@@ -124,16 +123,16 @@ def _push(visit: Visit) -> Outcome | None:
             if visit.earlier or candidate.task.children
             else Redundant()
         )
-    if branches.judge(candidate, tip, commit):
-        return _push(visit)  # with the new message
     if held := hold_at_gates(repository, candidate, tip, commit, head):
         return held
     if held := hold_git_programs(repository, candidate, tip, commit):
         return held
     if why := visit.check(commit, tip):
         return NeedsChanges(why, has_failed=True)
-    if repository.landing.gates and verdicts.reopen(visit.context):
-        return _push(visit)
+    if branches.judge(candidate, tip, commit):
+        return _push(visit)  # with the new message
+    if held := branches.hold_for_tests(candidate, tip, commit, head):
+        return held
     visit.save()
     if not tasks.is_held(visit.context) or not branches.push(commit, record.branch, head):
         return Postponed()

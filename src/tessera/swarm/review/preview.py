@@ -12,8 +12,8 @@ from tessera.core.runtime import Runtime
 from tessera.features.user_tasks.reviews import diffs
 from tessera.features.user_tasks.reviews.verdicts import Review
 from tessera.swarm.blockers import Blocked, Kind
-from tessera.swarm.checks.checker import Checker
-from tessera.swarm.gates import verdicts
+from tessera.swarm.gates import excerpts
+from tessera.swarm.gates.findings import Rule, places
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
@@ -26,6 +26,7 @@ from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.review import history
 from tessera.swarm.runners.committing.commit_message import body_of, summary_of
+from tessera.swarm.transcript import recording
 from tessera.swarm.workspace import temporary
 from tessera.swarm.workspace.workspaces import Workspaces
 
@@ -81,14 +82,13 @@ def merged(
         ]
         if len(unlanded) > INCLUDES_MAX:
             includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
-        trial = judging.pending(repository, Checker(repository, workspaces), candidate, onto, tip)
-        if trial and not trial.only_adds:  # additions are run later, for a whole batch
-            trial.run()
         summary = summary_of(str(candidate.output.get("answer") or ""))
         if candidate.causes and candidate.causes[-1] in _REPAIRS:  # the answer describes only the repair
             summary = body_of(work.message) or summary
-        if tests := verdicts.read(candidate.context).behavior:
-            summary = f"Behavior change, found by the gates: the old code fails {tests}.\n\n{summary}"
+        if edits := excerpts.changes_of_tests(judging.inspection_of(repository, candidate), onto, tip):
+            names = ", ".join(places([edit.finding(Rule.EXPECTATION) for edit in edits]))
+            names = fitted(recording.of(candidate.context).redact(names), SUMMARY_BYTES_MAX // 2)
+            summary = f"Tessera found edits of existing tests or their settings: {names}.\n\n{summary}"
         review = Review(
             commit=work.commit,
             branch=work.branch,
