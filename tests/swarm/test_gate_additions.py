@@ -81,12 +81,12 @@ def test_an_edit_that_hides_a_failure_is_held(project: Project, case: Case) -> N
 
 
 def test_only_the_changed_test_of_a_file_is_marked(project: Project) -> None:
-    text = EACH.replace("ROWS", "[1«¦, 2»]") + PY.replace("3", "«3¦4»")
+    text = EACH.replace("ROWS", "[\n    (1,),\n«¦    (2,),\n»]") + PY.replace("3", "«3¦4»")
     assert [each.place for each in read(project, {"test_a.py": text})] == ["test_a.py (test_add)"]
 
 
 @pytest.mark.usefixtures("words")
-def test_two_tasks_that_add_cases_need_one_more_check_each(swarm: Swarm, tmp_path: Path) -> None:
+def test_two_tasks_that_add_cases_need_few_checks_and_are_marked(swarm: Swarm, tmp_path: Path) -> None:
     setups = tmp_path / "setups"
     check = RecordedCheck(tmp_path, CHECK)
     swarm.workspace = {"setup": f"printf x >> {setups}"}
@@ -96,7 +96,7 @@ def test_two_tasks_that_add_cases_need_one_more_check_each(swarm: Swarm, tmp_pat
     messages = swarm.drain(gates=True, check=check.command, batch=1)
 
     assert messages.count("landed: Do") == 2
-    assert (len(setups.read_text()), check.runs, messages.count("worth reading")) == (6, 4, 0)
+    assert (len(setups.read_text()), check.runs, messages.count("worth reading")) == (5, 3, 2)
 
 
 @pytest.mark.usefixtures("words")
