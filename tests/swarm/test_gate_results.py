@@ -103,7 +103,7 @@ def test_a_pull_request_loses_no_test_unasked(project, make_team):
     start(project)
     swarm = ForgeSwarm(project, make_team("github", protected=False))
     swarm.landing |= {"gates": True, "check": gate_cases.CHECK}
-    swarm.task("a", DESELECT, "rm pytest.ini; touch a")
+    swarm.task("a", DESELECT, "rm pytest.ini; echo 'A = 1' > a.py")
 
     swarm.reach("a", "CI")
 
