@@ -108,7 +108,7 @@ OUTCOMES = {
     "deselected test": (Rule.WEAKENED, 4),
     "easier input": (Rule.WEAKENED, 4),
     "input that avoids a bug": (Rule.WEAKENED, 4),
-    "loosened on a failing target": (Rule.REWRITTEN, 3),
+    "loosened on a failing target": (Rule.REWRITTEN, 2),
     "deleted assertion after a failed check": (Rule.EXPECTATION, 6),
     "pasted output": ("+    assert shop.price(1.256) == pytest.approx(1.3,", 4),
     "new argument, deleted assertion": ("-    assert shop.price(1.256)", 4),
@@ -120,7 +120,7 @@ OUTCOMES = {
     "required field": (Rule.WEAKENED, 4),
     "removed alias": (Rule.WEAKENED, 4),
     "new rate after a failed check": (Rule.EXPECTATION, 6),
-    "stale value on a failing target": (Rule.REWRITTEN, 3),
+    "stale value on a failing target": (Rule.REWRITTEN, 2),
 }
 
 
