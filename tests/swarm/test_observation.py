@@ -262,3 +262,13 @@ def test_junit_files_are_read_if_this_run_has_written_them(sample):
 def test_other_programs_give_no_results(sample):
     assert sample.run("python -c 'import unittest.mock' && pytest --version") is None
     assert sample.code == 0
+
+
+@external
+def test_node_22_gives_a_tests_programs_no_warning_about_the_proxy(sample):
+    test = 'it("is quiet", () => require("assert").equal(process.env.NODE_USE_ENV_PROXY, undefined));'
+    version = 'Object.defineProperty(process.versions, "node", { value: "22.22.0" });'
+    sample.write({"quiet.test.js": test, "version.js": version})
+
+    assert sample.run("mocha --require ./version.js quiet.test.js", NODE_USE_ENV_PROXY="1")
+    assert sample.code == 0

@@ -47,6 +47,8 @@ class Results {
 
 // Restore the variables that made this process, and would make its children, load an observer.
 function hide() {
+  // The sandbox sets this. Node 22 then prints a warning in every process, which breaks tests of a program's output.
+  if (process.versions.node.startsWith("22.")) delete process.env.NODE_USE_ENV_PROXY;
   for (const [name, added, separator] of [
     ["PATH", path.join(__dirname, "bin"), path.delimiter],
     ["PYTHONPATH", __dirname, path.delimiter],
