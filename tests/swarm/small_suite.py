@@ -1,7 +1,10 @@
 """A project's tests, which a change can break one at a time."""
 
+import os
 import sys
+from pathlib import Path
 
+MODULES = Path(os.environ.get("TEST_RUNNERS", Path(__file__).parents[2] / ".venv/test-runners/node_modules"))
 UNITTEST = f"{sys.executable} -B -m unittest"
 # Each test fails if a file of its name exists.
 TESTS = """\

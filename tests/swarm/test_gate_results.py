@@ -9,7 +9,7 @@ from tests.swarm.forges.fixtures import *  # noqa: F403
 from tests.swarm.gate_cases import in_code, in_tests
 from tests.swarm.gate_questions import answer
 from tests.swarm.landings import RecordedCheck
-from tests.swarm.test_observation import MODULES
+from tests.swarm.small_suite import MODULES
 
 pytestmark = pytest.mark.costly
 

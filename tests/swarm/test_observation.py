@@ -12,8 +12,8 @@ import pytest
 from tessera.swarm.checks.observation import Observation
 from tessera.swarm.checks.results import Status
 from tessera.swarm.config import Part
+from tests.swarm.small_suite import MODULES
 
-MODULES = Path(os.environ.get("TEST_RUNNERS", Path(__file__).parents[2] / ".venv/test-runners/node_modules"))
 # The passing tests also assert that they cannot see an observer.
 PYTHON = """\
 import os, sys, unittest

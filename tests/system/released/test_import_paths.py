@@ -49,6 +49,8 @@ REMOVED = {
     "tessera.swarm.gates.weakened_tests",
     "tessera.swarm.git.changed_lines",
     "tessera.swarm.git.presence",
+    "tessera.swarm.landing.check",
+    "tessera.swarm.landing.passed_trees",
     "tessera.swarm.runners.agent_limits.queue_budgets",
     "tessera.swarm.runners.launching.npm_packages",
     "tessera.wake.event_bridge",

@@ -102,9 +102,11 @@ def _affects_old_tests(edit: Edit, old_file: str) -> bool:
         return "__mocks__" in edit.path
     if re.search(f"{SNAPSHOTS}|{DATA_FILES}", edit.path) or edit.test.startswith("Example"):
         return True  # Go's examples have their expected output in comments
-    old, new = edit.old, edit.core
+    old = edit.old
+    new = edit.core
     for language in (language for language in LANGUAGES if re.search(language.files, edit.path)):
-        old, new = language.code(old), language.code(new)
+        old = language.code(old)
+        new = language.code(new)
     if old.split() == new.split():
         return False
     if edit.only_adds and all(re.match(_IMPORT, line) for line in new.splitlines()):
