@@ -26,7 +26,7 @@ from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.checks.checker import Checker
 from tessera.swarm.git.checkout import HEADS, Checkout
-from tessera.swarm.git.command import GitKilled
+from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.lifecycle.work import split_brief
 from tessera.swarm.permissions.rules import ALLOW
 from tessera.swarm.processes import known_secrets
@@ -89,10 +89,10 @@ class Gate:
         try:
             blocked_hosts.apply_answers(context, state)
             verification = self._verification(workspaces, context)
-        except Blocked:
-            return None  # the handler reports a missing branch or worktree
         except (GitKilled, Stopped):
             return Release(1)
+        except (Blocked, GitError, OSError):
+            return None  # the handler meets a missing branch or a full disk too, and reports it
         if not verification.holds_changes:
             return None
         if verification.hosts:
