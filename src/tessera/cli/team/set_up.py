@@ -118,8 +118,9 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
         if offered:
             records.discard_proposal()
         _resume(records, store)
-    _conclude(checkout, clients, consent, [*source.warnings, *cancelled, *pending.warnings])
+    _warn(checkout, [*source.warnings, *cancelled, *pending.warnings])
     _verify(records, checkout, runtime, answers)
+    _conclude(clients, consent)
 
 
 def remove(url: str, key_file: str | None, *, yes: bool) -> None:
@@ -249,11 +250,14 @@ def _opened(records: Records, key_file: str | None) -> AbstractContextManager[Te
     return options.opened(url, key_file and options.read_key(key_file), makes=False)
 
 
-def _conclude(checkout: Checkout, clients: list[str], consent: Consent, warnings: list[str]) -> None:
+def _warn(checkout: Checkout, warnings: list[str]) -> None:
     if processes.is_held(checkout.root / CONTROL_DIRECTORY / processes.LOCK):
         warnings.append("`tessera up` is running with earlier settings: restart it, or stop it")
     for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
+
+
+def _conclude(clients: list[str], consent: Consent) -> None:
     lead = clients[0]
     other = next((each for each in consent.agents if each.program != lead), consent.agents[0])
     command = config_files.start_command(lead, leads.SERVER, is_allowed=True)

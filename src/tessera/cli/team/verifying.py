@@ -121,8 +121,7 @@ def _follow(is_running: Callable[[], bool], log: Path, seconds: float, runtime: 
             if has_exited:
                 return True
             if select.select(keyboard, [], [], POLL_SECONDS)[0]:
-                sys.stdin.readline()
-                break
+                break  # the line is left for the shell, as it may be the user's next command
     return False
 
 
