@@ -88,6 +88,7 @@ def test_the_users_settings_and_variables_name_mirrors(project, tmp_path):
             f"npmScopes:\n  a:\n    npmRegistryServer: https://a.test\n    npmAuthToken: {SECRET}",
             {"npmScopes": {"a": {"npmRegistryServer": "https://a.test"}}},
         ),
+        (".npmrc", f"legacy-peer-deps=true\n_authToken={SECRET}", "legacy-peer-deps=true\n"),
         ("broken.toml", f"token = {SECRET}", {}),
     ],
 )

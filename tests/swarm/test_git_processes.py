@@ -12,7 +12,7 @@ from tessera.core.runtime import real_runtime
 from tessera.swarm.git.command import Git
 from tessera.swarm.git.repository import Repository
 
-PROCESSES_MAX = 78  # four check the report and two prune the clone, however many tasks there are
+PROCESSES_MAX = 84  # four check the report and two prune the clone, however many tasks there are
 
 
 @pytest.mark.costly

@@ -428,7 +428,7 @@ def test_a_stale_lock_file_fails_the_setup(repository: Repository, monkeypatch: 
     repository.init("--no-sandbox")
     repository.commit({"pyproject.toml": "[project]\nname = 'a'\nversion = '2'"})
     result = subprocess.run([*TESSERA, "up", "--drain"], capture_output=True, text=True, check=False)
-    assert "Update the lock file on main" in result.stderr, result.stderr
+    assert "The lock file is stale" in result.stderr, result.stderr
     monkeypatch.setenv("UV_DEFAULT_INDEX", "https://mirror.example/simple")
     assert "Not covered: a stale uv.lock" in repository.init("--print")
 

@@ -49,6 +49,11 @@ LAYOUTS: dict[str, tuple[dict[str, str], list[str], object]] = {
         [within("services/a", PIP), within("services/b", PIP), within("'web app'", NPM)],
         {"services/a": PYTEST, "services/b": ACTIVATED, "web app": "npm test"},
     ),
+    "a Makefile that tests one of two languages": (
+        python() | node() | {"Makefile": "test:\n\tpytest"},
+        [PIP, NPM],
+        "npm test && make test",
+    ),
     "Python below Python": (
         python() | python("tool"),
         [PIP, within("tool", PIP)],
@@ -211,3 +216,9 @@ def test_worktrees_share_the_environments_of_pre_commit(repository: Repository) 
     repository.commit({".pre-commit-config.yaml": "repos: []"})
     repository.init()
     assert repository.swarm.workspace.env["PRE_COMMIT_HOME"] == "${TESSERA_CACHE_DOWNLOADS}/pre-commit"
+
+
+def test_turborepo_keeps_its_cache_in_the_worktree(repository: Repository) -> None:
+    repository.commit(node(test="turbo test") | {"turbo.json": "{}"})
+    repository.init()
+    assert repository.swarm.workspace.env["TURBO_CACHE_DIR"] == ".turbo/cache"

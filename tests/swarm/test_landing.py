@@ -210,7 +210,7 @@ def test_a_commit_that_the_user_resets_during_the_check_stays_away(project: Proj
 
 def test_hooks_see_no_unchecked_work(project: Project, cli: InProcess, tmp_path: Path) -> None:
     """Hooks that run after a commit or merge may push or deploy."""
-    for name in ("prepare-commit-msg", "post-commit", "post-merge"):
+    for name in ("post-commit", "post-merge"):
         hook = project.path / ".git" / "hooks" / name
         hook.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\n")
         hook.chmod(0o700)

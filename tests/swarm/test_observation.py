@@ -272,3 +272,20 @@ def test_node_22_gives_a_tests_programs_no_warning_about_the_proxy(sample):
 
     assert sample.run("mocha --require ./version.js quiet.test.js", NODE_USE_ENV_PROXY="1")
     assert sample.code == 0
+
+
+@pytest.mark.costly
+def test_a_method_named_test_case_changes_no_name(sample):
+    sample.write({"test_a.py": "import unittest\nclass A(unittest.TestCase):\n    def test_case(self): pass"})
+
+    assert list(sample.run("python -m unittest")) == [("test_a.py::A::test_case", Status.PASSED)]
+
+
+@pytest.mark.costly
+def test_an_observed_test_hides_no_reported_failure_of_the_same_name(sample):
+    report = '<testsuite><testcase classname="browser" name="test_good"><failure/></testcase></testsuite>'
+    sample.write({"test_sums.py": PYTHON, "report": report})
+
+    results = sample.run("python -m unittest; cp report report.xml", junit=["*.xml"])
+
+    assert ("browser::test_good", Status.FAILED) in results

@@ -7,6 +7,7 @@ import pytest
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.supervisor import consent
 from tests.swarm.landings import RecordedCheck
+from tests.swarm.small_suite import TESTS, UNITTEST
 from tests.swarm.started_team import ASKS
 
 pytestmark = pytest.mark.costly
@@ -55,7 +56,10 @@ def test_a_tried_proposal_is_accepted_and_the_waiting_change_lands(sandboxed, pr
         "true",
         SETTINGS,
     )
-    output = project.run("team", "--yes")
+    project.run("team", "--yes")
+    assert agreed(sandboxed).workspace.setup == "true", "a script accepts nothing that nobody has seen"
+    options = dict(cwd=project.path, env=project.env, text=True, stderr=subprocess.STDOUT)
+    output = subprocess.check_output([*TESSERA, "team"], input="y\n", **options)
 
     assert 'workspace.setup = "touch built"' in output
     assert "running the check" not in output, "the trial is the baseline"
@@ -80,6 +84,14 @@ def test_a_trial_is_confined_and_gets_no_further_access(sandboxed, project, tmp_
     assert "without sandbox.read, workspace.copy" in response
     assert "failed with exit code 1" in response
     assert not (project.path / "escaped").exists()
+
+
+def test_the_lead_gets_the_output_of_failing_tests(team, project):
+    project.commit("test_files.py", TESTS)
+    project.commit("old", "text")
+    team.set_up(landing={"check": UNITTEST})
+
+    assert "AssertionError" in team.lead().call("propose_settings")
 
 
 def test_nothing_is_tried_without_a_sandbox(team, tmp_path):

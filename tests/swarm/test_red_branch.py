@@ -11,6 +11,8 @@ from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
 
+PASSES_AND_THEN_FAILS = f"mv new away; {UNITTEST}; mv away new; {UNITTEST} | cat"
+
 
 @pytest.fixture
 def red(project):
@@ -122,7 +124,7 @@ def test_the_users_words_reach_the_agent_without_another_run(project, tmp_path):
     assert check.runs == 4
 
 
-@pytest.mark.parametrize("command", [f"{UNITTEST}; true", f"{UNITTEST} | cat"])
+@pytest.mark.parametrize("command", [f"{UNITTEST}; true", f"{UNITTEST} | cat", PASSES_AND_THEN_FAILS])
 def test_a_hidden_exit_code_hides_no_failed_test(project, command):
     project.commit("test_files.py", TESTS)
     finish(project, {"a": {"new": "text"}})

@@ -387,7 +387,7 @@ def test_undo(project: Project, cli: InProcess, tmp_path: Path) -> None:
     assert "tessera/half/1 (1 file changed, 1 insertion(+)). To see its changes: git diff " in output
     assert f"kept: the store {project.path}/tessera.db" in output
     assert "agents = [" in output
-    assert (tmp_path / "released").read_text().split() == ["landing", "half+1"]
+    assert (tmp_path / "released").read_text().split() == [project.path.name, "half+1"]
     assert not state.exists()
     assert project.git("show", "tessera/half/1:half.txt") == "Half of it"
     project.git("branch", "-D", "tessera/half/1")

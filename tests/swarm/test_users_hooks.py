@@ -86,6 +86,24 @@ def test_a_hook_uses_a_tool_that_only_the_users_environment_has(
     assert (project.git("show", "main:a"), len(swarm.errors("a"))) == ("good", 1)
 
 
+def test_a_hook_cannot_read_the_ignored_files_of_a_package_with_a_program(
+    project: Project, swarm: Swarm
+) -> None:
+    project.commit(".gitignore", "node_modules\n.env\n")
+    project.commit("cli/bin/cli", "#!/bin/sh\n", executable=True)
+    project.commit("cli/lib/a.js", "")
+    project.write("cli/.env", "private")
+    (project.path / "node_modules/.bin").mkdir(parents=True)
+    (project.path / "node_modules/.bin/cli").symlink_to("../../cli/bin/cli")
+    hook = f"#!/bin/sh\ncat {project.path}/cli/.env > seen || echo hidden > seen"
+    project.write(".git/hooks/pre-commit", hook, executable=True)
+    swarm.task("a", "touch seen")
+
+    swarm.drain()
+
+    assert project.git("show", "main:seen") == "hidden"
+
+
 @pytest.mark.parametrize("way", ["commit", "summary", "prepare-commit-msg", "format.signOff", "template"])
 def test_a_sign_off_lands_as_a_trailer(project: Project, swarm: Swarm, way: str) -> None:
     require = '#!/bin/sh\ngit interpret-trailers --parse "$1" | grep ^Signed-off-by:'

@@ -3,6 +3,7 @@
 import os
 import pty
 import subprocess
+import sys
 from contextlib import contextmanager
 
 import pytest
@@ -143,10 +144,11 @@ def test_the_checkout_is_compared_and_the_user_agrees_on_a_terminal(team, projec
     project.write_config(SCRIPTED, landing={"check": UNITTEST})
     project.run("mcp", "install", "claude", "--queue", "jobs", "--yes")
 
-    with on_terminal(project, "claude", "--yes") as expect:
-        expect("Run the check in your checkout too")
+    with on_terminal(project, "claude") as expect:
+        expect("Allow this?", "y")
+        expect(f"The check is: {UNITTEST}")
         before = users_files(project.path)
-        expect("[Y/n]", "y")
+        expect("Run the check in your checkout too", "y")
         screen = expect("Let changes land while these tests fail", "y")
         expect("Changes land if no other test fails")
 
@@ -157,10 +159,59 @@ def test_the_checkout_is_compared_and_the_user_agrees_on_a_terminal(team, projec
     assert "It has landed" in lead.result(lead.change("write a text"))
 
 
+def test_no_agreement_is_offered_for_tests_that_pass_with_the_users_environment(team, project):
+    project.commit("test_files.py", TESTS)
+    project.commit(".gitignore", "venv\n")
+    python = f'#!/bin/sh\nexec {sys.executable} "$@"\n'
+    project.commit("python", python)
+    project.write("venv/bin/python", python, executable=True)
+    setup = "touch old && mkdir -p .venv/bin && install python .venv/bin"
+    check = ".venv/bin/python -B -m unittest"
+    project.write_config(SCRIPTED, workspace={"setup": setup}, landing={"check": check})
+
+    with on_terminal(project, "claude") as expect:
+        expect("Allow this?", "y")
+        expect("Run the check in your checkout too", "y")
+        screen = expect("You are asked before a change lands")
+
+    assert f"Passing in your checkout, but failing in a worktree, 1 test: {OLD}" in screen
+    assert "Let changes land" not in screen
+
+
+def test_yes_asks_nothing_on_a_terminal(team, project):
+    project.commit("test_files.py", TESTS)
+    project.commit("old", "text")
+    project.write_config(SCRIPTED, landing={"check": UNITTEST})
+
+    with on_terminal(project, "claude", "--yes") as expect:
+        assert "[y/N]" not in expect("Start or restart")
+
+
+def test_a_check_that_needs_its_own_port_never_runs_in_the_checkout(team, project):
+    project.commit("test_files.py", NEEDS_SAMPLES)
+    workspace = {"env": {"DATABASE_PORT": "${TESSERA_PORT_0}"}}
+    project.write_config(SCRIPTED, workspace=workspace, landing={"check": UNITTEST})
+
+    with on_terminal(project, "claude") as expect:
+        expect("Allow this?", "y")
+        assert "in your checkout" not in expect("Start or restart")
+
+
+def test_ordinary_skips_blame_no_file(team, project):
+    project.commit("test_files.py", NEEDS_SAMPLES)
+    ignore(project, "build/a")
+
+    output = team.set_up(landing={"check": UNITTEST})
+
+    assert "Skipped, 1 test" in output
+    assert "A worktree lacks" not in output
+
+
 def test_a_change_waits_for_a_verification_in_the_background(team, project, tmp_path):
     check = RecordedCheck(tmp_path, f"until test -e {tmp_path}/go; do sleep 0.1; done")
     project.write_config(SCRIPTED, landing={"check": check.command})
-    with on_terminal(project, "claude", "--yes") as expect:
+    with on_terminal(project, "claude") as expect:
+        expect("Allow this?", "y")
         expect("running the check", "")
         expect("It continues in the background")
     with on_terminal(project) as expect:

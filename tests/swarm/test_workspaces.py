@@ -90,8 +90,12 @@ def test_what_setup_installs_is_not_copied(trees: WorktreeFactory, setup: str, c
     trees.project.commit(".gitignore", ".venv\nnode_modules")
     for name in (".venv", "node_modules"):
         trees.project.write(f"{name}/tool", "")
-    trees.configure(setup=setup, copy=(".venv/", "node_modules/"))
-    assert sorted(file.parent.name for file in trees.prepared().path.glob("*/tool")) == copied.split()
+    trees.project.commit(".worktreeinclude", ".venv/\nnode_modules/")
+    trees.project.write("web/node_modules/tool", "")
+    trees.configure(setup=setup, copy=("/web/node_modules/",))
+    path = trees.prepared().path
+    assert sorted(file.parent.name for file in path.glob("*/tool")) == copied.split()
+    assert (path / "web/node_modules/tool").exists()
 
 
 def test_repeating_setup_keeps_uncommitted_work(trees: WorktreeFactory) -> None:

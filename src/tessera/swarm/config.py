@@ -305,7 +305,7 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
             check that it detected.
         sign: Whether to sign commits. A failure to sign is only a warning, unless you set `sign = true`.
             Default: git's `commit.gpgsign`.
-        hooks: Whether to run `pre-commit` and `commit-msg`.
+        hooks: Whether to run `pre-commit`, `prepare-commit-msg` and `commit-msg`.
         max_file_mb: Reject files that grow beyond this many megabytes. `tessera init` writes 10.
         tick: Tick a merged task's checkbox in its Markdown plan. This cannot be combined with pull requests.
         gates: Hold back changes that weaken the check, or that add secrets or dependency directories.

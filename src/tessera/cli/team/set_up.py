@@ -19,6 +19,7 @@ from tessera.cli.common import confinement, options
 from tessera.cli.common.agent_files import confirm
 from tessera.cli.mcp import config_files
 from tessera.cli.team import leads, relocation, settings_source, summary, verifying
+from tessera.cli.workers import plan_prompt
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime, real_runtime
@@ -154,7 +155,7 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
 def _offered(records: Records, swarm: config.Swarm, answers: Answers) -> dict[str, object]:
     """Return the settings that a lead has proposed, if the user is to decide on them now."""
     proposal = records.proposal()
-    if proposal is None or marker_in(os.environ) or answers.verify or answers.accept_failures:
+    if proposal is None or marker_in(os.environ) or answers.yes or answers.verify or answers.accept_failures:
         return {}
     with suppress(InvalidRequest):  # it no longer suits the file
         if proposals.applied(swarm, proposal) != swarm:
@@ -173,7 +174,10 @@ def _require_user() -> None:
 
 def _verify(records: Records, checkout: Checkout, runtime: Runtime, answers: Answers) -> None:
     _require_user()
-    works = verifying.run(records, checkout, runtime, again=answers.verify, accepts=answers.accept_failures)
+    asks = plan_prompt.is_possible() and not answers.yes
+    works = verifying.run(
+        records, checkout, runtime, again=answers.verify, accepts=answers.accept_failures, asks=asks
+    )
     if answers.verify and not works:
         raise click.exceptions.Exit(1)
 

@@ -37,28 +37,32 @@ UNATTENDED_SECONDS: Final = 20  # for which a script waits for the outcome
 _REPAIR: Final = 'To have the settings repaired, ask your lead: "Repair Tessera\'s settings."'
 
 
-def run(records: Records, checkout: Checkout, runtime: Runtime, *, again: bool, accepts: bool) -> bool:
+def run(
+    records: Records, checkout: Checkout, runtime: Runtime, *, again: bool, accepts: bool, asks: bool
+) -> bool:
     """Verify the agreed settings, unless they have worked before. Return False if changes may not start.
 
     `again` runs the check in any case, and `accepts` agrees to the failing tests. Both wait for the outcome.
+    If `asks` is false, there are no questions, and a long verification continues in the background.
     """
     swarm = consents.approved(records).swarm
     last = current(records, swarm)
     if again or (_is_needed(swarm, checkout) and (last is None or _is_outdated(last, checkout))):
-        last = _verify(records, checkout, swarm, runtime, waits=again or accepts)
+        last = _verify(records, checkout, swarm, runtime, waits=again or accepts, is_attended=asks)
     elif last and not last.is_clean:
         _show(last.describe())
     if last is None or last.is_clean:
         return last is not None or not again
     state = state_directory.find(checkout)
     assert state is not None
-    if last.hosts and plan_prompt.agrees(f"May agents and commands connect to {', '.join(last.hosts)}?"):
+    hosts = ", ".join(last.hosts)
+    if hosts and asks and plan_prompt.agrees(f"May agents and commands connect to {hosts}?"):
         allowed_hosts.decide(state, last.hosts, is_allowed=True)
-        return run(records, checkout, runtime, again=True, accepts=accepts)
+        return run(records, checkout, runtime, again=True, accepts=accepts, asks=asks)
     unagreed = set(last.failing) - known_failures.read(state).agreed
-    if not (accepts or last.comparison) and swarm.landing.parts and plan_prompt.is_possible():
+    if asks and not (accepts or last.comparison) and in_checkout.is_possible(swarm):
         last = _compare(records, checkout.root, swarm, last)
-    _conclude(last, state, is_agreed=not unagreed, accepts=accepts)
+    _conclude(last, state, is_agreed=not unagreed, accepts=accepts, asks=asks)
     return not last.holds_changes
 
 
@@ -84,7 +88,7 @@ def _is_needed(swarm: Swarm, checkout: Checkout) -> bool:
 
 
 def _verify(
-    records: Records, checkout: Checkout, swarm: Swarm, runtime: Runtime, *, waits: bool
+    records: Records, checkout: Checkout, swarm: Swarm, runtime: Runtime, *, waits: bool, is_attended: bool
 ) -> Verification | None:
     """Run the verification in a process of its own. Return its outcome, unless the user leaves before."""
     try:
@@ -93,7 +97,6 @@ def _verify(
         click.echo("No branch is checked out, so the check is verified before the first change starts.")
         return None
     earlier = records.verification()
-    is_attended = plan_prompt.is_possible()
     leave = " Press Enter to leave it to finish in the background." if is_attended else ""
     click.echo(f"Verifying the setup, the check and the hooks on {target}.{leave}")
     is_running = background.start(records, checkout.root, target, digest_of(swarm))
@@ -127,9 +130,8 @@ def _follow(is_running: Callable[[], bool], log: Path, seconds: float, runtime: 
 
 def _compare(records: Records, root: Path, swarm: Swarm, last: Verification) -> Verification:
     """Offer a run in the checkout, once for each verification."""
-    if not plan_prompt.agrees(
-        "Run the check in your checkout too, without a sandbox, to compare?", default=True
-    ):
+    _show(f"A run in your checkout shows what only works there. The check is: {swarm.landing.tests}")
+    if not plan_prompt.agrees("Run the check in your checkout too, without a sandbox?"):
         result = replace(last, comparison=("It was not compared with your checkout.",))
     else:
         result = in_checkout.compared(last, in_checkout.run(root, swarm, click.echo))
@@ -139,14 +141,14 @@ def _compare(records: Records, root: Path, swarm: Swarm, last: Verification) -> 
     return result
 
 
-def _conclude(last: Verification, state: Path, *, is_agreed: bool, accepts: bool) -> None:
-    if last.causes or last.obstacle:
+def _conclude(last: Verification, state: Path, *, is_agreed: bool, accepts: bool, asks: bool) -> None:
+    if last.causes or last.obstacle or last.only_in_worktree:
         click.echo(_REPAIR)
     if last.holds_changes:
         click.echo("No change starts until this works, unless you allow it when your lead asks. Reviews run.")
         click.echo("To try again: tessera team --verify")
     elif last.failing and not (is_agreed or last.obstacle):
-        if accepts or plan_prompt.agrees(AGREEMENT):
+        if accepts or (asks and not last.only_in_worktree and plan_prompt.agrees(AGREEMENT)):
             known_failures.agree(state, last.failing)
             click.echo("Changes land if no other test fails. The failing ones give no protection.")
         else:

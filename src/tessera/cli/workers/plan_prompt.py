@@ -29,9 +29,9 @@ START: Final = Answer("start")
 QUIT: Final = Answer("quit without storing anything")
 
 
-def agrees(question: str, *, default: bool = False) -> bool:
+def agrees(question: str) -> bool:
     """Ask a yes/no question. Return False without a terminal."""
-    return is_possible() and click.confirm(question, default=default, err=True)
+    return is_possible() and click.confirm(question, err=True)
 
 
 def is_possible() -> bool:

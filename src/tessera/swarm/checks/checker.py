@@ -212,10 +212,9 @@ def _without_retries(result: CheckResult) -> CheckResult:
     parts = []
     flaky: list[str] = []
     for part in result.parts:
-        passed = set(part.named(Status.PASSED)) if part.code == 0 else set()
-        retried = [
-            t for t in part.tests or () if t.status is Status.FAILED and not t.is_excused and t.name in passed
-        ]
+        last = {test.name: test.status for test in part.tests or () if part.code == 0}
+        failed = (test for test in part.tests or () if test.status is Status.FAILED and not test.is_excused)
+        retried = [test for test in failed if last.get(test.name) is Status.PASSED]
         flaky += (test.name for test in retried)
         parts.append(replace(part, tests=part.tests and tuple(t for t in part.tests if t not in retried)))
     return replace(result, parts=tuple(parts), flaky=abridged(flaky, FLAKY_TESTS_MAX))

@@ -83,10 +83,11 @@ class Observation:
         if not (names or reports):
             return None
         found = [test for name in names for test in self._recorded(name)]
-        observed = {_last_name(test) for test in found}  # a runner may be observed and write a file too
-        found += (
-            test for path in reports for test in self._reported(path) if _last_name(test) not in observed
-        )
+        observed = set(map(_outcome, found))  # a runner may be observed and write a file too
+        observed |= {
+            (name, Status.SKIPPED) for name, status in observed if status is Status.FAILED
+        }  # excused
+        found += (test for path in reports for test in self._reported(path) if _outcome(test) not in observed)
         redact = recording.current().redact
         return tuple(msgspec.structs.replace(test, name=redact(test.name)) for test in found)
 
@@ -119,5 +120,5 @@ class Observation:
                 yield Test(name, status, posixpath.normpath(path.parent))
 
 
-def _last_name(test: Test) -> str:
-    return test.name.rpartition("::")[2]
+def _outcome(test: Test) -> tuple[str, Status]:
+    return test.name.rpartition("::")[2], test.status

@@ -45,7 +45,7 @@ _EVENTS: Final = (
     (r"landed: (.*) \(\d+ files?.*", "landed", '"{0}"'),
 )
 # A change in a wake: its title, its commit and its check.
-_RESULT: Final = re.compile(r"\| (.*) \| done by .*\n(?:>.*\n)*It has .* commit (\w{7}).*\n.*\nIt (.*)\.")
+_RESULT: Final = re.compile(r"\| (.*) \| done by .*\n(?:>.*\n)*It has .* commit (\w{7}).*\n.*\nIt (.*`)")
 
 
 def labelled(label: str, text: str) -> str:

@@ -76,6 +76,7 @@ _BUN: Final = _Manager(
 )
 _MANAGERS: Final = (_PNPM, _YARN, _BUN, _NPM)  # npm is last, because its lock file is often there by mistake
 _COREPACK: Final = {"COREPACK_HOME": "corepack"}  # downloads the version that `packageManager` names
+_TURBO_CACHE: Final = {"TURBO_CACHE_DIR": ".turbo/cache"}  # in a linked worktree, the default is outside it
 _DOWNLOADS: Final = {
     _NPM: {"npm_config_cache": "npm"},
     _PNPM: {  # pnpm 11 changed the prefix
@@ -124,6 +125,7 @@ def detect(directory: Directory) -> Toolchain | None:
         check=tuple(check),
         test_commands=(test, f"{run} test") if check else (),
         path=(f"{directory.in_worktree}/node_modules/.bin",),
+        env=_TURBO_CACHE if directory.first("turbo.json", "turbo.jsonc") else {},
         downloads=_DOWNLOADS[manager],
         registry_files=_REGISTRY_FILES.get(manager, (".npmrc",)),
         gaps=("a stale Bun lock file",) if is_locked and manager is _BUN else (),

@@ -19,8 +19,8 @@ _SIGN: Final = re.compile(
     r"|go\.(mod|work)|tests/test_[^/]*\.py)"
 )
 _PROGRAMS: Final = {
-    "Python": r"\b(python3?|py\.?test|pip3?|uv|poetry|venv)\b",
-    "JavaScript": r"\b(node(_modules)?|p?npm|npx|yarn|bunx?|husky|lint-staged)\b",
+    "Python": r"\b(python3?|py\.?test|pip3?|uv|poetry|venv|[tn]ox)\b",
+    "JavaScript": r"\b(node(_modules)?|p?npm|npx|yarn|bunx?|jest|vitest|mocha|husky|lint-staged)\b",
     "Rust": r"\b(cargo|wasm-pack|napi)\b",
     "Go": r"\bgo (build|run|generate|test|vet)\b",
 }
@@ -109,9 +109,12 @@ def _detected(directory: Directory) -> list[Toolchain]:
 
 
 def _run_by(make: Toolchain, found: Sequence[Toolchain]) -> list[Toolchain]:
-    """Let Make run a directory's tests. It is assumed to need each tool that has tests, or else all."""
-    needed = [each for each in found if each.is_tested] or found
-    return [*(replace(each, check=(), is_needed=each in needed) for each in found), make]
+    """Let Make run a directory's tests, except in a language that its recipe leaves out."""
+    tested = [each for each in found if each.is_tested]
+    needed = [each for each in tested if re.search(_PROGRAMS[each.language], make.script)] or tested or found
+    others = [each for each in tested if each not in needed]
+    tools = (each if each in others else replace(each, check=(), is_needed=each in needed) for each in found)
+    return [*tools, make]
 
 
 def _only_delegates(make: Toolchain, nested: Sequence[Toolchain]) -> bool:

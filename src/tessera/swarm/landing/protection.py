@@ -85,11 +85,13 @@ def hold_for_unchecked_projects(
     if not found:
         return None
     names = _shown(each.label for each in found)
+    directory = found[-1].directory
+    table = f', as in check = {{ "." = "…", "{directory}" = "…" }}. "true" states that they need not run'
+    example = "" if directory == "." else table
     question = (
         f'May "{shortened(candidate.title, 60)}" land in {repository.target} unchecked? It changes {names},'
         f" whose tests did not run. See: git diff {repository.target}...{candidate.work.branch}\n"
-        f"To run them for later changes, add their command to `check` in {config.FILE}, as in"
-        f' check = {{ "." = "…", "{found[-1].directory}" = "…" }}. "true" states that they need not run.'
+        f"To run them for later changes, add their command to `check` in {config.FILE}{example}."
     )
     facts = {"branch": candidate.work.branch, "target": repository.target, "unchecked": names}
     return stages.ask(candidate, question, facts)

@@ -15,10 +15,10 @@ from tessera.swarm.git.checkout import BRANCH_PREFIXES, TAKE_OVER_PREFIX, Checko
 from tessera.swarm.on_demand import snapshots
 
 
-def describe(directory: Path, landing: Landing, own_settings: str, ignored: Sequence[str] = ()) -> Call:
+def describe(directory: Path, landing: Landing, ignored: Sequence[str] = ()) -> Call:
     """Return the options of a change for the checkout that contains `directory`.
 
-    Raise `InvalidRequest` if no change may land in its branch. The last arguments are as in `snapshots.take`.
+    Raise `InvalidRequest` if no change may land in its branch. `ignored` is as in `snapshots.take`.
     """
     checkout = Checkout(directory)
     target = checkout.current_branch()
@@ -29,10 +29,9 @@ def describe(directory: Path, landing: Landing, own_settings: str, ignored: Sequ
         )
     if target.startswith((*BRANCH_PREFIXES, TAKE_OVER_PREFIX)):
         raise InvalidRequest(f"{target} is an agent's branch. The user must switch to one of their own")
-    statuses = {path: status for status, path in snapshots.uncommitted(checkout)}
-    if snapshots.has_own_settings(checkout, statuses, own_settings):
-        del statuses[FILE]
-    missing = snapshots.abridged(list(map(snapshots.printable, statuses)))
+    entries = snapshots.uncommitted(checkout, untracked="normal")
+    paths = [path for status, path in entries if (status, path) != ("??", FILE)]
+    missing = snapshots.abridged(list(map(snapshots.printable, dict.fromkeys(paths))))
     subdirectory = snapshots.printable(os.path.relpath(directory, checkout.root))
     last_rename = renames.last_time(Reader(checkout.git_dir), target)
     change = Change(

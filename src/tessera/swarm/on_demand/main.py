@@ -76,7 +76,7 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
         return Started()
     if request.worktree == "change":
         ignored = named_files.lacking(Path.cwd(), request.text, swarm.workspace)
-        call = changes.describe(Path.cwd(), swarm.landing, consent.created, ignored)
+        call = changes.describe(Path.cwd(), swarm.landing, ignored)
         assert call.change is not None
         baseline = briefing.for_change(records, Checkout(root), swarm, call.change.target)
         return Started(call=call, notice=notice, baseline=baseline)

@@ -31,6 +31,7 @@ from tessera.team.started.verification import Verification
 WAIT_SECONDS: Final = 35  # Codex abandons a call after 60 seconds
 POLL_SECONDS: Final = 0.1
 LOG_CHARS_MAX: Final = 600
+_RUNNING: Final = "It is still running."
 _NEXT: Final = (
     "Propose other settings, or call again with these and ask_user, so that the user can accept them."
 )
@@ -89,7 +90,8 @@ class _Repair:
         outcome = self._outcome(tried, self._records.trial, "Call again with the same settings")
         untried = ", ".join(name for name in proposal.settings if name not in proposals.TRIED)
         without = f", without {untried}, which the user must accept first" if untried else ""
-        return f"A trial in the sandbox{without}. No setting has changed.\n{outcome}\n{_NEXT}"
+        ending = "" if outcome.startswith(_RUNNING) else f"\n{_NEXT}"
+        return f"A trial in the sandbox{without}. No setting has changed.\n{outcome}{ending}"
 
     def _outcome(self, swarm: Swarm, read: Callable[[], Verification | None], again: str) -> str:
         """Describe the verification of the target's last commit with `swarm`. Start it if necessary."""
@@ -100,9 +102,10 @@ class _Repair:
             found = read()
             if not found or found == earlier:
                 log = content_of(self._records.verification_log).decode(errors="replace").strip()
-                state = "It has not finished." if has_ended else f"It is still running. {again} to wait."
+                state = "It has not finished." if has_ended else f"{_RUNNING} {again} to wait."
                 return f"{state}\n{quote(redact(last_lines(log, LOG_CHARS_MAX)))}"
-        return quote(redact(found.describe() or "The setup and the hooks work."))
+        output = found.output and f"\nThe check's output ends with:\n{found.output}"
+        return quote(redact(found.describe() + output or "The setup and the hooks work."))
 
     def _wait(self, is_running: Callable[[], bool]) -> bool:
         until_us = self._runtime.elapsed_us() + WAIT_SECONDS * SECOND_US

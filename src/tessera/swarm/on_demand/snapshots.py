@@ -6,7 +6,7 @@ import os
 import re
 import stat
 import tempfile
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -54,7 +54,7 @@ def take(
     statuses = {path: status for status, path in entries if not _DELETED.match(status)}
     judge = _Judge(repository, checkout.root, head, Redactor(secrets))
     omitted = {path: reason for path in statuses if (reason := judge.objection(path, statuses[path]))}
-    if has_own_settings(checkout, statuses, own_settings):
+    if statuses.get(FILE) == "??" and content_of(checkout.root / FILE) == own_settings.encode():
         omitted[FILE] = "written by Tessera"
     written = statuses.keys() - omitted.keys()
     deleted -= omitted.keys()
@@ -68,16 +68,14 @@ def take(
     return Call(is_read_only=True, after={"base": head, "commit": commit}, snapshot=snapshot)
 
 
-def uncommitted(checkout: Checkout) -> list[tuple[str, str]]:
-    """Return git's two letters of status, and the path, for each uncommitted or new file."""
-    options = ("--porcelain", "-z", "--untracked-files=all", "--no-renames")
+def uncommitted(checkout: Checkout, untracked: str = "all") -> list[tuple[str, str]]:
+    """Return git's two letters of status, and the path, for each uncommitted or new file.
+
+    If `untracked` is "normal", a new directory has one entry.
+    """
+    options = ("--porcelain", "-z", f"--untracked-files={untracked}", "--no-renames")
     entries = checkout.git.fields("--no-optional-locks", "status", *options)
     return [(entry[:2], entry[_STATUS_CHARS:]) for entry in entries]
-
-
-def has_own_settings(checkout: Checkout, statuses: Mapping[str, str], own_settings: str) -> bool:
-    """Return True if the checkout has an untracked `swarm.toml` that is as Tessera wrote it."""
-    return statuses.get(FILE) == "??" and content_of(checkout.root / FILE) == own_settings.encode()
 
 
 def abridged(names: list[str]) -> tuple[str, ...]:

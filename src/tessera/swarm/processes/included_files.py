@@ -54,11 +54,16 @@ def patterns_of(root: Path, settings: Workspace) -> list[str]:
 def select(checkout: Checkout, settings: Workspace) -> dict[str, str]:
     """Return the files that a worktree would get now, each with the ignored path that covers it.
 
-    Directories that the setup command creates are left out, because it would take a copy for installed.
+    Directories that the setup command creates are left out, because it would take a copy for installed,
+    unless `copy` lists them.
     """
     patterns = patterns_of(checkout.root, settings)
-    selected = _select(checkout, patterns, _private_paths(checkout.root)) if patterns else {}
-    return {name: entry for name, entry in selected.items() if not is_installed(name, settings)}
+    private = _private_paths(checkout.root)
+    selected = _select(checkout, patterns, private) if patterns else {}
+    installed = {name for name in selected if is_installed(name, settings)}
+    if installed and settings.copy:
+        installed.difference_update(_select(checkout, list(settings.copy), private))
+    return {name: entry for name, entry in selected.items() if name not in installed}
 
 
 def is_installed(name: str, settings: Workspace) -> bool:

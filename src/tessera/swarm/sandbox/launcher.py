@@ -125,6 +125,18 @@ class SandboxLauncher(Launcher):
         path.lstat()
         return [] if any(map(path.is_relative_to, homes())) else toolchains.of_program(path, Path.home())
 
+    def _is_source(self, path: Path, env: Mapping[str, str]) -> bool:
+        """Return True for a directory of the checkout that only looks like a program's installation.
+
+        It may hold ignored files, such as the `.env` of a workspace's package that has a `bin` directory.
+        """
+        checkout = self._repository.checkout
+        real = path.resolve()
+        if not (real.is_relative_to(checkout.root) and real.is_dir()) or str(path) in os.get_exec_path(env):
+            return False
+        is_environment = real.name == "node_modules" or (real / "pyvenv.cfg").exists()
+        return not (is_environment or checkout.git.succeeds("check-ignore", "--quiet", str(real)))
+
     def _policy(self, env: Mapping[str, str], program: list[Path]) -> Policy:
         """Return the sandbox policy for a command, after creating its home and temporary directories."""
         settings = self.sandbox.settings
@@ -133,9 +145,8 @@ class SandboxLauncher(Launcher):
         real_home = Path.home()
         state = homes()
         temporary = self.worktree.private / "tmp"
-        tools = toolchains.find(env, real_home, *state) + certificates.of_package_settings(
-            os.environ, real_home
-        )
+        tools = [path for path in toolchains.find(env, real_home, *state) if not self._is_source(path, env)]
+        tools += certificates.of_package_settings(os.environ, real_home)
         read, write = (
             [checkout.root / os.path.expanduser(path) for path in paths]
             for paths in (settings.read, settings.write)

@@ -37,6 +37,7 @@ _HARMLESS_KEY: Final = re.compile(
     r"(@[\w.-]+:)?registry|npmRegistryServer|strict-ssl|unsafeHttpWhitelist|GOPROXY|GOSUMDB|GONOSUMDB|GOPRIVATE"
     r"|(extra[-_])?index([-_]url)?|find[-_]links|trusted[-_]host|allow-insecure-host|native-tls|index-strategy"
     rf"|python-install-mirror|url|name|default|explicit|replace-with|{_CERTIFICATE_KEYS}"
+    r"|legacy-peer-deps|strict-peer-dependencies|auto-install-peers|node-linker|manage-package-manager-versions"
 )
 _ASSIGNMENT: Final = re.compile(r"""["']?(?P<key>(?:@[\w.-]+:)?[^\s=:"']+)["']?\s*[=:\s]\s*(?P<value>.*)""")
 _URL: Final = re.compile(r"""(?P<scheme>https?://)(?:[^/\s"']*@)?(?P<rest>[^\s"',|]+)""")
@@ -63,7 +64,7 @@ def in_home(env: Mapping[str, str], home: Path) -> dict[str, Path]:
 
 
 def harmless_part(name: str, text: str) -> str:
-    """Return the settings in `text` that choose a registry, without credentials. `name` gives the format."""
+    """Return the settings in `text` for what to install, without credentials. `name` gives the format."""
     with suppress(ValueError, yaml.YAMLError, RecursionError):
         if name.endswith(".toml"):
             settings = _pruned(tomllib.loads(text))

@@ -38,7 +38,7 @@ _STALE_LOCK: Final = re.compile(r"--locked`?\s+was\s+(provided|passed)")
 _VERSION: Final = re.compile(r"\d+\.\d+")
 _BY_PRODUCTS: Final = re.compile(
     r"__pycache__|.*\.pyc|\.\w*_?cache|\.coverage|\.DS_Store|\.idea|\.vscode|\.claude|\.codex|\.opencode"
-    rf"|tessera\.db.*|{re.escape(CONTROL_DIRECTORY)}|{re.escape(FILE)}"
+    rf"|\.husky|tessera\.db.*|{re.escape(CONTROL_DIRECTORY)}|{re.escape(FILE)}"
 )
 _OF_ANY_SHELL: Final = re.compile(r".|OLDPWD|SHLVL|HOSTNAME|EDITOR|PAGER|VIRTUAL_ENV.*|(TESSERA|XDG|GIT)_.*")
 _CHANGE_INSTALLS: Final = ("NODE_ENV", "NODE_OPTIONS", "PYTHONPATH")
@@ -66,6 +66,7 @@ class _Search:
         self._worktree = worktree
         self._commit = commit
         self._result = result
+        self._has_failed = bool(result.failure or hook_failure)
         self._launcher = workspaces.launcher(worktree)
         outputs = (result.setup_error or "", hook_failure, *(each.output for each in result.parts))
         self._output = "\n".join(outputs)
@@ -146,16 +147,25 @@ class _Search:
         """Yield the checkout's ignored and uncommitted files, first those that the evidence names."""
         options = ("--porcelain", "-z", "--ignored=matching", "--untracked-files=normal", "--no-renames")
         entries = self._checkout.git.fields("--no-optional-locks", "status", *options)
-        entries = [each for each in entries if not any(map(_BY_PRODUCTS.fullmatch, each[3:].split("/")))]
-        entries.sort(key=lambda each: self._words.isdisjoint([PurePath(each).name, PurePath(each[3:]).stem]))
-        ignored = [each[3:] for each in entries if each.startswith("!!")]
-        if missing := [name for name in ignored if not os.path.lexists(self._worktree.path / name)]:
+        entries = [each for each in entries if self._may_matter(each[:2], PurePath(each[3:]))]
+        entries.sort(key=lambda each: not self._is_named(PurePath(each[3:])))
+        if missing := [each[3:] for each in entries if each.startswith("!!")]:
             yield (
                 f"A worktree lacks your ignored {_shown(missing)}. Generate what the tests need in `setup`,"
                 " or, if agents may read it, list it in `copy` under [workspace]."
             )
         if uncommitted := [each[3:] for each in entries if not each.startswith("!!")]:
             yield f"The check runs without your uncommitted changes to {_shown(uncommitted)}."
+
+    def _may_matter(self, status: str, path: PurePath) -> bool:
+        """Return True if a worktree differs in `path`. Most suites skip tests, so that needs evidence."""
+        is_generated = status in ("!!", "??") and os.path.lexists(self._worktree.path / path)
+        if is_generated or any(map(_BY_PRODUCTS.fullmatch, path.parts)):
+            return False
+        return self._has_failed or self._is_named(path)
+
+    def _is_named(self, path: PurePath) -> bool:
+        return not self._words.isdisjoint([path.name, path.stem])
 
     def _lacks_packages(self) -> bool:
         return bool(re.search("No module named|Cannot find (module|package)|not found", self._output))

@@ -158,8 +158,9 @@ def _updated(last: Verification, verifier: Verifier) -> Verification:
 def _question(verification: Verification) -> Park:
     details = verification.describe().encode(errors="replace")[:QUESTION_BYTES_MAX].decode(errors="ignore")
     text = (
-        f"Start changes although only one that fixes this can land in {verification.target}? `{ALLOW}` starts"
-        f" them. `{RETRY}` verifies again, as a new commit or new settings do.\n{details}"
+        f"The check cannot pass on {verification.target}, so only a change that fixes it can land. Start"
+        f" changes anyway? `{ALLOW}` starts them. `{RETRY}` verifies again, as a new commit or new settings"
+        f" do.\n{details}"
     )
     subject = {
         "action": START_ANYWAY,

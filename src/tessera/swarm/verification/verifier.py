@@ -93,6 +93,7 @@ class Verifier:
             failing=failing,
             skipped=skipped,
             findings=tuple(f"{what}, {listed(names)}" for what, names in findings.items() if names),
+            output=last_lines(printed, OUTPUT_CHARS_MAX),
             causes=tuple(self._causes),
             has_failed_setup=result.setup_error is not None,
             has_failed_hook=bool(self._hook_failure and not failure),

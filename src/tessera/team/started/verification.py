@@ -31,8 +31,10 @@ class Verification(Struct, frozen=True):
     failing: tuple[str, ...] = ()
     skipped: tuple[str, ...] = ()
     findings: tuple[str, ...] = ()  # sentences that name those tests
+    output: str = ""  # the end of what the failing tests have printed
     causes: tuple[str, ...] = ()  # sentences on what the worktree lacks
     comparison: tuple[str, ...] = ()  # sentences on a run in the user's checkout
+    only_in_worktree: tuple[str, ...] = ()  # the failing tests that pass in the user's checkout
     hosts: tuple[str, ...] = ()  # whose blocking seems to be the obstacle
     has_failed_setup: bool = False
     has_failed_hook: bool = False
@@ -54,7 +56,8 @@ class Verification(Struct, frozen=True):
 
     def _lines(self) -> Iterator[str]:
         if self.summary:
-            yield f"The check on {self.target} ({self.commit[:12]}): {self.summary}."
+            fails = " fails after" if self.obstacle and not self.has_failed_hook else ":"
+            yield f"The check on {self.target} ({self.commit[:12]}){fails} {self.summary}."
         yield from self.findings
         yield from filter(None, [self.obstacle])
         yield from self.comparison

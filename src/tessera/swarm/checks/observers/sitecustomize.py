@@ -184,7 +184,7 @@ def watched(result: Any, results: Results) -> Any:
 
         def listen(*args: Any) -> Any:
             test, *details = args[1:] if event == "addSubTest" else args
-            module = type(getattr(test, "test_case", test)).__module__
+            module = type(test.test_case if type(test).__name__ == "_SubTest" else test).__module__
             path = getattr(sys.modules.get(module), "__file__", None) or os.sep
             title = test.id()
             if results.has(path) and title.startswith(module + "."):
