@@ -84,9 +84,7 @@ class Observation:
             return None
         found = [test for name in names for test in self._recorded(name)]
         observed = set(map(_outcome, found))  # a runner may be observed and write a file too
-        observed |= {
-            (name, Status.SKIPPED) for name, status in observed if status is Status.FAILED
-        }  # excused
+        observed |= {(_outcome(test)[0], Status.SKIPPED) for test in found if test.is_excused}
         found += (test for path in reports for test in self._reported(path) if _outcome(test) not in observed)
         redact = recording.current().redact
         return tuple(msgspec.structs.replace(test, name=redact(test.name)) for test in found)

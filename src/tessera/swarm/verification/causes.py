@@ -160,7 +160,8 @@ class _Search:
     def _may_matter(self, status: str, path: PurePath) -> bool:
         """Return True if a worktree differs in `path`. Most suites skip tests, so that needs evidence."""
         is_generated = status in ("!!", "??") and os.path.lexists(self._worktree.path / path)
-        if is_generated or any(map(_BY_PRODUCTS.fullmatch, path.parts)):
+        is_environment = (self._root / path / "pyvenv.cfg").exists()  # a copy would not work
+        if is_generated or is_environment or any(map(_BY_PRODUCTS.fullmatch, path.parts)):
             return False
         return self._has_failed or self._is_named(path)
 

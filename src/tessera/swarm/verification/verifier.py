@@ -84,6 +84,7 @@ class Verifier:
         failure = obstacle_in(result)
         failing = tuple(dict.fromkeys(result.named(Status.FAILED)))
         skipped = tuple(dict.fromkeys(result.named(Status.SKIPPED)))
+        printed = result.failure.output if result.failure and not failure else ""
         findings = {"Already failing": failing, "Skipped": skipped}
         verification = replace(
             self._blank(commit),
