@@ -134,6 +134,13 @@ def test_a_failed_setup_is_explained_and_retried(
     assert trees.remove(worktree) == []
 
 
+def test_a_long_stack_does_not_hide_why_setup_failed(trees: WorktreeFactory) -> None:
+    trees.project.commit("log", "Error: Bad response\n" + "    at emit (yarn.cjs:141:8957)\n" * 100)
+    trees.configure(setup="cat log; false")
+    with pytest.raises(SetupFailed, match="Bad response"):
+        trees.prepared()
+
+
 def test_an_interrupted_setup_runs_again_and_is_never_committed(trees: WorktreeFactory) -> None:
     trees.configure(
         setup='touch partial$$; echo setup >> "$LOG"; test -f "$LOG.ok" || kill -9 $PPID',

@@ -19,6 +19,7 @@ from tessera.features.user_tasks.stages import Stage
 from tessera.features.user_tasks.stored import Accepted, Awaited, Refused
 from tessera.swarm import blockers
 from tessera.swarm.dependencies.task_status import is_success
+from tessera.swarm.landing import blame
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.supervisor import reported
 from tests.features.user_tasks.board_queries import read
@@ -148,15 +149,16 @@ def test_status_and_top_fit_80_columns(store: Tessera, monkeypatch: pytest.Monke
         assert "#211 waiting for review: Paginate the invoice API" in screen
 
 
-def test_a_person_may_answer_with_the_words_that_tessera_uses(store: Tessera) -> None:
+def test_only_a_persons_answer_counts_as_a_retry(store: Tessera) -> None:
     swarm = SampleSwarm(store, QUEUE)
     swarm.start(swarm.add("Fix it"))
 
     def context() -> mock.Mock:
-        return mock.Mock(store=store, handover=store.handover(TASK))
+        return mock.Mock(store=store, handover=store.handover(TASK), lease=mock.Mock(task_id=TASK))
 
-    store.ask(TASK, 1, "No disk", **SETUP)
+    problem = {"purpose": "problem", "subject": {"kind": "target-fails"}}
+    store.ask(TASK, 1, "No disk", **problem)
     blockers.resolve(context())
-    assert not blockers.was_answered(context(), blockers.Kind.SETUP)
-    store.answer(store.ask(TASK, 1, "No memory", **SETUP).question_id, "Resolved.")
-    assert blockers.was_answered(context(), blockers.Kind.SETUP)
+    assert not blame.retried_at(context())
+    store.answer(store.ask(TASK, 1, "No memory", **problem).question_id, "Retry.")
+    assert blame.retried_at(context())

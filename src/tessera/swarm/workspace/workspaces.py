@@ -6,6 +6,7 @@ Progress is recorded in each worktree's git directory, so that any process can c
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -33,6 +34,7 @@ from tessera.swarm.workspace import agent_settings
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
+_STACK_FRAME: Final = re.compile(r"(?m)^    at .*\n")  # Node prints these after the error's message
 _NO_SANDBOX: Final = config.Sandbox(enabled=False)
 _PREPARATION: Final = "tessera-preparation"  # exists from the start of setup until teardown has run
 # Teardown gets these variables as setup did. Others may hold secrets, so they are not written to disk.
@@ -285,9 +287,8 @@ class Workspaces:
             cause = f"was killed by signal {-result.code}"
         else:
             cause = f"failed with exit code {result.code}"
-        output = (
-            f":\n{last_lines(result.output, ERROR_CHARS_MAX)}" if result.output else " and printed nothing"
-        )
+        printed = _STACK_FRAME.sub("", result.output)
+        output = f":\n{last_lines(printed, ERROR_CHARS_MAX)}" if printed else " and printed nothing"
         hint = "" if self.sandbox is None else choice.hint_for(result.output)
         return f"the {setting} command `{command}` {cause}{output}{note or hint}"
 
