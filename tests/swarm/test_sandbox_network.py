@@ -395,3 +395,13 @@ def test_an_open_network_excludes_abstract_sockets_if_the_kernel_can(project, st
     assert subprocess.check_output(probe, text=True) == "True\n"
     assert reached == str(not entry.scope_abstract_sockets(apply=False))
     assert reached == str("abstract Unix sockets" in " ".join(workspaces.sandbox.describe()))
+
+
+def test_connections_share_a_lookup_unless_it_failed(stack, web):
+    client = ProxyClient(stack, [f"name.test:{web.port}", "missing.test"])
+
+    for _ in range(2):
+        assert client.ask(f"GET http://name.test:{web.port}/").endswith("hello")
+        assert "no such name" in client.ask("CONNECT missing.test:443")
+
+    assert client.lookups == ["name.test", "missing.test", "missing.test"]

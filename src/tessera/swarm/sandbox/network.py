@@ -281,7 +281,7 @@ def _forwarded(endpoint: Endpoint, allowed: AllowList) -> Endpoint:
 
 
 async def _forward(target: Endpoint, allowed: AllowList, client: Streams) -> None:
-    server = await outbound.connect(target, allowed, outbound.resolve)
+    server = await outbound.connect(target, allowed, outbound.Names())
     try:
         await relay.splice(client, server)
     finally:

@@ -14,6 +14,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
@@ -25,6 +26,7 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Resolver = Callable[[str], Sequence[str]]  # returns a name's addresses, or raises `OSError`
 
 CONNECT_SECONDS: Final = 30.0
+LOOKUP_KEPT_SECONDS: Final = 60.0
 FALLBACK_SECONDS: Final = 3.0  # for an address that is not the last one to try
 _NAT64: Final = ipaddress.IPv6Network("64:ff9b::/96")  # its last 32 bits are an IPv4 address
 
@@ -73,6 +75,28 @@ def resolve(name: str) -> list[str]:
     return [str(info[4][0]) for info in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
 
 
+class Names:
+    """Shares lookups between connections. Yarn opens one for each package, and name servers drop a flood."""
+
+    def __init__(self, resolver: Resolver = resolve) -> None:
+        self._resolver = resolver
+        self._lookups: dict[str, asyncio.Future[Sequence[str]]] = {}
+
+    async def addresses(self, name: str) -> Sequence[str]:
+        """Return a name's addresses, or raise `OSError`. A failure is not remembered."""
+        if name not in self._lookups:
+            loop = asyncio.get_running_loop()
+            self._lookups[name] = lookup = loop.run_in_executor(None, self._resolver, name)
+            lookup.add_done_callback(partial(self._expire, name))
+        return await asyncio.shield(self._lookups[name])
+
+    def _expire(self, name: str, lookup: asyncio.Future[Sequence[str]]) -> None:
+        if lookup.exception():
+            del self._lookups[name]
+        else:
+            lookup.get_loop().call_later(LOOKUP_KEPT_SECONDS, self._lookups.pop, name)
+
+
 def upstream_for(target: Endpoint, scheme: str, env: Mapping[str, str]) -> Upstream | None:
     """Return the proxy that the variables in `env` select for a destination, or None to connect directly.
 
@@ -103,7 +127,7 @@ def basic_credentials(user: str, password: str) -> bytes:
     return b"Basic " + base64.b64encode(f"{user}:{password}".encode(errors="surrogateescape"))
 
 
-async def connect(target: Endpoint, allowed: AllowList, resolver: Resolver) -> Streams:
+async def connect(target: Endpoint, allowed: AllowList, names: Names) -> Streams:
     """Connect directly to `target`, which the caller has already checked against the allow list.
 
     Raises:
@@ -113,7 +137,7 @@ async def connect(target: Endpoint, allowed: AllowList, resolver: Resolver) -> S
     async with asyncio.timeout(CONNECT_SECONDS):
         found: Sequence[str] = target.loopback_addresses or [target.host]
         if ip_address(found[0]) is None:
-            found = await asyncio.to_thread(resolver, target.host)
+            found = await names.addresses(target.host)
         addresses = [address for each in found if (address := ip_address(each)) is not None]
         candidates = usable(addresses, target, allowed)
         if not candidates:

@@ -84,7 +84,7 @@ class Proxy:
         """
         self._report = report
         self._env = env
-        self._resolver = resolver
+        self._names = outbound.Names(resolver)
         self._passwords: dict[hosts.AllowList, str] = {}
         self.common = hosts.AllowList.of(())  # for every client, including those that are already running
 
@@ -123,7 +123,7 @@ class Proxy:
                 scheme = "https" if is_tunnel and target.port != hosts.DEFAULT_PORTS["http"] else "http"
                 upstream = outbound.upstream_for(target, scheme, self._env)
                 remote = await (
-                    upstream.connect() if upstream else outbound.connect(target, allowed, self._resolver)
+                    upstream.connect() if upstream else outbound.connect(target, allowed, self._names)
                 )
                 cleanup.callback(remote[1].transport.abort)
                 server = _Peer(remote, h11.CLIENT)
