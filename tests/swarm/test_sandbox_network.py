@@ -397,7 +397,8 @@ def test_an_open_network_excludes_abstract_sockets_if_the_kernel_can(project, st
     assert reached == str("abstract Unix sockets" in " ".join(workspaces.sandbox.describe()))
 
 
-def test_connections_share_a_lookup_unless_it_failed(stack, web):
+def test_connections_share_a_lookup_unless_it_failed(stack, listen):
+    web = listen(Web)
     client = ProxyClient(stack, [f"name.test:{web.port}", "missing.test"])
 
     for _ in range(2):
