@@ -5,10 +5,13 @@ import pty
 import subprocess
 import sys
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 
+from tessera.swarm.config import Landing, Workspace
 from tessera.swarm.runners.launching.programs import TESSERA
+from tessera.swarm.verification import in_checkout
 from tests.support.waiting import until
 from tests.swarm.landings import RecordedCheck
 from tests.swarm.small_suite import OLD, TESTS, UNITTEST
@@ -176,6 +179,23 @@ def test_no_agreement_is_offered_for_tests_that_pass_with_the_users_environment(
 
     assert f"Passing in your checkout, but failing in a worktree, 1 test: {OLD}" in screen
     assert "Let changes land" not in screen
+
+
+def test_the_checkout_keeps_the_users_own_poetry_environment(tmp_path, monkeypatch):
+    poetry = tmp_path / "own/bin/poetry"
+    poetry.parent.mkdir(parents=True)
+    poetry.write_text(f'#!/bin/sh\ntest -z "$POETRY_VIRTUALENVS_IN_PROJECT" && echo {tmp_path}/own')
+    poetry.chmod(0o700)
+    poetry.with_name("python").symlink_to(sys.executable)
+    (tmp_path / "poetry.lock").touch()
+    (tmp_path / "test_files.py").write_text(TESTS)
+    monkeypatch.setenv("PATH", f"{poetry.parent}:{os.environ['PATH']}")
+    swarm = SimpleNamespace(
+        landing=Landing(".venv/bin/python -m unittest"),
+        workspace=Workspace(env={"POETRY_VIRTUALENVS_IN_PROJECT": "true"}),
+    )
+
+    assert in_checkout.run(tmp_path, swarm, str).summary == "3 passed"
 
 
 def test_yes_asks_nothing_on_a_terminal(team, project):

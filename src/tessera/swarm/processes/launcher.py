@@ -34,7 +34,7 @@ SILENCE_SECONDS: Final = 60.0  # without output, after which the last output is 
 SHOWN_CHARS_MAX: Final = 1_500
 POLL_SECONDS: Final = 0.1
 SERVER_POLL_SECONDS: Final = 1.0
-FALLBACK_PATH: Final = "TESSERA_FALLBACK_PATH"  # as an additional variable, it is appended to PATH
+FALLBACK_PATH: Final = "PATH+"  # as an additional variable, it is appended to PATH
 NO_VARIABLES: Final[Mapping[str, str]] = MappingProxyType({})
 
 

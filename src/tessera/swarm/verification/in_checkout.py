@@ -20,6 +20,10 @@ from tessera.swarm.processes import environment, strays
 from tessera.team.started.verification import Verification
 
 OUTPUT_BYTES_MAX: Final = 4_000
+# These would make tools create environments and caches in the checkout, instead of using the user's.
+_FOR_WORKTREES: Final = re.compile(
+    r"^(VIRTUAL_ENV|POETRY_VIRTUALENVS_|UV_PROJECT_ENVIRONMENT)|TESSERA_CACHE_"
+)
 
 
 def is_possible(swarm: Swarm) -> bool:
@@ -54,7 +58,7 @@ def compared(verification: Verification, own: CheckResult) -> Verification:
         verification,
         comparison=tuple(lines),
         causes=() if is_same else verification.causes,
-        only_in_worktree=tuple(name for name in verification.failing if name in passed),
+        only_in_worktree=tuple(name for name in verification.failing if name in passed or not own.tests),
     )
 
 
@@ -72,13 +76,14 @@ def _with_users_python(root: Path, part: Part) -> Part:
     directory = root / part.directory
     if any((each / ".venv").exists() for each in (root, directory)):
         return part
-    prefixes = {"venv": "venv/bin/", "poetry.lock": "poetry run ", "Pipfile": "pipenv run "}
+    prefixes = {"venv": "venv/bin/", "poetry.lock": '"$(poetry env info --path)"/bin/'}
     prefix = next((text for name, text in prefixes.items() if (directory / name).exists()), "")
     return Part(part.directory, re.sub(r"(?<!\S)\.venv/bin/", prefix, part.command))
 
 
 def _run_part(root: Path, part: Part, swarm: Swarm) -> PartResult:
-    variables = {name: value for name, value in swarm.workspace.env.items() if "TESSERA_CACHE" not in value}
+    settings = swarm.workspace.env.items()
+    variables = {name: value for name, value in settings if not _FOR_WORKTREES.search(f"{name}={value}")}
     env = environment.extended({**os.environ, "TESSERA_WORKTREE": str(root)}, variables)
     seconds = swarm.landing.timeout_seconds
     with tempfile.TemporaryDirectory() as scratch, tempfile.TemporaryFile() as output:
