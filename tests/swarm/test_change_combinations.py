@@ -192,8 +192,8 @@ def test_a_failed_landing_continues_after_retry_or_tell(team, project):
 
 @pytest.mark.slow
 def test_a_change_waits_until_another_has_fixed_the_branch(team, project):
-    project.commit("broken", "x")
     team.set_up(landing=LANDING)
+    project.commit("broken", "x")
     lead = team.lead()
     task_id = lead.change("write a a")
     assert "fails on main, even without this branch" in lead.until(task_id, BLOCKED)
@@ -205,7 +205,7 @@ def test_a_change_waits_until_another_has_fixed_the_branch(team, project):
 
 
 @pytest.mark.slow
-def test_a_change_waits_while_its_branch_has_another_name(team, project):
+def test_a_change_follows_a_branch_that_is_renamed_during_its_check(team, project):
     project.git("switch", "--quiet", "-c", "feature")
     team.set_up(landing=slow_check(team))
     lead = team.lead()
@@ -215,10 +215,8 @@ def test_a_change_waits_while_its_branch_has_another_name(team, project):
     project.git("branch", "-m", "renamed")
     (team.sessions / "go").touch()
 
-    assert "feature no longer exists" in lead.until(task_id, BLOCKED)
-    assert project.files("renamed") == ["README"]
-    project.git("branch", "-m", "feature")
-    assert "landed in feature" in lead.result(task_id)
+    assert "landed in renamed" in lead.result(task_id)
+    assert project.files("renamed") == ["README", "a"]
 
 
 @pytest.mark.slow
