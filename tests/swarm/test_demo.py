@@ -275,7 +275,7 @@ def test_a_user_approves_the_diff_in_the_terminal(tmp_path: Path, home: Path) ->
         assert terminal.process.wait(TIMEOUT_SECONDS) == 0
     assert "The lead was woken 2 times" in terminal.text
     assert_is_as_in_the_readme(terminal.text, tmp_path / "demo")
-    assert processes_in(tmp_path) == []
+    until(lambda: not processes_in(tmp_path), 30)  # the web UI may just have asked for a supervisor
 
 
 @pytest.mark.slow
