@@ -76,6 +76,17 @@ def test_a_steps_own_usage_records_count_once_against_the_tokens(pipeline, budge
     assert pipeline.handle.cost().tokens == 3 * 2_200
 
 
+def test_the_replies_in_a_conversation_count_against_the_token_ceiling(pipeline):
+    def flow(context):
+        for number in range(6):
+            context.step(
+                "chat", lambda number=number: [{"type": "human"}, completion() | {"id": str(number)}]
+            )
+
+    assert pipeline.start(flow, budget_usd=0.001).wait_reason == "budget"
+    assert pipeline.handle.cost().tokens == 3 * 1_100
+
+
 def wrapped():
     return [row(id="chat-1", raw=completion())]
 

@@ -19,5 +19,5 @@ def test_a_completion_without_usage_is_logged_once_unless_its_cost_is_reported(p
 
     usage.warn_once.cache_clear()
 
-    assert pipeline.start(flow, budget_usd=1).state == "done"
+    assert pipeline.start(flow, budget_usd=1).state == ("done" if is_reported else "waiting")
     assert caplog.text.count("include_usage") == (0 if is_reported else 1)

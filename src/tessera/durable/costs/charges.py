@@ -126,7 +126,8 @@ class Meter:
 
     def _rows(self) -> list[Row]:
         if rows := self.usage.take_rows():
-            self._execution.note_cost()
+            if any("cost_usd" in row or row.get("input_tokens") or row.get("output_tokens") for row in rows):
+                self._execution.note_cost()
             _paying_kinds.add(self._execution.held.lease.kind)
         return rows
 

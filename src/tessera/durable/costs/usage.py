@@ -180,13 +180,9 @@ class Usage:
         self._counted += responses
 
     def _add_message(self, response: Response) -> None:
-        """Mark the total as incomplete for a reply that the step may have requested, or only loaded."""
+        """Count a reply that the step may have requested, or only loaded, against the token ceiling."""
         if not self._counted and response.key not in self._charged:
-            warn_once(
-                "A step returned a conversation with replies that may have been paid for earlier, so the "
-                "cost is incomplete. Pass the new replies to tessera.durable.record_cost, or 0 for none"
-            )
-            self._append([ModelCall(response.calls[0].model, 0)])
+            self._append([ModelCall(call.model, *call.tokens) for call in response.calls])
 
     def _claim(self, response: Response) -> bool:
         """Return False if another step of the task has paid for a response. Otherwise, remember it."""
