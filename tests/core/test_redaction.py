@@ -153,7 +153,7 @@ def test_a_plain_word_is_hidden_only_as_a_credential(monkeypatch, form):
     monkeypatch.setenv("DATABASE_URL", "postgres://billing:billing@db/billing")
     text = form % "billing"
 
-    assert for_process().redact(text) == for_process().redact_certain(text) == form % MARK
+    assert for_process().redact(text) == form % MARK
 
 
 @pytest.mark.parametrize("secret", ["hunter2", "xkqjzvwp", "aBeCiDoF", "correcthorsebattery", "red-horse"])
@@ -172,7 +172,7 @@ def test_the_settings_of_a_login_are_not_secrets():
 
 def test_a_secret_that_is_partly_known_is_not_stored():
     redactor = Redactor([VALUE], by_context=True)
-    assert redactor.redact_certain(f"api_key={VALUE}:rest token=a1") == f"api_key={MARK} token=a1"
+    assert redactor.redact(f"api_key={VALUE}:rest") == f"api_key={MARK}"
 
 
 def test_an_error_is_redacted_inside_json_and_in_its_summary():

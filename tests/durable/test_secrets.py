@@ -106,9 +106,9 @@ def test_a_derived_title_follows_an_edit(pipeline, monkeypatch, value, details):
 
 @pytest.mark.parametrize("retry", [True, False])
 @pytest.mark.parametrize("in_step", [True, False])
-def test_a_parent_reads_the_message_of_failed(pipeline, monkeypatch, caplog, retry, in_step):
+def test_a_parent_reads_the_redacted_message_of_failed(pipeline, monkeypatch, caplog, retry, in_step):
     monkeypatch.setenv("ACME_KEY", "known-4711")
-    message = json.dumps({"resume_token": SECRET, "token": 1234, "sent": "known-4711"})
+    message = json.dumps({"resume_token": SECRET, "sent": "known-4711"})
 
     def fail():
         raise Failed(message, retry=retry)
@@ -126,18 +126,8 @@ def test_a_parent_reads_the_message_of_failed(pipeline, monkeypatch, caplog, ret
     child = pipeline.child(fetch, retries=0)
     task = pipeline.start(flow)
 
-    assert set(pipeline.effects) == {message.replace("known-4711", "[redacted]")}
+    assert set(pipeline.effects) == {json.dumps({"resume_token": "[redacted]", "sent": "[redacted]"})}
     assert SECRET not in repr([task, pipeline.store.transcript(task.task_id), caplog.text])
-
-
-@pytest.mark.parametrize(("message", "warnings"), [(f"refused: password={SECRET}", 1), ("no password", 0)])
-def test_the_log_warns_if_it_hides_a_secret_that_is_stored(pipeline, caplog, message, warnings):
-    def flow(context):
-        raise Failed(message, retry=False)
-
-    assert pipeline.start(flow).last_error == message
-    assert caplog.text.count("it is stored, and results and exports include it") == warnings
-    assert SECRET not in caplog.text
 
 
 def test_messages_that_differ_only_in_a_secret_have_one_cause(store):
@@ -164,7 +154,7 @@ def test_the_report_of_failed_is_redacted(pipeline):
     pipeline.enqueue(flow)
 
     assert pipeline.app.worker().run_once().why.endswith("password=[redacted]")
-    assert pipeline.task.last_error == f"password={SECRET}"
+    assert pipeline.task.last_error == "password=[redacted]"
 
 
 @pytest.mark.parametrize(("message", "is_new"), [("[1] no billing_invoice", False), ("[1] no disk", True)])

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from tessera.core import errors, needs, states, text_tasks
 from tessera.core.canonical_json import canonical, receipt_hash
-from tessera.core.credentials.redaction import redact
 from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.names import ERROR_CAUSE
@@ -392,30 +391,21 @@ class Attempt:
             why += tracebacks.advice(text)
             await self._ending.store_output("traceback", [text])
             cause = await error_causes.identify(traced, self.held.link.store, self.context._replayed_errors)
-        is_explicit = error_text.is_explicit(error)
-        if is_explicit and not cause:
-            cause = error_text.cause_without_secrets(why, self.held.lease.brief)
         output: Mapping[str, object] = {ERROR_CAUSE: cause} if cause else {}
         if children.caused(error, self.held.lease):
             output = children.blame(output, self.context._handled_children)
-        report = await self._submit_failure(why, retry=retry, output=output or None, is_explicit=is_explicit)
+        report = await self._submit_failure(why, retry=retry, output=output or None)
         return replace(report, traceback=text)
 
-    async def _submit_failure(
-        self, why: str, *, retry: bool = True, output: Any = None, is_explicit: bool = False
-    ) -> Report:
-        error = error_text.storable(why, self.held.lease.brief, is_explicit=is_explicit)
-        if is_explicit and redact(error) != error:
-            reports.log.warning("%s: %s", self.held.lease.task_id, error_text.SENSITIVE_MESSAGE)
+    async def _submit_failure(self, why: str, *, retry: bool = True, output: Any = None) -> Report:
+        error = error_text.storable(why, self.held.lease.brief)
         receipt = await self._ending.submit(False, output, error, retry=retry)
         if receipt.replayed and receipt.ok:
             return self._report(reports.HANDED_BACK)
         retry_at = await self._ending.retry_at(receipt)
         when = f" and will be retried at {retry_at[11:19]} UTC" if retry_at else ""
         return self._report(
-            reports.FAILED,
-            f"the task is now {states.state_word(receipt.state)}{when}; {redact(error)}",
-            receipt,
+            reports.FAILED, f"the task is now {states.state_word(receipt.state)}{when}; {error}", receipt
         )
 
     @staticmethod

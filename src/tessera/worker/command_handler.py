@@ -148,7 +148,10 @@ class CommandHandler:
                 if self.after_success is not None and process.exit_code() == 0:
                     await asyncio.to_thread(self.after_success, process.pid)
             verdict = await asyncio.to_thread(
-                program.verdict, is_text, truncate=self._truncate, redact=self._redact
+                program.verdict,
+                is_text,
+                truncate=self._truncate,
+                redact=lambda text: error_text.redacted(self._redact(text), lease.brief),
             )
         if verdict.warning:
             self._warn(f"{lease.task_id}: {verdict.warning}")
@@ -174,12 +177,10 @@ class CommandHandler:
             if unattended and (release := await unattended.account.excuse(problem, context)):
                 return release
         if verdict.rejected:
-            context._rejected_output = _in_parts(
-                error_text.redactor_for(lease.brief).redact(verdict.rejected)
-            )
+            context._rejected_output = _in_parts(error_text.redacted(verdict.rejected, lease.brief))
         if breaker is not None and await self._is_spared(breaker, lease, context, verdict):
             return Release(PAUSE_SECONDS)
-        raise error_text.quoting(verdict.error or "", retry=verdict.retry)
+        raise Failed(verdict.error or "", retry=verdict.retry)
 
     async def _is_spared(
         self, breaker: CircuitBreaker, lease: Lease, context: Context, verdict: Verdict
@@ -262,7 +263,7 @@ def _in_parts(text: str) -> tuple[str, ...]:
 def _with_last_output(failure: Failed, program: Program) -> Failed:
     output = program.last_output()
     text = f"{failure}. Its last output:\n{output}" if output else str(failure)
-    return error_text.quoting(text, retry=failure.retry)
+    return Failed(text, retry=failure.retry)
 
 
 def run_worker(worker: Worker, shutdown: Shutdown | None = None, *, once: bool, drain: bool) -> None:

@@ -13,7 +13,6 @@ from contextlib import contextmanager, suppress
 from traceback import walk_tb
 from typing import Any
 
-from tessera.worker import error_text
 from tessera.worker.activity import Activity, current
 from tessera.worker.outcomes import Failed
 
@@ -23,7 +22,7 @@ def as_failure(error: SystemExit) -> Failed:
     handlers = [getattr(signal.getsignal(number), "__code__", None) for number in signal.valid_signals()]
     if any(frame.f_code in handlers for frame, _ in walk_tb(error.__traceback__)):
         raise error
-    failure = error_text.quoting(f"SystemExit: {error}")
+    failure = Failed(f"SystemExit: {error}")
     failure.__cause__ = error
     return failure
 

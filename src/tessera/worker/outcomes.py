@@ -103,7 +103,7 @@ class Stopped(Exception):
 
 
 class Failed(Exception):
-    """Raise this from a handler to fail the attempt with exactly this error message.
+    """Raise this from a handler to fail the attempt with this error message. Secrets in it are redacted.
 
     Any other exception also fails the attempt, but the error message then starts with the exception's class
     name. The task is retried with backoff until it reaches the queue's `max_attempts`.
@@ -117,7 +117,6 @@ class Failed(Exception):
     """
 
     retry = True  # for subclasses that do not call `__init__`
-    _is_explicit = True
 
     def __init__(self, *args: object, retry: bool = True) -> None:
         """Create the exception.

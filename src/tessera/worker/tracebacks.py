@@ -35,7 +35,7 @@ def formatted(error: BaseException, brief: object = None) -> str:
     for part in _parts(summary):
         part.stack[:] = [frame for frame in part.stack if not frame.filename.startswith(_OWN_FRAMES)]
     text = _without_middle("".join(summary.format()), _REDACTED_BYTES_MAX)
-    return _without_middle(error_text.redactor_for(brief).redact(text), TRANSCRIPT_ENTRY_BYTES_MAX)
+    return _without_middle(error_text.redacted(text, brief), TRANSCRIPT_ENTRY_BYTES_MAX)
 
 
 def advice(traceback: str) -> str:

@@ -1,15 +1,14 @@
 """Replace the secrets in text that is displayed or sent: errors, titles, inputs, alerts and logs.
 
 A secret is recognised by its format, by the name before it, or because its value is known. Never redact what
-a program reads back: arguments, results and recorded steps. The message of a `Failed` is both read and
-displayed, so it is stored after `redact_certain`, and whatever displays a stored error must `redact` it.
+a program reads back: arguments, results and recorded steps. A worker redacts errors before it submits
+them. Other clients may not, so whatever displays a stored error must `redact` it too.
 """
 
 from __future__ import annotations
 
 import os
 import re
-from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
@@ -112,20 +111,6 @@ class Redactor:
         spans = self.spans(text)
         return excerpt(text, spans, 0, len(text)) if spans else text
 
-    def redact_certain(self, text: str) -> str:
-        """Replace only the secrets that contain a known value or an unmistakable format.
-
-        Each is replaced whole, because its remainder could not be recognised later.
-        """
-        certain = self._spans(text, by_context=False)
-        starts = [start for start, _ in certain]
-        spans = [
-            (start, end)
-            for start, end in self.spans(text)
-            if (count := bisect_left(starts, end)) and certain[count - 1][1] > start
-        ]
-        return excerpt(text, spans, 0, len(text))
-
     def with_input(self, brief: str) -> Redactor:
         """Return a copy that also knows the credentials in a task's input, which is compact JSON."""
         copy = Redactor(secrets_in(brief), by_context=self._by_context)
@@ -135,10 +120,7 @@ class Redactor:
 
     def spans(self, text: str) -> list[Span]:
         """Return the positions of the secrets in a text, in order and without overlaps."""
-        return self._spans(text, self._by_context)
-
-    def _spans(self, text: str, by_context: bool) -> list[Span]:
-        found = [*_recognised(text, by_context)] if _is_suspect(text) else []
+        found = [*_recognised(text, self._by_context)] if _is_suspect(text) else []
         if self.may_quote_secret(text):
             found += [span for secret in self._secrets for span in _as_credential(text, secret)]
         return _merged(found)

@@ -234,7 +234,7 @@ def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | N
         return _Finding("invalid_input", str(error))
     text = f"{type(error).__name__}: {error}"
     shown = error_text.storable(text, view.brief)
-    message = error_text.storable(str(error), view.brief, is_explicit=True)
+    message = error_text.storable(str(error), view.brief)
     # The worker may have had other secrets, or another version's rules.
     stored = "*".join(map(glob.escape, (view.last_error or "").split(MARK)))
     is_repeated = stored and any(fnmatchcase(each, stored) for each in (text, str(error), shown, message))

@@ -33,7 +33,7 @@ from tessera.durable.running.retry_planner import RetryPlanner
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait, describe_brief
 from tessera.features.lineage.retry_plan import PLAN_PREFIX
-from tessera.worker import error_text, reports
+from tessera.worker import reports
 from tessera.worker.children import causes
 from tessera.worker.guarded_tasks import as_failure
 from tessera.worker.outcomes import Failed, Suspend
@@ -204,7 +204,7 @@ def _as_reported(execution: Execution, error: BaseException) -> BaseException:
         )
     elif not is_final and (not execution.is_exhausted(error) or execution.will_retry(error)):
         return error
-    final = error_text.quoting(summary, error, retry=False)
+    final = Failed(summary, retry=False)
     final.__cause__ = error
     return final
 

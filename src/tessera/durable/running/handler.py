@@ -31,7 +31,7 @@ from tessera.durable.running.interception import interceptor
 from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.stored import results
 from tessera.durable.transactions import tracker
-from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit, error_text
+from tessera.worker import Context, Failed, Park, Release, Split, Stopped, Unfit
 from tessera.worker.outcomes import Suspend
 
 
@@ -180,7 +180,7 @@ class TaskHandler:
             raise error
         shown = final[0] if final else error
         text = str(shown) if isinstance(shown, Failed) else f"{type(shown).__name__}: {shown}"
-        raise error_text.quoting(text, shown, retry=False) from error
+        raise Failed(text, retry=False) from error
 
     def _output(self, result: Any) -> tuple[Any, Any]:
         if isinstance(result, Suspend | Split | Park | Release):
