@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 
 from tessera.team.sessions import joining
+from tessera.wake.protocol import MCP_CLIENT_ID
 from tests.team.joined_agents import enqueue, ignores, machine, store  # noqa: F401
 
 pytestmark = pytest.mark.costly
@@ -101,7 +102,7 @@ def test_a_result_is_announced_straight_after_its_cause(cluster, machine, store,
     (log if cause == "commit" else record).change()
     cluster.sleep(SOON)
 
-    assert [wake for wake in machine.wakes() if "results are ready" in wake["body"]]
+    assert machine.wakes(client_id=MCP_CLIENT_ID)
 
 
 def test_mail_starts_a_pass(cluster, machine, start):
@@ -110,7 +111,7 @@ def test_mail_starts_a_pass(cluster, machine, start):
     machine.mail.send("pc.other", agent.holder.name, "Hello")
     cluster.sleep(SOON)
 
-    assert ["read_mail" in wake["body"] for wake in machine.wakes()] == [True]
+    assert len(machine.wakes(client_id=MCP_CLIENT_ID)) == 1
 
 
 def test_mail_arrives_while_the_store_hangs(cluster, machine, start):

@@ -7,6 +7,7 @@ import pytest
 from tessera.team.started.starter import Starter
 from tessera.wake import states
 from tessera.wake.limits import BODY_BYTES_MAX
+from tessera.wake.storage.task_texts import STAND_IN, TaskTexts
 from tests.team.joined_agents import HOUR, coarse, ignores, machine, store  # noqa: F401
 
 # ruff: noqa: F811
@@ -61,6 +62,38 @@ def test_a_lost_wake_loses_nothing(coarse, cluster, store, machine):
     del lead.write
     cluster.sleep(HOUR)
     assert "> No bugs." in lead.prompts[-1]
+    assert store.sent_tasks().tasks == []
+
+
+def test_no_file_keeps_an_erased_task(cluster, store, machine, directory):
+    lead = machine.start(ignores)
+    task_id = delegate(lead, "Check Zebulon's account")
+    finish(store, "Zebulon owes 40.")
+    cluster.sleep(100)
+    assert "> Zebulon owes 40." in lead.prompts[0]
+
+    store.erase_tasks([task_id])
+    assert "Zebulon" not in str(machine.wakes())
+    copies = [file for file in directory.rglob("*") if file.is_file() and b"Zebulon" in file.read_bytes()]
+    assert [file.relative_to(directory).parts[0] for file in copies] == ["projects"]  # the agent's transcript
+
+
+def test_a_result_is_not_read_if_its_wake_has_lost_its_text(coarse, cluster, store, machine):
+    lead = machine.start(ignores)
+
+    async def is_busy(message):
+        return states.BUSY
+
+    lead.ready = is_busy
+    delegate(lead)
+    finish(store, "No bugs.")
+    cluster.sleep(100)
+    machine._service.store.task_texts = TaskTexts()  # as after a restart
+    del lead.ready
+    cluster.sleep(HOUR)
+
+    assert lead.prompts[0] == STAND_IN
+    assert "> No bugs." in lead.prompts[1]
     assert store.sent_tasks().tasks == []
 
 

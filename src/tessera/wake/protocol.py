@@ -30,6 +30,7 @@ DRY_RUN: Final = "send_dry_run_v1"
 JOINED: Final = "joined_sessions_v1"
 INTERRUPT: Final = "interrupt_v1"
 INTERRUPT_METADATA: Final = {"tessera": INTERRUPT}  # marks a prompt that does not wait for the end of a turn
+MCP_CLIENT_ID: Final = "tessera-mcp"  # its prompts quote tasks, so their bodies are not stored
 CAPABILITIES: Final = (
     *REQUIRED, "endpoint_rebind_v1", "history_paging_v1", "subscribe_v1", "activity_v1", "sessions_v1",
     DRY_RUN, "withdraw_v1", "alias_v1", INTERRUPT, JOINED,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any
 
 from tessera.bridge.recipients import Endpoint, recipients
 from tessera.bridge.rules import SENDER
@@ -14,10 +14,9 @@ from tessera.team.sessions.holder import Activity, Holder
 from tessera.team.sessions.programs.agent import Agent
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
+from tessera.wake.protocol import MCP_CLIENT_ID
 from tessera.wake.reporting.presence import Presence, Process, Route, RunningBridge
 from tessera.wake.states import ACKNOWLEDGED
-
-CLIENT_ID: Final = "tessera-mcp"
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +70,8 @@ class Conversation(Holder):
 
     def has_received(self, key: str) -> bool:
         with suppress(WakeError):
-            found = self._host.wakes.call("message", **self._identified(key), include_body=False)
-            return bool(found["message"]["state"] == ACKNOWLEDGED)
+            found = self._host.wakes.call("message", **self._identified(key), include_body=False)["message"]
+            return found["state"] == ACKNOWLEDGED and not found.get("text_lost")
         return False
 
     def withdraw(self, key: str) -> None:
@@ -94,7 +93,7 @@ class Conversation(Holder):
 
     def _identified(self, key: str) -> dict[str, str]:
         process = self._host.process
-        return {"client_id": CLIENT_ID, "idempotency_key": f"{process.pid}:{process.started}:{key}"}
+        return {"client_id": MCP_CLIENT_ID, "idempotency_key": f"{process.pid}:{process.started}:{key}"}
 
     def _live(self) -> list[Endpoint]:
         live: list[Endpoint] = self._host.wakes.call("endpoints", live=True)["endpoints"]

@@ -28,6 +28,7 @@ from tessera.wake.server.dispatch import Dispatcher
 from tessera.wake.sessions.live_sessions import LiveSessions
 from tessera.wake.storage import admission, deliveries, endpoint_registry, queries
 from tessera.wake.storage.capture_log import PAGE, Capture, missing, newest_known
+from tessera.wake.storage.old_task_texts import remove_task_texts
 from tessera.wake.storage.store import Store, Transaction
 from tessera.wake.system.socket import peer_check
 
@@ -91,6 +92,7 @@ class Service:
         self._instance = await self.run(lambda tx: str(tx.one("instance").value))
         await self.run(endpoint_registry.all_stale)
         await self.run_blocking(self.store.prune)
+        await self.run_blocking(remove_task_texts, self.store, self.capture)
         await self.run_blocking(self._catch_up)
 
     async def close(self) -> None:

@@ -27,6 +27,7 @@ from tessera.wake.storage.deliveries import change, message
 from tessera.wake.storage.queries import deferred_reason
 from tessera.wake.storage.rows import EndpointRow, MessageRow
 from tessera.wake.storage.store import Transaction
+from tessera.wake.storage.task_texts import stored_body
 
 NAMED_MAX: Final = 10  # Endpoints listed in an error message.
 
@@ -84,7 +85,7 @@ def send(tx: Transaction, request: Send, metadata: str) -> dict[str, Any]:
         target_repo=request.target_repo,
         provenance=request.provenance,
         metadata=metadata,
-        body=request.body,
+        body=tx.task_texts.hold(request.client_id, message_id, request.body),
         endpoint_id=endpoint.endpoint_id,
         ack_mode=endpoint.ack_mode,
         max_attempts=endpoint.max_attempts,
@@ -193,10 +194,10 @@ def _resend(tx: Transaction, existing: MessageRow, request: Send, metadata: str)
     which defaults to the repository's only live session.
     """
     differs = [
-        name
-        for name in ("sender_repo", "target_repo", "body")
-        if getattr(request, name) != getattr(existing, name)
+        name for name in ("sender_repo", "target_repo") if getattr(request, name) != getattr(existing, name)
     ]
+    if stored_body(request.client_id, request.body) != existing.body:
+        differs.append("body")
     if differs:
         raise IdempotencyConflict(message_id=existing.message_id, differs=differs)
     response = _duplicate_response(tx, existing, request, metadata)

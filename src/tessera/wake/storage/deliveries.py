@@ -49,6 +49,9 @@ def change(tx: Transaction, before: MessageRow, after: MessageRow, event: str, *
     """Save a wake-up prompt's new state and log an event, asserting that the change is allowed."""
     assert event in states.DELIVERY[before.state, after.state], (before.state, after.state, event)
     tx.save("save_message", after)
+    # After a session has ended, its sender can no longer withdraw the text of a task that is erased.
+    if event == "rebound" or after.state not in (states.PENDING, states.AWAITING_ACK):
+        tx.task_texts.release(after.message_id)
     tx.event(event, after.message_id, after.endpoint_id, json_text({"state": after.state, **data}))
     return after
 
@@ -99,7 +102,7 @@ def claim(tx: Transaction, message_id: str) -> Delivery | None:
     _begin(tx, row, after)
     tx.runtime.reach("wake.claim.written")
     return Delivery(
-        message=after,
+        message=tx.task_texts.for_delivery(after),
         lease_id=lease_id,
         written_before=any(attempt.outcome in ("written", "written_late") for attempt in tried),
         typed_before=any(attempt.phase != "claimed" for attempt in tried),

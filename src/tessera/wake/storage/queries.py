@@ -28,6 +28,8 @@ def to_receipt(tx: Transaction, row: MessageRow, *, body: bool) -> dict[str, Any
         "delivery_ack_mode": row.ack_mode,
         "deferred_reason": deferred_reason(tx, row),
     }
+    if tx.task_texts.is_lost(row):
+        fields["text_lost"] = True
     return fields | ({"body": row.body} if body else {})
 
 

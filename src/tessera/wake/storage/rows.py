@@ -12,6 +12,7 @@ from tessera.core.rows import Row, Scalar, Text
 __all__ = [
     "AttemptRow",
     "Awaiting",
+    "Body",
     "Count",
     "Due",
     "EndpointRow",
@@ -127,6 +128,13 @@ class Awaiting(Row, frozen=True):
 
     message_id: str
     endpoint_id: str
+
+
+class Body(Row, frozen=True):
+    """The text of a wake-up prompt."""
+
+    message_id: str
+    body: str
 
 
 class Count(Row, frozen=True):

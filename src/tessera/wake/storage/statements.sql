@@ -286,6 +286,15 @@ update messages set endpoint_id = :endpoint_id, ack_mode = :ack_mode, max_attemp
   ack_source = :ack_source, ack_by = :ack_by, ack_note = :ack_note, ack_late = :ack_late
 where seq = :seq;
 
+-- name: bodies_unlike
+-- row: Body
+-- A client's wakes whose body lacks a prefix.
+select message_id, body from messages where client_id = :client_id and instr(body, :prefix) <> 1;
+
+-- name: save_body
+-- Replace a wake's body.
+update messages set body = :body where message_id = :message_id;
+
 -- name: shift_messages
 -- Shift all open deadlines after a clock jump.
 update messages set next_attempt_at = next_attempt_at + :by, ack_deadline_at = ack_deadline_at + :by,

@@ -19,6 +19,7 @@ from tessera.storage.sqlite.connection import connect, translate_error
 from tessera.storage.sqlite.prepared_statements import prepare
 from tessera.wake.errors import Storage
 from tessera.wake.limits import EVENTS_KEPT_MAX
+from tessera.wake.storage.task_texts import TaskTexts
 
 HERE = Path(__file__).parent
 APPLICATION_ID = 0x5457414B  # "TWAK", which identifies the file type in its header.
@@ -32,11 +33,12 @@ class Transaction:
     `now` is the time at which the transaction started, in milliseconds.
     """
 
-    __slots__ = ("_prepared", "has_events", "now", "runtime", "wrote")
+    __slots__ = ("_prepared", "has_events", "now", "runtime", "task_texts", "wrote")
 
     def __init__(self, store: Store) -> None:
         self._prepared = store.prepared
         self.runtime = store.runtime
+        self.task_texts = store.task_texts
         self.now = store.runtime.now_us() // 1_000
         self.wrote = False
         self.has_events = False
@@ -82,6 +84,7 @@ class Store:
     def __init__(self, path: str, runtime: Runtime) -> None:
         self.runtime = runtime
         self.path = path
+        self.task_texts = TaskTexts()
         self.after_commit: Callable[[], object] = lambda: None
         try:
             self._connection = connect(path)
@@ -123,6 +126,13 @@ class Store:
     def prune(self) -> None:
         """Delete the oldest events beyond the retention limit."""
         self.run(_prune)
+
+    def purge(self) -> None:
+        """Rewrite the file and empty its log, so that they keep no trace of overwritten text."""
+        try:
+            self._connection.execute("vacuum; pragma wal_checkpoint(truncate)").fetchall()
+        except apsw.Error as error:
+            raise Storage(translate_error(error).detail) from error
 
     def bytes(self) -> int:
         """Return the size of the database file in bytes."""
