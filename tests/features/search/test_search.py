@@ -1,5 +1,7 @@
 """One search finds everything that a key may read, and says what it has not read."""
 
+import json
+
 import pytest
 
 import tessera
@@ -133,6 +135,36 @@ def test_secrets_are_redacted(store):
 
     assert len(hits) == 6
     assert "s3cr3t" not in repr(hits)
+
+
+@pytest.mark.parametrize(
+    ("fields", "secret"),
+    [
+        ({"token": "marker"}, "marker"),
+        ({"password": "a b"}, "a b"),
+        ({"credentials": {"login": ["quoll-one"]}}, "quoll"),
+        ({"api_key": 4711, "next": 1}, "4711"),
+        ({"title": 'Deploy with password="' + "quoll " * 30 + '"'}, "quoll"),
+        ({"secret": "lorem ipsum " * 200 + "deploy quoll"}, "quoll"),
+    ],
+)
+def test_a_field_that_its_page_hides_is_hidden_in_every_hit(url, fields, secret):  # noqa: F811
+    document = {"about": "deploy", **fields}
+    with tessera.open(url) as store:
+        store.define_queue("q")
+        finish(store, "done", {}, document)
+        store.put_record("s", "k", document)
+        store.put_record("tessera.reflexes", "k", {"trigger": "deploy", "step": document})
+        store.publish_feed("f", document)
+        store.define_bucket("b")
+        store.put_object("b", "settings", json.dumps(document, indent=2).encode("utf-16"))
+        hits = [*store.search("deploy quoll").hits, *store.search_nouns("deploy quoll")]
+        assert store.get_record("s", "k").value == document
+
+    assert len(hits) == 8
+    for hit in hits:
+        assert "[redacted]" in hit.title + hit.summary
+        assert secret not in hit.title + hit.summary
 
 
 def test_erased_and_expired_tasks_are_not_found(store, world):

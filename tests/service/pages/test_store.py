@@ -99,6 +99,14 @@ def test_text_that_cannot_be_a_key_finds_nothing(ui, text):
     assert not ui.get(f"{ROOT}/search?text={encoded}").named("x-y")
 
 
+@pytest.mark.parametrize("name", ["tessera_export_2026_january", "tessera_Export_" + "of_january_" * 5])
+def test_a_name_that_starts_like_an_api_key_is_found(store, ui, name):
+    store.put_record("exports", name, {"token": "marker"})
+    for path in (f"search?text={name}", f"records/exports?prefix={name}"):
+        text = ui.http.get(f"{ROOT}/{path}").text
+        assert (f"records/exports/{name}" in text, "marker" in text) == (True, False)
+
+
 def test_a_task_links_to_its_uploads(service, store, queue, ui, ui_client):
     for number in range(BUCKETS_SEARCHED_MAX):
         store.define_bucket(f"tenant-{number}")

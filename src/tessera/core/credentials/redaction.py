@@ -120,7 +120,7 @@ class Redactor:
 
     def spans(self, text: str) -> list[Span]:
         """Return the positions of the secrets in a text, in order and without overlaps."""
-        found = [*_recognised(text, self._by_context)] if _is_suspect(text) else []
+        found = [*_recognised(text, self._by_context)] if is_suspect(text) else []
         if self.may_quote_secret(text):
             found += [span for secret in self._secrets for span in _as_credential(text, secret)]
         return _merged(found)
@@ -140,7 +140,7 @@ def redact(text: str, brief: str = "") -> str:
 
     This ignores the environment. Otherwise a service's users could test guesses at the service's secrets.
     """
-    if not (brief or _is_suspect(text)):
+    if not (brief or is_suspect(text)):
         return text
     redactor = Redactor(secrets_in(brief), by_context=True)
     text = re.sub(_ERROR_MEMBER, lambda member: member[1] + _redact_escaped(member[2], redactor), text)
@@ -183,7 +183,7 @@ class _Environment:
 
 def secrets_in(brief: str) -> list[str]:
     """Return the values of the credentials in a task's input, which is compact JSON and may be cut off."""
-    if not _is_suspect(brief):
+    if not is_suspect(brief):
         return []
     from tessera.core.credentials import named_secrets
 
@@ -214,7 +214,8 @@ def unfinished_key(text: str) -> int | None:
     return start if is_open else None
 
 
-def _is_suspect(text: str) -> bool:
+def is_suspect(text: str) -> bool:
+    """Return False if a text has no secret that its name or format would reveal. This is fast."""
     data = text.encode("ascii", "replace")
     return _find_hint(data.lower()) is not None or data.translate(_WORD_BYTES).find(_LONG_WORD) >= 0
 

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-import msgspec
-
 from tessera.core.credentials.redaction import redact
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
+from tessera.features.data.recall import redacted
 from tessera.features.data.recall.models import MatchReflex, NounScent, ReflexMatch, SearchNouns
 from tessera.features.data.recall.reflexes import match_reflex
 from tessera.features.data.recall.search import search_nouns
@@ -34,13 +33,13 @@ def find(tx: Transaction, runtime: Runtime, caller: Caller, query: str, limit: i
 
 
 def _noun(noun: NounScent) -> SearchHit:
-    title = previews.title(redact(noun.title))
-    summary = fitted(title, redact(noun.summary.removeprefix(offset_mark(noun.first))))
+    title = previews.title(noun.title)
+    summary = fitted(title, noun.summary.removeprefix(offset_mark(noun.first)))
     return SearchHit(_KINDS.get(noun.store, "record"), noun.ref, title, summary, noun.score, noun.first)
 
 
 def _reflex(match: ReflexMatch) -> SearchHit:
     title = previews.title(match.key)
     document = bytes(match.step).decode()
-    step = redact(previews.plain(msgspec.json.decode(document)), document)
+    step = redact(previews.plain(redacted.value_of(document)), document)
     return SearchHit("reflex", f"{REFLEXES}/{match.key}", title, fitted(title, step), match.score)

@@ -13,7 +13,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.names import LANDING_KIND
 from tessera.features.access.grants import Caller
-from tessera.features.data.recall import offsets, plain_text
+from tessera.features.data.recall import offsets, plain_text, redacted
 from tessera.features.data.recall.plain_text import ExtractedText
 from tessera.features.data.recall.terms import Term
 from tessera.features.queue.state import stored_results
@@ -80,7 +80,12 @@ def _hit(terms: list[Term], item: Item, score: float, task: previews.TaskContext
     title = previews.title(task.title or row.task_kind or row.place)
     # Secrets are removed before the text is cut, which could make them unrecognisable.
     documents = _decoded(row.content) + (_decoded(row.brief) or task.brief)
-    text = stored_results.REMOVED if row.content == stored_results.REMOVED_OUTPUT else item.text
+    if row.content == stored_results.REMOVED_OUTPUT:
+        text = stored_results.REMOVED
+    elif item.kind == "note":
+        text = item.text
+    else:
+        text = previews.plain(redacted.value_of(_decoded(row.content) or "null"))
     summary, passage = previews.summary(terms, title, redact(text, documents), redact(item.notes, documents))
     return SearchHit(
         kind=item.kind,

@@ -23,7 +23,8 @@ from tessera.service.http.duplicate_fields import check_duplicate_fields
 from tessera.surface import Row
 
 _KEY_IN_QUERY = re.compile(
-    rb"(?:^|&)(?:key|token|api_?key|access_token|authorization)=|tessera_[A-Za-z0-9_-]{16}", re.IGNORECASE
+    rb"(?i:(?:^|&)(?:key|token|api_?key|access_token|authorization)=)"
+    rb"|tessera_(?=[\w-]{0,42}[A-Z])[\w-]{43}(?![\w-])"  # the exact form, as names can start like a key
 )
 _IDEMPOTENCY_KEY = re.compile(IDEMPOTENCY_KEY_PATTERN)
 _JSON: Final = (b"application/json", b"text/json")

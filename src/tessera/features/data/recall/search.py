@@ -15,7 +15,15 @@ from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller, require_store_scope
 from tessera.features.data.files import buckets
 from tessera.features.data.files.rows import ChunkRow
-from tessera.features.data.recall import candidates, file_ends, lookups, offsets, relevance, summaries
+from tessera.features.data.recall import (
+    candidates,
+    file_ends,
+    lookups,
+    offsets,
+    redacted,
+    relevance,
+    summaries,
+)
 from tessera.features.data.recall.index import IN_STORE
 from tessera.features.data.recall.models import Nouns, NounScent, SearchNouns
 from tessera.features.data.recall.relevance import Document, Ranked, Text
@@ -35,7 +43,7 @@ def search_nouns(tx: Transaction, runtime: Runtime, caller: Caller, request: Sea
     prefixes. Unless `store` names them, Tessera's own records follow other documents on the subject, and
     dead tasks with the same cause are one result.
 
-    Each preview has at most 150 tokens. Fails with `not_found` if the request's `bucket` does not exist.
+    Each preview is redacted, and has at most 150 tokens. Fails with `not_found` if `bucket` does not exist.
     """
     require_store_scope(caller)
     if request.bucket is not None:
@@ -97,20 +105,21 @@ def _knowledge_first(rows: Sequence[FoundNoun], ranked: Sequence[Ranked]) -> lis
 
 
 def _result(tx: Transaction, row: FoundNoun, terms: Sequence[Term], score: float) -> NounScent:
-    excerpt = summaries.excerpt(row.title, row.text, terms)
+    shown = redacted.text_of(tx, row)
+    excerpt = summaries.excerpt(shown.title, shown.text, terms)
     summary = excerpt.summary
     first = 0
     if excerpt.passage and (excerpt.skips_start or row.size > SLICE_BYTES_DEFAULT):
         first = _offset(tx, row, excerpt.passage)
     if first > SLICE_BYTES_DEFAULT // 2:  # a default read from the start may not reach the passage's end
-        summary = summaries.fitted(row.title, summaries.offset_mark(first) + summary)
+        summary = summaries.fitted(shown.title, summaries.offset_mark(first) + summary)
     return NounScent(
         ref=f"{row.place}/{row.key}",
         store=None if row.in_bucket else row.place,
         bucket=row.place if row.in_bucket else None,
-        title=row.title,
+        title=shown.title,
         summary=summary,
-        tokens=summaries.tokens(row.title, summary),
+        tokens=summaries.tokens(shown.title, summary),
         size=row.size,
         sha256=row.sha256,
         version=row.version,

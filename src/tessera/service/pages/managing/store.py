@@ -169,7 +169,7 @@ def _page_links(request: PageRequest, name: str, cursor: str | int | None) -> di
 
     def link(value: str | None) -> str:
         query = path_of(**{**request.fields, name: value}).removeprefix("/")
-        # Unescaped, a cursor such as `tessera_export_2026_january` would be refused as an API key.
+        # Unescaped, a cursor that has the form of an API key would be refused.
         return request.path + query.replace("_", "%5F")
 
     return {
