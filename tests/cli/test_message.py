@@ -47,6 +47,27 @@ def parsed(result: Result) -> Any:
     return json.loads(result.stdout)
 
 
+def test_unread_is_the_acting_agents_mail(message: MessageCli) -> None:
+    message("send", "h.bob", "for Bob")
+    message("send", "h.alice", "for Alice")
+    message("send", "operator", "for the user", "--as", "h.bob")
+
+    assert "for Bob" in message("unread", TESSERA_AGENT="h.bob").stdout
+    assert "No unread" in message("unread", "--as", "h.bob").stdout
+    alice = parsed(message("agents", "show", "h.alice", "--json"))["id"]
+    assert "for Alice" in message("unread", ST_AGENT=alice).stdout
+    message("unread", TESSERA_AGENT="h.unknown", code=1)
+    message("unread", TESSERA_TASK_ID="t_1", code=2)
+    assert "for the user" in message("unread").stdout
+
+
+def test_sent_defaults_to_the_user_as_send_does(message: MessageCli) -> None:
+    assert parsed(message("sent", "--json"))["messages"] == []
+    filename = message("send", "h.bob", "hi").stdout.strip()
+    assert filename in message("sent").stdout
+    message("sent", TESSERA_TASK_ID="t_1", code=2)
+
+
 def test_send_read_and_reply(message: MessageCli) -> None:
     """`send`, `ls`, `read`, `reply`, `archive`, `thread` and `sent` print the specified format."""
     sent = message(

@@ -77,4 +77,14 @@ def test_a_shared_budget_is_raised_through_any_task_that_waits_for_it(any_cli, s
 def test_a_word_for_an_approval_gets_the_valid_answers(cli, store, token):
     store.park("report", token, "Publish?", input_schema={"type": "boolean"})
 
-    assert "expected one of true, false" in cli("answer", "report", "yes", code=2).stderr
+    assert "expected one of true, false" in cli("answer", "report", "maybe", code=2).stderr
+
+
+@pytest.mark.parametrize(
+    ("kind", "word", "value"),
+    [("boolean", "yes", True), ("boolean", "No", False), ("boolean", "True", True), ("string", "no", "no")],
+)
+def test_only_an_approval_takes_yes_and_no_as_booleans(cli, store, token, kind, word, value):
+    store.park("report", token, "Publish?", input_schema={"type": kind})
+
+    assert cli.json("answer", "report", word)["answer"] == value

@@ -75,6 +75,22 @@ def test_what_each_choice_exports(source: Tessera) -> None:
         assert (lines[-1]["left_out"], lines[-1]["not_exported"]) == ({}, omitted)
 
 
+def test_omitted_records_and_label_budgets_are_listed(target: Tessera) -> None:
+    target.define_queue("q")
+    target.put_record("s", "k", 1)
+    target.put_record("s", "k", 2, expected_version=1)
+    target.define_budget("tenant", usd=1)
+    for arguments, omitted in [
+        ({}, {}),
+        ({"records": False}, {"records": 1}),
+        ({"queues": ["q"]}, {"records": 1, "label_budgets": 1}),
+        ({"queues": ["q"], "records": True}, {"label_budgets": 1}),
+    ]:
+        *_, end = target.export(**arguments)
+        del end["not_exported"]["events"]
+        assert end["not_exported"] == omitted
+
+
 def test_a_later_export_continues_feeds_and_objects(source: Tessera, target: Tessera) -> None:
     target.import_lines(source.export())
     add(source, 3, 4, text="longer version")

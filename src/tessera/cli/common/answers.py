@@ -1,7 +1,7 @@
 """Parse the answer to a question from a command-line argument.
 
 An answer is JSON. Free text and fixed choices may also be typed without JSON's quotes:
-`allow` instead of `'"allow"'`.
+`allow` instead of `'"allow"'`. A yes-or-no question also takes those words.
 """
 
 from __future__ import annotations
@@ -18,6 +18,11 @@ from tessera.core.errors import TesseraError
 
 if TYPE_CHECKING:
     from tessera.features.queue.models import Question
+
+_BOOLEANS: Final = {
+    **dict.fromkeys(("true", "yes", "y", "approve"), True),
+    **dict.fromkeys(("false", "no", "n", "reject"), False),
+}
 
 
 @dataclass(frozen=True)
@@ -59,7 +64,8 @@ def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
     """Return the JSON value of an answer that was given on the command line.
 
     Unquoted text becomes a string if one of `questions` takes free text, or offers that text as a choice (in
-    the `enum` of its answer schema). Any other unquoted text raises `BadParameter`.
+    the `enum` of its answer schema). Yes and no become booleans for a question that takes one. Any other
+    unquoted text raises `BadParameter`.
     """
     if not isinstance(answer, _Word):
         return answer
@@ -70,6 +76,8 @@ def resolve(answer: Any, questions: Callable[[], Iterable[Question]]) -> Any:
             if answer.text in schema.get("enum", [answer.text]) and "string" in schema.get("type", "string"):
                 return answer.text
             booleans = [True, False] if schema.get("type") == "boolean" else []
+            if booleans and answer.text.lower() in _BOOLEANS:
+                return _BOOLEANS[answer.text.lower()]
             choices += schema.get("enum", booleans)
     if choices:
         from tessera.core.canonical_json import json_text  # imported lazily, for the start-up of commands

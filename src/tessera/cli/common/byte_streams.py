@@ -117,6 +117,7 @@ def opened(target: str) -> Iterator[BinaryIO]:
     """Open `target`, a file path or `-` for standard output, for writing in a `with` block.
 
     A regular file is replaced atomically when the block ends, and is left unchanged if the block raises.
+    A new file is private, like the store.
     """
     if target == STANDARD:
         yield cast(BinaryIO, click.open_file(STANDARD, "wb"))
@@ -128,7 +129,7 @@ def opened(target: str) -> Iterator[BinaryIO]:
             with open(target, "wb") as file:
                 yield file
         else:
-            with atomic_write(Path(target).resolve(), mode=0o666) as file:
+            with atomic_write(Path(target).resolve()) as file:
                 yield file
     except OSError as error:
         raise InvalidRequest(f"--output: cannot write {target}: {error.strerror}") from error

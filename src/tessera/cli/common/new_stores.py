@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from tessera.core.locations import store_creation
-from tessera.core.locations.repository_store import repository_of
+from tessera.core.locations import ignored_stores, store_creation
+from tessera.core.locations.repository_store import Repository, repository_of
 from tessera.core.locations.store_paths import DEFAULT_STORE
 
 
@@ -17,8 +17,20 @@ def reported(*, in_log: bool = False) -> AbstractContextManager[None]:
     """Return a context manager that prints a line on standard error for each store that is created.
 
     Set `in_log` if standard error is the command's log. The line then follows `TESSERA_LOG=json`.
+    Git is made to ignore a store with the default name, which the user has not chosen to put there.
     """
-    return store_creation.listening(_log if in_log else report)
+
+    def on_created(path: str) -> None:
+        if repository := _repository_around(path):
+            with suppress(OSError):  # the git directory may be read-only
+                ignored_stores.add(repository.root, repository.state.parent, Path(path))
+        (_log if in_log else report)(path)
+
+    return store_creation.listening(on_created)
+
+
+def _repository_around(path: str) -> Repository | None:
+    return repository_of(Path(path).parent) if Path(path).name == DEFAULT_STORE else None
 
 
 def report(path: str) -> None:
@@ -30,7 +42,7 @@ def _message(path: str) -> str:
     from tessera.core.text.safe_text import visible
 
     message = f"created a new store: {visible(path)}"
-    repository = repository_of(Path(path).parent) if Path(path).name == DEFAULT_STORE else None
+    repository = _repository_around(path)
     if repository and (own := repository.root / DEFAULT_STORE).exists() and not own.samefile(path):
         message += f"\nThis repository already has one. To use it, set TESSERA_STORE to {visible(str(own))}"
     return message

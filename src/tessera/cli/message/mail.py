@@ -125,7 +125,7 @@ def reply(
 def sent(
     mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str | None, count: bool, **filters: Any
 ) -> None:
-    """List the messages that an agent has sent.
+    """List the messages that you or an agent have sent.
 
     \b
     The first line of output ends with one of these notes:
@@ -140,6 +140,10 @@ def sent(
       tessera message sent dev3.builder
       tessera message sent --id 0199b8f4-8d3a-7c21-9a44-6f85b7320ea1 --json --include-body
     """
+    if address is None and id_ is None and options.optional_actor(as_) is None:
+        from tessera.cli.message import team
+
+        id_ = team.user(mail, as_)
     agent = options.subject(address, id_, as_)
     history = mail.sent(agent, **filters)
     if filters["to"] is not None and not history.messages:

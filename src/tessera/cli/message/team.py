@@ -9,7 +9,7 @@ import click
 
 from tessera.cli.common import agent_names, command_lines
 from tessera.cli.common.options import hint
-from tessera.cli.message import options, views
+from tessera.cli.message import options, views, wake
 from tessera.core.errors import NotFound
 from tessera.core.text.safe_text import visible
 from tessera.features.triage.agent_list import NAMES_SHOWN_MAX
@@ -19,23 +19,31 @@ from tessera.team.calling_agent import calling_agent
 
 
 @click.command()
+@options.acting
 @options.takes_catalog
-def unread(mail: Mail, emit: Any) -> None:
+def unread(mail: Mail, emit: Any, as_: str | None) -> None:
     """Print your own unread mail, and archive it.
 
-    Your address is `operator`. To list what you have read, run `tessera message ls operator --archive`.
+    Unless you specify an agent to act as, your address is `operator`. To list what you have read, run
+    `tessera message ls operator --archive`.
 
     \b
     Example:
       tessera message unread
+      tessera message unread --as dev4.reviewer
     """
-    _refuse_agents()
-    rows = user_address.unread(mail)
+    agent = options.optional_actor(as_)
+    if agent is None:
+        _require_user(as_)
+    rows = user_address.unread(mail) if agent is None else mail.ls(agent, include_body=True)
     emit(rows, "\n\n".join(f"# {row.filename}\n{views.message(row)}" for row in rows) or "No unread mail.")
     for row in rows:
-        mail.archive(user_address.ID, row.filename)
+        mail.archive(agent or user_address.ID, row.filename)
+        if agent is not None:
+            wake.withdraw(row.filename)
     if rows:
-        hint(f"\nTo reply: {command_lines.command('mail', 'reply', rows[-1].filename, 'Thank you')}")
+        actor = ["--as", as_] if as_ else []
+        hint(f"\nTo reply: {command_lines.command('mail', 'reply', rows[-1].filename, *actor, 'Thank you')}")
 
 
 @click.command()
@@ -73,10 +81,8 @@ def log(mail: Mail, emit: Any, address: str | None, limit: int) -> None:
 
 
 def user(mail: Mail, as_: str | None) -> AgentId:
-    """Return the sender of a message without an agent. An empty name or a task's command is not the user."""
-    if as_ is not None or os.environ.keys() & {"TESSERA_AGENT", "ST_AGENT", "TESSERA_TASK_ID"}:
-        raise click.UsageError(options.NO_ACTOR)
-    _refuse_agents()
+    """Return the sender of a message without an agent."""
+    _require_user(as_)
     return user_address.register(mail)
 
 
@@ -106,6 +112,9 @@ def warn_of_delay(mail: Mail, to: str) -> None:
         click.echo(visible(f"message sent, but {reason}"), err=True)
 
 
-def _refuse_agents() -> None:
+def _require_user(as_: str | None) -> None:
+    """Raise `UsageError` unless the user runs this command. An empty name or a task's command is not them."""
+    if as_ is not None or os.environ.keys() & {"TESSERA_AGENT", "ST_AGENT", "TESSERA_TASK_ID"}:
+        raise click.UsageError(options.NO_ACTOR)
     if "CODEX_THREAD_ID" in os.environ or calling_agent():
         raise click.UsageError("an agent cannot act as the user: use the tools send_mail and read_mail")

@@ -45,7 +45,7 @@ def answer(
     \b
     Example:
       tessera answer t_0198c2 Apache-2.0
-      tessera answer report-1 true
+      tessera answer report-1 yes
       tessera answer fix-parser request-changes -m "Handle an empty file."
     """
     if len(given) > 1:

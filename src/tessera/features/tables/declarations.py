@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tessera.core.names import TOMBSTONES
 from tessera.features.tables.parts import Counted, Erasure, Exported, Inherited, Omitted, Rebuilt, Table
 
 _OF_QUEUE: Final = "queue = :queue"
@@ -246,6 +247,7 @@ _RECORDS: Final = (
         "record_heads",
         Erasure.ERASED,
         Exported("records"),
+        counted=Counted("records", f"store <> '{TOMBSTONES}'"),  # those are exported with their tasks
         imported_by=("insert_record_head", "move_record_head"),
     ),
     Table("nouns", Erasure.ERASED, Exported("records")),
@@ -303,7 +305,13 @@ _QUEUES: Final = (
         periods=("tasks",),  # tasks can share a budget, so `remove_budgets` looks for its last one
         imported_by=("insert_named_budget",),
     ),
-    Table("budget_rules", Erasure.SETTINGS, Exported("budget_rules"), imported_by=("save_budget_rule",)),
+    Table(
+        "budget_rules",
+        Erasure.SETTINGS,
+        Exported("budget_rules"),
+        counted=Counted("label_budgets"),
+        imported_by=("save_budget_rule",),
+    ),
 )
 
 _FILES_AND_FEEDS: Final = (

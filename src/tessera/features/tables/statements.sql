@@ -216,6 +216,8 @@ select column1 as name, column2 as number from (values
   ('open_alerts', (select count(*) from alerts where closed_at is null)),
   ('workspaces', (select count(*) from workspaces)),
   ('transcripts', (select count(*) from transcripts where number = 1)),
+  ('records', (select count(*) from record_heads where store <> 'negative.knowledge')),
+  ('label_budgets', (select count(*) from budget_rules)),
   ('feeds', (select count(*) from feeds)),
   ('buckets', (select count(*) from buckets where created_at is not null)),
   ('objects', (select count(*) from object_heads)),

@@ -162,9 +162,10 @@ def restore(
         backup_copy.target(path) as target,
         store_files.partial(path, runtime, store_files.mode_of(path)) as temporary,
     ):
-        backup_copy.copy(file, temporary, on_progress)
-        runtime.reach("restore.copied")
-        epoch = _begin_epoch(temporary, runtime, target.previous, unsound, on_progress)
+        with backup_copy.reading(file):
+            backup_copy.copy(file, temporary, on_progress)
+            runtime.reach("restore.copied")
+            epoch = _begin_epoch(temporary, runtime, target.previous, unsound, on_progress)
         store_files.sync(temporary)
         runtime.reach("restore.synced")
         replaced = os.path.lexists(path)

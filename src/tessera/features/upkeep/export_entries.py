@@ -175,8 +175,10 @@ class _Reader:
 
     def _count_omissions(self) -> None:
         counts = self._tx.all("not_exported", now=self._tx.now)
-        hidden = () if "store" in self._caller.scopes else _NEED_STORE_SCOPE
+        hidden = () if "store" in self._caller.scopes else ("records", *_NEED_STORE_SCOPE)
         self.not_exported = {row.name: row.number for row in counts if row.name not in hidden}
+        if self._is_whole:
+            self.not_exported.pop("label_budgets", None)
         if self._request.queues is None and (number := self.not_exported.pop("workspaces", 0)):
             self.left_out["workspaces"] = (
                 f"an export cannot carry them ({number:,}): export the other queues by name, or use "

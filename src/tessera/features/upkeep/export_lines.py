@@ -132,14 +132,14 @@ def _has(store: Any, what: str, queues: list[str] | None) -> bool:
 def _is_progress(what: str, line: dict[str, Any]) -> bool:
     """Return True if this line of the export advances the progress count.
 
-    Each task, bucket and blob counts once. A feed or an object can span many lines, so only its first line
-    counts.
+    Each task, bucket and blob counts once. A feed, record or object can span many lines, so only its first
+    line counts.
     """
     if what == "feeds":
         return bool(line.get("follows", line["cursor"] - 1) == 0)
     if what == "transcripts":
         return bool(line["number"] == 1)
-    if what == "objects":
+    if what in ("records", "objects"):
         return line.get("version") == 1 or "oldest" in line
     return line["type"] in ("task", "bucket") or what == "blobs"
 

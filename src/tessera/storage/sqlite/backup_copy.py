@@ -15,7 +15,13 @@ from tessera.core.operations.progress import ProgressCallback
 from tessera.core.rows import Numbers
 from tessera.storage import catalogue, store_files
 from tessera.storage.sqlite import lock_holders
-from tessera.storage.sqlite.connection import connect_read_only, force_closing, translate_error
+from tessera.storage.sqlite.connection import (
+    DAMAGED,
+    NOT_A_DATABASE,
+    connect_read_only,
+    force_closing,
+    translate_error,
+)
 from tessera.storage.sqlite.lasting_locks import block_checkpoints, held
 from tessera.storage.sqlite.migrate import APPLICATION_ID
 
@@ -40,6 +46,24 @@ def refusals() -> Iterator[None]:
         if not isinstance(mapped, Unavailable):
             mapped = Unavailable(f"could not read or write the backup: {error}", definite=True)
         raise mapped from error
+
+
+@contextmanager
+def reading(backup: str) -> Iterator[None]:
+    """Name the file `backup` in errors about what the `with` block reads, which would blame the store."""
+    problems = {
+        DAMAGED: "is damaged or incomplete: use another backup",
+        NOT_A_DATABASE: "is damaged, or is not a SQLite database: check the path, or use another backup",
+        _FOREIGN: "is not a Tessera store: check the path",
+    }
+    try:
+        with refusals():
+            yield
+    except Unavailable as error:
+        if error.detail not in problems:
+            raise
+        detail = f"nothing was restored because the backup {backup} {problems[error.detail]}"
+        raise Unavailable(detail, definite=True) from error
 
 
 def copy(source: str, target: str, on_progress: ProgressCallback) -> None:

@@ -19,11 +19,13 @@ WRITER_CACHE_KIB: Final = 64 << 10  # SQLite page cache of the write connection
 READER_CACHE_KIB: Final = 4 << 10  # smaller, because queries rarely read the same page (of a blob, say) twice
 
 HELD = f"another process has held the store's lock for {BUSY_SECONDS_MAX} seconds; try again"
+DAMAGED = "the store's file is damaged: restore a backup"
+NOT_A_DATABASE = "the file is not a SQLite database: check the path"
 _MESSAGES: dict[type[Exception], str] = {
     apsw.CantOpenError: "cannot open or create the store's file: check its path and permissions",
-    apsw.CorruptError: "the store's file is damaged: restore a backup",
+    apsw.CorruptError: DAMAGED,
     apsw.FullError: "the disk is full: free some space and try again",
-    apsw.NotADBError: "the file is not a SQLite database: check the path",
+    apsw.NotADBError: NOT_A_DATABASE,
     apsw.PermissionsError: "the store's file or directory is not writable: check its permissions",
     apsw.ReadOnlyError: "the store's file or directory is not writable: check its permissions",
 }

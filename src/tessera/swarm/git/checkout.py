@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidRequest
-from tessera.core.locations import git_layout, repository_store
+from tessera.core.locations import git_layout, ignored_stores, repository_store
 from tessera.core.runtime import Runtime
 from tessera.swarm.git import ref_files, stale_locks
 from tessera.swarm.git.command import Git, GitError
@@ -138,25 +138,11 @@ class Checkout:
 
     def ignore_store(self, path: str) -> None:
         """Make git ignore a store's files if they are in the checkout, without editing `.gitignore`."""
-        if not Path(path).is_relative_to(self.root):
-            return
-        line = self._exclude_line(path)
-        exclude = self.common_dir / "info" / "exclude"
-        exclude.parent.mkdir(exist_ok=True)
-        content = exclude.read_bytes() if exclude.exists() else b""
-        if line.rstrip() not in content.splitlines():
-            with exclude.open("ab") as file:
-                file.write(line if not content or content.endswith(b"\n") else b"\n" + line)
+        ignored_stores.add(self.root, self.common_dir, Path(path))
 
     def unignore_store(self, path: str) -> None:
         """Remove the git ignore rule that `ignore_store` added for a store's files."""
-        exclude = self.common_dir / "info" / "exclude"
-        if Path(path).is_relative_to(self.root) and exclude.exists():
-            lines = exclude.read_bytes().splitlines(keepends=True)
-            exclude.write_bytes(b"".join(line for line in lines if line != self._exclude_line(path)))
-
-    def _exclude_line(self, path: str) -> bytes:
-        return f"/{Path(path).relative_to(self.root)}*\n".encode()
+        ignored_stores.remove(self.root, self.common_dir, Path(path))
 
 
 def _identity(git: Git, config: dict[str, str]) -> dict[str, str]:
