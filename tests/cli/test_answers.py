@@ -7,6 +7,7 @@ import shlex
 import sys
 from pathlib import Path
 
+import openpyxl
 import pytest
 
 from tessera.cli.common.answer_text import whole
@@ -88,12 +89,12 @@ def test_an_unsupported_format_is_refused(cli, store, enqueue) -> None:
     enqueue()
     finish(store, LINES[0])
 
-    refused = cli("results", "q", "--state", "done", "--kind", "k", "-o", "my r.XLSX", code=2)
+    refused = cli("results", "q", "--state", "done", "--kind", "k", "-o", "my r.ODS", code=2)
 
-    assert not Path("my r.XLSX").exists()
-    assert hinted(refused) == ["results", "q", "--state", "done", "--kind", "k", "-o", "my r.csv"]
+    assert not Path("my r.ODS").exists()
+    assert hinted(refused) == ["results", "q", "--state", "done", "--kind", "k", "-o", "my r.xlsx"]
     cli(*hinted(refused))
-    assert LINES[0] in Path("my r.csv").read_text()
+    assert LINES[0] in list(openpyxl.load_workbook("my r.xlsx").active.values)[1]
     cli("results", "q", "--csv", "-o", "chosen.xls")
 
 

@@ -70,7 +70,7 @@ def test_a_command_gets_only_the_words(any_cli, store, words, first):
     assert answers(any_cli)[0] == first
 
 
-@pytest.mark.parametrize("words", ["", "Prompt", "Say {promt}", "{n} and {nothing}", "twice"])
+@pytest.mark.parametrize("words", ["", "Say {promt}", "{n} and {nothing}", "twice"])
 def test_words_must_name_columns(cli, store, words):
     assert "'prompt'" in add(cli, "n,prompt,twice,twice\n1,a,b,c\n", words=words, code=2).stderr
     assert not store.tasks("q").tasks
@@ -118,12 +118,124 @@ def test_a_sheet_without_any_words_says_so(cli):
 
 
 def test_the_finished_sheet_is_not_paid_for_again(cli, store):
-    add(cli, SHEET.replace("expected", "Task"))
+    add(cli, SHEET.replace("expected", "Task").replace("two", "- two"))
     work(cli)
     exported(cli)
-    refused = cli("enqueue", "q", "--file", "out.csv", "--column", "prompt", code=2)
+    assert "Stored 0 tasks" in cli("enqueue", "q", "--file", "out.csv", "--column", "prompt").stderr
+
+    cli("enqueue", "q", "--file", "in.csv", "--format", "sheet")
+    refused = cli("enqueue", "q", "--file", "out.csv", "--format", "sheet", code=2)
     assert "every row would run again" in refused.stderr
-    assert len(store.tasks("q").tasks) == 3
+
+
+EDITS = {
+    "renamed": "client,Prompt\nann,one\nbob,two\ncy,one\n",
+    "added": "Customer,Prompt,score,\nann,one,#DIV/0!,\nbob,two,,a remark\ncy,one,1,\n",
+    "reordered": "Prompt,Customer\none,ann\ntwo,bob\none,cy\n",
+    "changed": "Customer,Prompt\nAnna,one\n,two\ncy,one\n",
+    "removed": "Prompt\none\ntwo\none\n",
+    "case": "CUSTOMER,prompt,Priority\nann,one,high\nbob,two,\ncy,one,\n",
+}
+ORIGINAL = "Customer,Prompt\nann,one\nbob,two\ncy,one\n"
+# The labels that version 0.8 gave the rows of ORIGINAL: a source for each `--column`, and a key for each row.
+SOURCES_0_8 = {"Prompt": "e7a1eb4ba474cdfca0e6bba2", "Say {Prompt}": "642c0bde43db83c10138c6ef"}
+KEYS_0_8 = ["22393784165d787c3291e476.1", "46825529ebb1d19619c9be00.1", "b8c3ef8499079d8abf60ce6d.1"]
+
+
+def add_as_0_8(store, words):
+    store.define_queue("q")
+    for key, text in zip(KEYS_0_8, ["one", "two", "one"], strict=True):
+        labels = {text_tasks.ROW_LABEL: f"{SOURCES_0_8[words]}:{key}"}
+        store.enqueue("q", words.replace("{Prompt}", "Prompt").replace("Prompt", text), labels=labels)
+
+
+@pytest.mark.parametrize("edit", EDITS)
+@pytest.mark.parametrize("words", SOURCES_0_8)
+@pytest.mark.parametrize("is_old", [False, True], ids=["new", "0.8"])
+def test_editing_unused_columns_keeps_the_answers(cli, store, edit, words, is_old):
+    if is_old:
+        add_as_0_8(store, words)
+    else:
+        add(cli, ORIGINAL, words=words)
+    for answer in "abc":
+        finish(store, answer)
+
+    assert "Stored 0 tasks" in add(cli, EDITS[edit], words=words.replace("Prompt", "PROMPT")).stderr
+    flags = ["--column", words] if is_old and "{" in words else []
+    assert answers(cli, *flags) == ["a", "b", "c"]
+
+
+def test_a_template_of_0_8_is_needed_only_for_edited_rows(cli, store):
+    add_as_0_8(store, "Say {Prompt}")
+    work(cli)
+    Path("in.csv").write_text(EDITS["changed"].replace("Anna", "ann"))
+    rows = exported(cli)[1:]
+    assert [row[2] for row in rows] == ["SAY ONE", "", "SAY ONE"]
+    assert "--column" in rows[1][3]
+
+
+def test_a_new_row_with_the_same_words_takes_no_answer_from_an_unchanged_one(cli, store):
+    add(cli, "n,prompt\n1,same\n")
+    finish(store, "first")
+    assert "Stored 1 task " in add(cli, "n,prompt\n0,same\n1,same\n").stderr
+    finish(store, "second")
+    assert answers(cli) == ["second", "first"]
+
+
+def test_a_row_runs_again_if_a_used_cell_changes(cli, store):
+    words = "{a} in {b}"
+    add(cli, "a,b,kind\nx,y,draft\n", words=words)
+    work(cli)
+    for text in ("a,b,kind\nx,z,draft\n", "b,a,kind\nx,y,draft\n", "a,b,kind\nx,y,review\n"):
+        assert "Stored 1 task " in add(cli, text, words=words).stderr
+        assert answers(cli) == [""]
+
+
+def test_an_edited_task_keeps_its_row_when_the_sheet_is_edited(cli):
+    first = add(cli).stdout.split()[0]
+    cli("tasks", "edit", first, "--words", "uno")
+    work(cli)
+    Path("in.csv").write_text(SHEET.replace("expected", "wanted"))
+    assert answers(cli) == ["UNO", "TWO", "THREE"]
+
+
+def test_json_rows_keep_their_answers_when_columns_move(cli):
+    for text, count in [("a,b\n1,2\n", 1), ("b,a\n2,1\n", 0), ("a,c\n1,2\n", 1)]:
+        Path("in.csv").write_text(text)
+        assert f"Stored {count} task" in cli("enqueue", "q", "--file", "in.csv", "--format", "sheet").stderr
+
+
+def test_letter_case_tells_apart_columns_that_differ_in_nothing_else(cli):
+    text = "name,Name\nsmall,large\n"
+    add(cli, text, words="name")
+    add(cli, text, words="Name")
+    add(cli, text, words="NAME", code=2)
+    work(cli)
+    assert [answers(cli, "--column", words) for words in ("name", "Name")] == [["SMALL"], ["LARGE"]]
+
+
+def test_only_an_error_in_a_used_cell_rejects_the_file(cli, store):
+    assert "row 3, column A (prompt)" in add(cli, "prompt,n\nok,1\n#REF!,2\n", code=2).stderr
+    assert "column C" in add(cli, "n,prompt\n1,split, by a comma\n", code=2).stderr
+    assert not store.tasks("q").tasks
+    add(cli, "prompt,ratio,Brief,priority\none,#DIV/0!,not JSON,\n,,,#N/A\n")
+    assert [task.brief for task in store.tasks("q").tasks] == [{"do": "one"}]
+
+
+@pytest.mark.parametrize(("total", "warning"), [("Total,", "get no task"), ("Total,2", "becomes a task")])
+def test_a_row_of_totals_gets_one_warning(cli, total, warning):
+    (line,) = (
+        line
+        for line in add(cli, f"n,prompt\na,one\nb,two\n{total}\n").stderr.split("\n")
+        if "warning" in line
+    )
+    assert warning in line
+
+
+@pytest.mark.parametrize("words", ["prompt", "Say {prompt}"])
+def test_a_blank_prompt_is_no_error(cli, words):
+    add(cli, "n,prompt\n1,one\n2,\n", words=words)
+    assert exported(cli)[2] == ["2", "", "", "", "no text", ""]
 
 
 def test_formulas_stay_text(cli):
@@ -305,8 +417,9 @@ def test_a_sheet_of_several_batches_and_pages(cli, store):
         "q --sheet in.csv --state done",
         "q --sheet in.csv --json",
         "q --sheet in.csv -o ./in.csv",
-        "q --sheet in.csv -o out.xlsx",
+        "q --sheet in.csv -o out.ods",
         "q --column prompt",
+        "q --sheet in.csv --worksheet one",
     ],
 )
 def test_options_that_do_not_fit_are_refused(cli, arguments):

@@ -164,14 +164,14 @@ def test_file_values_override_options(cli, store) -> None:
     assert [store.task(task_id).kind for task_id in tasks] == ["own", "k"]
 
 
-def test_workbook_error_suggests_csv(cli) -> None:
-    """A workbook gets advice to save it as CSV, since no encoding would help."""
-    with zipfile.ZipFile("tasks.xlsx", "w", zipfile.ZIP_DEFLATED) as workbook:
+def test_another_kind_of_workbook_gets_advice(cli) -> None:
+    """The advice is to save it in another format, since no encoding would help."""
+    with zipfile.ZipFile("tasks.ods", "w", zipfile.ZIP_DEFLATED) as workbook:
         workbook.writestr("xl/workbook.xml", "<workbook/>")
 
-    stderr = cli("enqueue-batch", "tasks.xlsx", code=2).stderr
+    stderr = cli("enqueue-batch", "tasks.ods", code=2).stderr
 
-    assert "CSV UTF-8" in stderr
+    assert ".xlsx or CSV" in stderr
     assert "--encoding" not in stderr
 
 

@@ -12,6 +12,7 @@ from typing import Final
 
 # A column that only `tessera results` writes. Other files keep their apostrophes when they are read.
 RESULTS_COLUMN: Final = "requeued_as"
+SHEET_COLUMNS: Final = ("answer", "error", "state", "task")  # what `results --sheet` adds
 # Spreadsheets skip leading spaces and control characters. East Asian versions accept the full-width signs.
 _FORMULA: Final = re.compile(r"[\s\x00-\x1f\ufeff]*[=+\-@\uff1d\uff0b\uff0d\uff20]")
 _NEGATIVE_NUMBER: Final = re.compile(r"-[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
@@ -30,6 +31,11 @@ def escape(cell: str) -> str:
 def unescape(cell: str) -> str:
     """Remove the apostrophe that `escape` added."""
     return cell[1:] if cell.startswith("'") and _is_formula(cell) else cell
+
+
+def has_answers(names: Iterable[str]) -> bool:
+    """Return True if a header has the columns that `results --sheet` adds."""
+    return {name.removeprefix("result.") for name in names}.issuperset(SHEET_COLUMNS)
 
 
 def line(cells: Iterable[str], separator: str = ",") -> str:

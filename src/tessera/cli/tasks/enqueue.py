@@ -74,7 +74,7 @@ def _refuse(names: Collection[str], problem: str) -> None:
     "words",
     type=options.TEXT,
     metavar="COLUMN",
-    help="With a CSV --file: the column with each task's words, or a template such as 'Translate {text}'.",
+    help="The column of --file with each task's words, or a template such as 'Translate {text}'.",
 )
 @click.option(
     "--to", "recipient", metavar="NAME", help="Only for this agent or program, such as codex-1 or claude."
@@ -154,7 +154,7 @@ def enqueue(
       tessera enqueue jobs "What does this repository do?" --wait
       tessera enqueue jobs "Review the last commit" --to codex
       tessera enqueue jobs --file tickets.csv
-      tessera enqueue jobs --file prompts.csv --column prompt
+      tessera enqueue jobs --file prompts.xlsx --column prompt
       tessera enqueue builds --input '{"target": "docs"}' --priority high
     """
     reading = Reading.taken_from(spec)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
@@ -13,10 +13,12 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.byte_streams import size_of
 from tessera.cli.maintenance.commands import progress
-from tessera.cli.tasks import plan_files
+from tessera.cli.tasks import plan_files, worksheets
 from tessera.cli.tasks.enqueue_files import Sender, describe, encode_all, store_all
 from tessera.cli.tasks.file_options import RECORDS, Reading
+from tessera.cli.tasks.sheet_columns import Template
 from tessera.cli.tasks.task_files import FileTask, TaskFile
+from tessera.cli.tasks.task_tables import Table
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import TASKS_PER_BATCH_MAX
 from tessera.core.runtime import real_runtime
@@ -57,12 +59,27 @@ class FileImport:
             return
         with _opened(self._name) as stream:
             with as_usage_error():
-                file = TaskFile(stream, self._name, encoding, self._defaults, raw=self._reading.raw)
+                file = TaskFile(
+                    self._source(stream), self._name, encoding, self._defaults, raw=self._reading.raw
+                )
                 plan = plan_files.read(file, format, encoding) if self._is_plan(file) else None
             if plan is None:
                 self._add_records(file, size_of(stream))
             else:
                 self._add_plan(plan)
+
+    def _source(self, stream: BinaryIO) -> BinaryIO | worksheets.Worksheet:
+        if not worksheets.is_workbook(self._name, self._reading.worksheet):
+            return stream
+        with progress() as report:
+            return worksheets.read(stream, self._reading.worksheet, self._may_have_tasks, report)
+
+    def _may_have_tasks(self, worksheet: worksheets.Worksheet) -> bool:
+        """Return False if a worksheet lacks a column that the import needs."""
+        with suppress(ValueError):
+            table = Table.of_worksheet(worksheet, self._defaults)
+            return self._reading.words is None or bool(Template(self._reading.words, table).used)
+        return False
 
     def _is_plan(self, file: TaskFile) -> bool:
         if self._reading.format:
@@ -122,7 +139,10 @@ class FileImport:
             for task_ids in batches:
                 yield task_ids
                 stored += len(task_ids)
-                report(f"{stored:,} tasks", file.text.bytes_read, size or 0)
+                if file.worksheet:
+                    report(f"{stored:,} tasks", stored, len(file.worksheet.rows))
+                else:
+                    report(f"{stored:,} tasks", file.text.bytes_read, size or 0)
 
     def _report(self, batches: Iterable[list[str]]) -> None:
         """Print the ids as they are stored. The JSON document is complete even after an error."""

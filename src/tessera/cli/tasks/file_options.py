@@ -11,7 +11,7 @@ import click
 from tessera.cli.common import options
 
 RECORDS: Final = "records"  # the format of a file whose objects or rows are the tasks
-TASK_FILES: Final = (".csv", ".tsv", ".json", ".jsonl", ".ndjson", ".md", ".txt")  # only for hints
+TASK_FILES: Final = (".csv", ".tsv", ".xlsx", ".json", ".jsonl", ".ndjson", ".md", ".txt")  # only for hints
 LINES: Final = "lines"
 SHEET: Final = "sheet"  # records whose tasks remember their rows
 _RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
@@ -20,12 +20,13 @@ _RUN: Final = re.compile("(t_[0-9a-f]{1,64})(?::([0-9]{1,15}))?", re.ASCII)
 class Reading(NamedTuple):
     """The values of `file_options`, and of `--column`, which only `enqueue` has."""
 
-    format: str | None
-    encoding: str | None
-    dry_run: bool
-    raw: bool
-    mark: tuple[str, int] | None
-    words: str | None
+    format: str | None = None
+    encoding: str | None = None
+    worksheet: str | None = None
+    dry_run: bool = False
+    raw: bool = False
+    mark: tuple[str, int] | None = None
+    words: str | None = None
 
     @classmethod
     def taken_from(cls, params: dict[str, Any]) -> Reading:
@@ -60,11 +61,14 @@ def _known_encoding(_ctx: click.Context, _param: click.Parameter, name: str | No
         raise click.BadParameter(message) from error
 
 
-encoding_option = click.option(
-    "--encoding",
-    metavar="NAME",
-    callback=_known_encoding,
-    help="The file's encoding, such as cp1252. Default: UTF-8 or UTF-16.",
+source_options = options.combined(
+    click.option(
+        "--encoding",
+        metavar="NAME",
+        callback=_known_encoding,
+        help="The file's encoding, such as cp1252. Default: UTF-8 or UTF-16.",
+    ),
+    click.option("--worksheet", metavar="NAME", help="The worksheet to read, if an .xlsx file has several."),
 )
 file_options = options.combined(
     click.option(
@@ -73,7 +77,7 @@ file_options = options.combined(
         help="`records` for a task per row or object, `lines` for a task per line, or a plan format such as "
         "checklist or jira. Default: detected.",
     ),
-    encoding_option,
+    source_options,
     click.option("--dry-run", is_flag=True, help="Print the file's tasks without storing them."),
     click.option(
         "--raw", is_flag=True, help="Read CSV that `tessera results --raw` wrote: keep every apostrophe."

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli.common import command_lines, options, queue_names
-from tessera.cli.tasks import plan_files, retries, sheet_rows
+from tessera.cli.common import command_lines, csv_cells, options, queue_names
+from tessera.cli.tasks import plan_files, retries, sheet_rows, worksheets
 from tessera.cli.tasks.file_import import FileImport
 from tessera.cli.tasks.file_options import LINES, RECORDS, SHEET, Reading
 from tessera.cli.tasks.task_files import TABLES, FileTask, TaskFile
@@ -78,20 +78,17 @@ class QueueImport(FileImport):
         table = file.open_table()
         if self._is_sheet:
             if table is None or self._reading.format not in (None, RECORDS, SHEET):
-                raise ValueError("--column and --format sheet need a CSV file with a header row")
+                raise ValueError("--column and --format sheet need a CSV or .xlsx file with a header row")
             is_new = all(queue.name != self._queue for queue in self._store.queues())
-            imports = (
-                [] if is_new else sheet_rows.imports_of(self._store, self._queue, self._reading.words or "")
-            )
-            rows = imports[0] if imports else {}
-            names = {name.removeprefix("result.") for name in table.names}
-            if rows and names.issuperset(sheet_rows.RESULT_COLUMNS):
+            stored = {} if is_new else sheet_rows.stored_in(self._store, self._queue)
+            sheet = sheet_rows.Import(table, stored, self._reading.words)
+            if sheet.stored and self._reading.words is None and csv_cells.has_answers(table.names):
                 raise ValueError(
                     "this sheet has the columns of `results --sheet`, so every row would run again. "
                     "Add the new rows to the original file, or use another queue"
                 )
-            self._earlier = dict(rows.values())
-            return sheet_rows.tasks(table, self._reading.words, rows)
+            self._earlier = {row.task_id: row.state for row in sheet.stored}
+            return sheet.tasks()
         if table is not None and not self._reading.format and self._may_lack_header(table):
             raise click.UsageError(
                 f"row {table.header_row} of the file could be a header or a task.\n"
@@ -155,7 +152,9 @@ class QueueImport(FileImport):
     def _hint_at_answers(self) -> None:
         program = ["claude", "-p"] if self._reading.words else ["COMMAND"]
         encoding = ["--encoding", self._reading.encoding] if self._reading.encoding else []
-        sheet = ["--sheet", self._name, *encoding, "-o", f"{self._queue}-answers.csv"]
+        worksheet = ["--worksheet", self._reading.worksheet] if self._reading.worksheet else []
+        suffix = "xlsx" if worksheets.is_workbook(self._name) else "csv"
+        sheet = ["--sheet", self._name, *encoding, *worksheet, "-o", f"{self._queue}-answers.{suffix}"]
         options.hint(
             f"Run the tasks: {command_lines.command('work', self._queue, '--drain', '--', *program)}\n"
             f"Get the answers: {command_lines.command('results', self._queue, *sheet)}"
@@ -167,6 +166,6 @@ class QueueImport(FileImport):
 
 
 def _lines(file: TaskFile) -> Iterator[FileTask]:
-    for number, line in enumerate(file.text.lines(), 1):
+    for number, line in enumerate(file.lines(), 1):
         if words := line.strip():
             yield FileTask(f"line {number}", words)

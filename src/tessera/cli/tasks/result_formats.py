@@ -1,18 +1,20 @@
-"""Streaming writers for a queue's results: text, CSV and JSON Lines."""
+"""Streaming writers for a queue's results: text, CSV, .xlsx and JSON Lines."""
 
 from __future__ import annotations
 
 import tempfile
 from codecs import StreamWriter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, BinaryIO, Final, cast
 
 import click
 import msgspec
 
 from tessera.cli.common import answer_text, csv_cells, json_output, text_layout
+from tessera.cli.tasks import workbook_output
+from tessera.cli.tasks.worksheets import Typed
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.states import state_word
@@ -24,6 +26,7 @@ Writer = Callable[[Iterator[TaskResult], StreamWriter], None]
 COLUMNS: Final = ("task_id", "title", "kind", "state", "requeued_as", "worker", "error", "output", "brief")
 # The maximum number of columns for output fields, and for brief fields, since some documents are large maps.
 FIELDS_MAX: Final = 500
+_DIGITS_MAX: Final = 15  # a spreadsheet rounds longer numbers, so they stay text
 
 
 def lines(results: Iterator[TaskResult], file: StreamWriter) -> None:
@@ -58,18 +61,24 @@ def _outcome(result: TaskResult) -> str:
 
 
 def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False) -> None:
-    """Write CSV with a column for each field of the tasks' outputs and briefs (inputs).
-
-    The header can be written only once all field names are known, so the results are first saved to a
-    temporary file. Cells are escaped for spreadsheets unless `raw` is set.
-    """
+    """Write CSV. Cells are escaped for spreadsheets unless `raw` is set."""
     is_terminal = file.isatty()
-
-    def write(cells: Iterable[str]) -> None:
-        cells = cells if raw else map(csv_cells.escape, cells)
+    for row in _rows(results):
+        cells = row if raw else map(csv_cells.escape, row)
         # An output must not inject escape sequences into a terminal.
         file.write(csv_cells.line(map(escape_controls, cells) if is_terminal else cells))
 
+
+def workbook(results: Iterator[TaskResult], file: StreamWriter) -> None:
+    """Write an .xlsx file with the columns of `csv`."""
+    workbook_output.write(cast(BinaryIO, file.stream), "results", _rows(results))
+
+
+def _rows(results: Iterator[TaskResult]) -> Iterator[list[str]]:
+    """Yield a header and the rows, with a column for each field of the tasks' outputs and briefs (inputs).
+
+    The header needs all field names, so the results are first saved to a temporary file.
+    """
     outputs: dict[str, None] = {}
     briefs: dict[str, None] = {}
     with tempfile.TemporaryFile() as spool:
@@ -80,9 +89,9 @@ def csv(results: Iterator[TaskResult], file: StreamWriter, *, raw: bool = False)
         spool.seek(0)
         taken = {*COLUMNS, *(f"brief.{name}" for name in briefs)}
         named = [f"output.{name}" if name in taken else name for name in outputs]
-        write([*COLUMNS, *named, *(f"brief.{name}" for name in briefs)])
+        yield [*COLUMNS, *named, *(f"brief.{name}" for name in briefs)]
         for line in spool:
-            write(_cells(msgspec.json.decode(line, type=TaskResult), outputs, briefs))
+            yield _cells(msgspec.json.decode(line, type=TaskResult), outputs, briefs)
 
 
 def _add_fields(fields: dict[str, None], document: Any) -> None:
@@ -118,15 +127,20 @@ def _spread(document: Any, fields: dict[str, None]) -> tuple[str, list[str]]:
 
 
 def cell_of(value: Any) -> str:
-    """Format a value for CSV: strings as they are, null as empty, anything else as JSON."""
+    """Format a value for a cell: strings as they are, null as empty, anything else as JSON."""
     if value is None:
         return ""
-    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+    if isinstance(value, str):
+        return value
+    text = msgspec.json.encode(value).decode()
+    is_exact_number = isinstance(value, int | float) and len(text) <= _DIGITS_MAX
+    return Typed.of(text, value) if is_exact_number else text
 
 
 WRITERS: Final[dict[str, Writer]] = {
     "csv": csv,
     "raw csv": partial(csv, raw=True),
+    "xlsx": workbook,
     "json": lines,
     "text": text,
 }

@@ -57,8 +57,8 @@ def _is_paused(store: Tessera, queue: str) -> bool:
     return any(each.name == queue and each.paused for each in store.queues())
 
 
-def csv_command(target: str) -> str:
-    """Return the current command, changed to write a CSV file in place of `target`."""
+def spreadsheet_command(target: str) -> str:
+    """Return the current command, changed to write an .xlsx file in place of `target`."""
     given = click.get_current_context().params
     words = ["results"]
     if given["name"]:
@@ -67,4 +67,4 @@ def csv_command(target: str) -> str:
         words += ["--state", state_word(state)]
     if given["kind"]:
         words += ["--kind", given["kind"]]
-    return command(*words, "-o", str(Path(target).with_suffix(".csv")))
+    return command(*words, "-o", str(Path(target).with_suffix(".xlsx")))

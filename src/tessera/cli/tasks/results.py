@@ -1,4 +1,4 @@
-"""`tessera results`: print or export results as text, CSV or JSON Lines."""
+"""`tessera results`: print or export results as text, CSV, .xlsx or JSON Lines."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from tessera.models import Result, TaskLine, TaskView
 
 CONCURRENT_REQUESTS: Final = 8
-FORMATS: Final = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json"}  # by file extension
+FORMATS: Final = {".csv": "csv", ".xlsx": "xlsx", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
 # Programs that open such files could not read text. Any other extension gets text.
 UNSUPPORTED: Final = (
-    ".xlsx", ".xlsm", ".xls", ".ods", ".numbers", ".parquet", ".arrow", ".feather", ".sqlite", ".pdf",
+    ".xlsm", ".xls", ".ods", ".numbers", ".parquet", ".arrow", ".feather", ".sqlite", ".pdf",
     ".docx", ".odt", ".zip", ".gz",
 )  # fmt: skip
 
@@ -58,13 +58,13 @@ Summarized: TypeAlias = "tuple[TaskView, TaskLine | None]"
     default=byte_streams.STANDARD,
     metavar="FILE",
     type=click.Path(dir_okay=False),
-    help="Write to this file. Its extension (.csv, .jsonl, .txt) selects the format.",
+    help="Write to this file. Its extension (.csv, .xlsx, .jsonl, .txt) selects the format.",
 )
 @click.option(
     "--sheet",
     type=click.Path(exists=True, dir_okay=False, allow_dash=True),
     metavar="FILE",
-    help="Output this CSV file, which `enqueue --column` added, with each row's answer.",
+    help="Output this CSV or .xlsx file, which `enqueue --column` added, with each row's answer.",
 )
 @click.option(
     "--column",
@@ -73,7 +73,7 @@ Summarized: TypeAlias = "tuple[TaskView, TaskLine | None]"
     metavar="COLUMN",
     help="Choose between imports of the --sheet, by their --column.",
 )
-@file_options.encoding_option
+@file_options.source_options
 @options.takes_store
 def results(
     store: Tessera,
@@ -86,6 +86,7 @@ def results(
     sheet: str | None,
     words: str | None,
     encoding: str | None,
+    worksheet: str | None,
 ) -> None:
     """Print or export the results of a queue, one task, or all queues.
 
@@ -99,13 +100,14 @@ def results(
     and "task". The file itself does not change.
 
     CSV is safe to open in a spreadsheet: text that starts with =, +, - or @ gets a leading apostrophe.
+    An .xlsx file has the same columns, and stores such text unchanged, as text.
 
     \b
     Example:
       tessera results builds
       tessera results t_0198c2
       tessera results builds --state done --output builds.csv
-      tessera results jobs --sheet prompts.csv --output answers.csv
+      tessera results jobs --sheet prompts.xlsx --output answers.xlsx
       tessera results builds --json | jq -r 'select(.state == "dead") | .error'
     """
     from tessera.cli.tasks import result_formats
@@ -113,12 +115,11 @@ def results(
     form = _format(form, target, raw=raw)
     if sheet is not None:
         if not name or states or kind or form == "json":
-            raise click.UsageError(
-                "--sheet needs a queue, and writes every row as CSV: omit filters and JSON"
-            )
-        _write_sheet(store, name, sheet, words, encoding, target, raw=raw)
+            raise click.UsageError("--sheet needs a queue, and writes every row: omit filters and JSON")
+        reading = file_options.Reading(encoding=encoding, worksheet=worksheet, raw=raw, words=words)
+        _write_sheet(store, name, sheet, reading, target, form)
         return
-    if flags := flags_of(["words", "encoding"]):
+    if flags := flags_of(["words", "encoding", "worksheet"]):
         raise click.UsageError(f"{flags} can be used only with --sheet")
     task = _named_task(store, name) if name else None
     if task is None:
@@ -135,7 +136,7 @@ def results(
     if form != "text":
         return
     if target != byte_streams.STANDARD:
-        options.hint(f"Saved {target} as plain text. The other formats are .csv and .jsonl.")
+        options.hint(f"Saved {target} as plain text. The other formats are .csv, .xlsx and .jsonl.")
     if task is not None:
         result_hints.about_task(task)
     elif not (states or kind):
@@ -145,22 +146,24 @@ def results(
 
 
 def _write_sheet(
-    store: Tessera, queue: str, sheet: str, words: str | None, encoding: str | None, target: str, *, raw: bool
+    store: Tessera, queue: str, sheet: str, reading: file_options.Reading, target: str, form: str
 ) -> None:
-    from tessera.cli.tasks import file_import, sheet_results, sheet_rows
-    from tessera.core.text.text_decoding import TextReader
+    from tessera.cli.tasks import file_import, sheet_results
 
     if target != byte_streams.STANDARD and Path(target).resolve() == Path(sheet).resolve():
         raise click.UsageError(
             "--output would replace the sheet, which later exports need: choose another file"
         )
-    imports = sheet_rows.imports_of(store, queue, words)
     with (
         file_import.as_usage_error("--sheet"),
         click.open_file(sheet, "rb") as source,
         byte_streams.opened(target) as file,
     ):
-        sheet_results.write(store, imports, TextReader(cast(BinaryIO, source), encoding), file, raw=raw)
+        answered = sheet_results.AnsweredSheet(store, queue, cast(BinaryIO, source), sheet, reading)
+        if form == "xlsx":
+            answered.write_workbook(file)
+        else:
+            answered.write_csv(file)
         file.flush()
 
 
@@ -170,8 +173,8 @@ def _format(chosen: str | None, target: str, *, raw: bool) -> str:
     form = chosen or FORMATS.get(suffix, "csv" if raw else "text")
     if form == "text" and suffix in UNSUPPORTED:
         raise click.UsageError(
-            f"cannot write {suffix} files, only .csv, .jsonl and text.\n"
-            f"For a spreadsheet: {result_hints.csv_command(target)}"
+            f"cannot write {suffix} files, only .csv, .xlsx, .jsonl and text.\n"
+            f"For a spreadsheet: {result_hints.spreadsheet_command(target)}"
         )
     return "raw csv" if raw and form == "csv" else form
 

@@ -6,89 +6,134 @@ import codecs
 import csv
 import re
 from collections import Counter
-from itertools import tee
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import BinaryIO, Final
 
 from tessera.cli.common import csv_cells, options
-from tessera.cli.tasks import result_formats, retries, sheet_rows, task_tables
+from tessera.cli.maintenance.commands import progress
+from tessera.cli.tasks import result_formats, retries, sheet_rows, task_tables, workbook_output, worksheets
+from tessera.cli.tasks.file_options import Reading
+from tessera.cli.tasks.sheet_rows import Import
+from tessera.cli.tasks.task_tables import Table
+from tessera.cli.tasks.workbook_output import cut
 from tessera.core.states import ENDED_STATES, state_word
-from tessera.core.text import terminal_text, text_decoding
+from tessera.core.text import terminal_text
+from tessera.core.text.text_decoding import TextReader
 from tessera.library import Tessera, queue_results
 
-CELL_BYTES_MAX: Final = 64_000  # in UTF-16, of which Excel's cells hold 65,534
 _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
+_NO_TEXT: Final = ["", "", "no text", ""]
+_NO_TASK: Final = ["", "the row was not added as it is now, or its task was removed or moved", "no task", ""]
+_NEEDS_COLUMN: Final = ["", "to find the task of an edited row, pass its --column", "no task", ""]
+_ANY_TASK: Final = dict.fromkeys(task_tables.REQUIRED)
 
 
-def write(
-    store: Tessera,
-    imports: list[sheet_rows.Rows],
-    sheet: text_decoding.TextReader,
-    file: BinaryIO,
-    *,
-    raw: bool,
-) -> None:
-    """Write the sheet with its own separator, and with the byte order mark that Excel needs for UTF-8.
+class AnsweredSheet:
+    """A sheet, and the task of each of its rows."""
 
-    Raise `ValueError` if the sheet is invalid, or does not belong to exactly one of the imports.
-    """
-    lines, copy = tee(sheet.lines())  # a table strips its cells, so the output is taken from the copy
-    table = task_tables.Table(lines, dict.fromkeys(task_tables.REQUIRED))
-    text = codecs.getwriter("utf-8" if raw else "utf-8-sig")(file)
-    seen: Counter[str] = Counter()
-    states: Counter[str] = Counter()
-    for (number, cells), original in zip(
-        table.rows, csv.reader(copy, delimiter=table.separator), strict=True
-    ):
-        added = []
-        if number == table.header_row:
-            added = [
-                f"result.{name}" if name in map(str.lower, table.names) else name
-                for name in sheet_rows.RESULT_COLUMNS
-            ]
-        elif number > table.header_row and any(cells):
-            added = _outcome(store, imports, sheet_rows.row_key(table, cells, seen), raw=raw)
-            states[added[2]] += 1
-        row = _joined(original, added, len(table.names), raw=raw)
-        text.write(
-            csv_cells.line(map(terminal_text.escape_controls, row) if file.isatty() else row, table.separator)
-        )
-    if states.keys() <= {"no task"}:
-        raise ValueError(
-            "the queue has no task for any row. Pass the file that you added with `enqueue --file` and "
-            "either --column or --format sheet"
-        )
-    options.hint(f"Rows: {', '.join(f'{count:,} {state}' for state, count in states.items())}.")
+    def __init__(self, store: Tessera, queue: str, source: BinaryIO, name: str, reading: Reading) -> None:
+        """Read the file `name`. Raise `ValueError` if it is invalid, or is not from exactly one import."""
+        self._store = store
+        self._stored = sheet_rows.stored_in(store, queue)
+        self._words = reading.words
+        self._raw = reading.raw
+        self._rows: Iterable[list[str]]
+        if worksheets.is_workbook(name, reading.worksheet):
+            with progress() as report:
+                worksheet = worksheets.read(source, reading.worksheet, self._has_tasks, report)
+            self._title = worksheet.name
+            self._table = Table.of_worksheet(worksheet, _ANY_TASK)
+            self._rows = worksheet.rows
+        else:
+            lines = list(TextReader(source, reading.encoding).lines())
+            self._title = "answers"
+            self._table = Table(iter(lines), _ANY_TASK)
+            self._rows = csv.reader(lines, delimiter=self._table.separator)  # a table strips its cells
+        self._tasks = self._match(self._table)
+        if not any(isinstance(task, str) for task in self._tasks.values()):
+            raise ValueError(
+                "the queue has no task for any row. Pass the file that you added with `enqueue --file` and "
+                "either --column or --format sheet. If you have edited it since, pass that --column here too"
+            )
 
+    def write_csv(self, file: BinaryIO) -> None:
+        """Write the sheet with its own separator, and with the byte order mark that Excel needs for UTF-8."""
+        text = codecs.getwriter("utf-8" if self._raw else "utf-8-sig")(file)
+        is_terminal = file.isatty()
+        for cells, added in self._answered():
+            if not self._raw:
+                cells = [cell if _STAYS.fullmatch(cell) else csv_cells.escape(cell) for cell in cells]
+                added = [*map(csv_cells.escape, added)]
+            row = self._joined(cells, added)
+            shown = map(terminal_text.escape_controls, row) if is_terminal else row
+            text.write(csv_cells.line(shown, self._table.separator))
 
-def _outcome(store: Tessera, imports: list[sheet_rows.Rows], key: str, *, raw: bool) -> list[str]:
-    """Return the cells of `RESULT_COLUMNS` for one row."""
-    task_ids = [rows[key][0] for rows in imports if key in rows]
-    if len(task_ids) > 1:
-        raise ValueError(
-            f"one row has the tasks {' and '.join(task_ids)}, from imports with different --column. "
-            "Pass the --column of the import that you want, or --column '' for one that had none"
-        )
-    if not task_ids:
-        return ["", "the row was not added as it is now, or its task was removed or moved", "no task", ""]
-    task = retries.current(store, store.task(task_ids[0]))
-    if task.state not in ENDED_STATES:
-        return ["", "", state_word(task.state), task.task_id]
-    result = queue_results.result_of(task, None, store.results(task.task_id))
-    answer = result_formats.cell_of(result.output) if task.state == "done" else ""
-    error = result.error or ""
-    if raw or (_cut(answer) == answer and _cut(error) == error):
-        return [answer, error, state_word(task.state), task.task_id]
-    error = f"shortened to fit a cell. For the whole text: tessera results {task.task_id}\n{error}".rstrip()
-    return [_cut(answer), _cut(error), f"{state_word(task.state)} but shortened", task.task_id]
+    def write_workbook(self, file: BinaryIO) -> None:
+        """Write the sheet as an .xlsx file."""
+        workbook_output.write(file, self._title, (self._joined(*row) for row in self._answered()))
 
+    def _has_tasks(self, worksheet: worksheets.Worksheet) -> bool:
+        with suppress(ValueError):
+            tasks = self._match(Table.of_worksheet(worksheet, _ANY_TASK))
+            return any(isinstance(task, str) for task in tasks.values())
+        return False
 
-def _cut(text: str) -> str:
-    return text.encode("utf-16-le")[:CELL_BYTES_MAX].decode("utf-16-le", errors="ignore")
+    def _match(self, table: Table) -> dict[int, str | list[str]]:
+        """Return each filled row's task id, or else the cells that say why it has none, by its number."""
+        if self._words is None:
+            imports = sheet_rows.imports_of(table, self._stored)
+        else:
+            imports = [Import(table, self._stored, self._words or None)]
+        rows = list(sheet_rows.rows_of(table))
+        matches = [(each, found) for each in imports if (found := each.match(rows))]
+        tasks: dict[int, str | list[str]] = {}
+        for row in rows:
+            task_ids = [found[row.number].task_id for _, found in matches if row.number in found]
+            if len(task_ids) > 1:
+                raise ValueError(
+                    f"one row has the tasks {' and '.join(task_ids)}, from imports with different --column. "
+                    "Pass the --column of the import that you want, or --column '' for one that had none"
+                )
+            if task_ids:
+                tasks[row.number] = task_ids[0]
+            elif all(each.lacks_text(row) for each, _ in matches):
+                tasks[row.number] = _NO_TEXT
+            else:
+                tasks[row.number] = _NO_TASK if all(each.used for each, _ in matches) else _NEEDS_COLUMN
+        return tasks
 
+    def _answered(self) -> Iterator[tuple[list[str], list[str]]]:
+        """Yield each row of the file with the cells to add, and then print the number of each state."""
+        taken = {name.lower() for name in self._table.names}
+        states: Counter[str] = Counter()
+        with progress() as report:
+            for number, cells in enumerate(self._rows, 1):
+                added = []
+                if number == self._table.header_row:
+                    added = [f"result.{name}" if name in taken else name for name in csv_cells.SHEET_COLUMNS]
+                elif task := self._tasks.get(number):
+                    added = self._outcome(task) if isinstance(task, str) else task
+                    states[added[2]] += 1
+                    report("rows", states.total(), len(self._tasks))
+                yield cells, added
+        options.hint(f"Rows: {', '.join(f'{count:,} {state}' for state, count in states.items())}.")
 
-def _joined(cells: list[str], added: list[str], width: int, *, raw: bool) -> list[str]:
-    """Return a row with the `added` cells after its first `width` columns."""
-    if not raw:
-        cells = [cell if _STAYS.fullmatch(cell) else csv_cells.escape(cell) for cell in cells]
-        added = [*map(csv_cells.escape, added)]
-    return [*cells[:width], *[""] * (width - len(cells)), *added, *cells[width:]] if added else cells
+    def _outcome(self, task_id: str) -> list[str]:
+        """Return the cells of `SHEET_COLUMNS` for one task."""
+        task = retries.current(self._store, self._store.task(task_id))
+        state = state_word(task.state)
+        if task.state not in ENDED_STATES:
+            return ["", "", state, task.task_id]
+        result = queue_results.result_of(task, None, self._store.results(task.task_id))
+        answer = result_formats.cell_of(result.output) if task.state == "done" else ""
+        error = result.error or ""
+        if self._raw or (cut(answer) == answer and cut(error) == error):
+            return [answer, error, state, task.task_id]
+        error = f"shortened to fit a cell. For the whole text: tessera results {task.task_id}\n{error}"
+        return [cut(answer), cut(error.rstrip()), f"{state} but shortened", task.task_id]
+
+    def _joined(self, cells: list[str], added: list[str]) -> list[str]:
+        """Return a row with the `added` cells after the header's last column."""
+        width = len(self._table.names)
+        return [*cells[:width], *[""] * (width - len(cells)), *added, *cells[width:]] if added else cells

@@ -1,18 +1,23 @@
-"""Turn the rows of a sheet (a CSV file) into tasks that `tessera results --sheet` can find again.
+"""Turn the rows of a sheet into tasks that `tessera results --sheet` can find again.
 
-A task's label holds a digest of its row, and the other columns stay in the file. So a worker never sees them,
-and an answer cannot appear beside another row, however the file is sorted or edited.
+The other columns stay in the file, so a worker never sees them. A task's label has four digests:
+
+    SOURCE:ROW:CONTENT:COLUMNS
+
+They identify the import's `--column`, the whole row, the cells that the task was made of, and the names of
+the columns that it reads. Version 0.8 wrote only the first two, so there the task's input stands for CONTENT.
 """
 
 from __future__ import annotations
 
 import hashlib
-import re
-from collections import Counter
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import zip_longest
-from typing import Final
+from typing import Final, NamedTuple
 
+from tessera.cli.tasks.sheet_columns import Template, normal_name
 from tessera.cli.tasks.task_files import FileTask
 from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
@@ -21,9 +26,30 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.library import Tessera
 
-RESULT_COLUMNS: Final = ("answer", "error", "state", "task")
-_FIELD: Final = re.compile(r'\{([^{}"\n]+)\}')  # not a JSON object
-Rows = dict[str, tuple[str, str]]  # by row key: the id of the row's task, and its state or its retry's
+_NAME_DIGITS: Final = 4
+_NAMES_MAX: Final = 11  # that fit into a label
+_NOT_CONTENT: Final = (None, "queue", "priority", "delay_seconds", "traceparent")  # they change no answer
+
+
+class Row(NamedTuple):
+    """A filled row. Its `key` has a digest of all cells, and numbers identical rows."""
+
+    number: int
+    key: str
+    cells: list[str]
+
+
+class StoredRow(NamedTuple):
+    """The task of a row, with its own state or its retry's, and the parts of its label."""
+
+    task_id: str
+    state: str
+    key: str
+    content: str
+    columns: str
+
+
+Stored = dict[str, list[StoredRow]]  # by source, oldest first
 
 
 def _digest(value: object) -> str:
@@ -31,54 +57,150 @@ def _digest(value: object) -> str:
     return hashlib.sha256(json_text(value).encode()).hexdigest()[:24]
 
 
-def row_key(table: Table, cells: list[str], seen: Counter[str]) -> str:
-    """Identify a row by its content. Identical rows are numbered, by counting them in `seen`."""
-    content = _digest([pair for pair in zip_longest(table.names, cells) if pair[1]])
-    seen[content] += 1
-    return f"{content}.{seen[content]}"
+def rows_of(table: Table) -> Iterator[Row]:
+    """Yield the filled rows, each with at least one cell per column."""
+    seen: Counter[str] = Counter()
+    for number, cells in table.filled_rows():
+        whole = _digest([pair for pair in zip_longest(table.names, cells) if pair[1]])
+        seen[whole] += 1
+        yield Row(number, f"{whole}.{seen[whole]}", cells + [""] * (len(table.names) - len(cells)))
 
 
-def imports_of(store: Tessera, queue: str, words: str | None) -> list[Rows]:
-    """Return the stored rows for each import's `--column`, or only for the one in `words`.
+def stored_in(store: Tessera, queue: str) -> Stored:
+    """Return the tasks of all rows that have been added to a queue.
 
     The oldest task with a label is the row's own. Later ones are its retries and copies, or inherited it.
     """
-    imports: dict[str, Rows] = {}
+    by_label: dict[str, StoredRow] = {}
     for task in all_items(store.tasks, queue, limit=PAGE_MAX):
-        source, _, key = (task.labels or {}).get(text_tasks.ROW_LABEL, "").partition(":")
-        if key and task.parent_id is None and (words is None or source == _digest(words)):
-            rows = imports.setdefault(source, {})
-            task_id, _ = rows.setdefault(key, (task.task_id, task.state))
-            if task.requeued_from and task.state != "cancelled":  # a cancelled retry replaces nothing
-                rows[key] = (task_id, task.state)
-    return list(imports.values())
+        label = (task.labels or {}).get(text_tasks.ROW_LABEL, "")
+        _, key, content, columns, *_ = f"{label}:::".split(":")
+        if not key or task.parent_id is not None:
+            continue
+        if label not in by_label:
+            content = content or _digest(sorted((task.brief or {}).items()))
+            by_label[label] = StoredRow(task.task_id, task.state, key, content, columns)
+        elif task.requeued_from and task.state != "cancelled":  # a cancelled retry replaces nothing
+            by_label[label] = by_label[label]._replace(state=task.state)
+    stored = defaultdict(list)
+    for label, row in by_label.items():
+        stored[label.partition(":")[0]].append(row)
+    return dict(stored)
 
 
-def tasks(table: Table, words: str | None, stored: Rows) -> Iterator[FileTask]:
-    """Yield a task for each row. `words` is a column's name or a template, or None for JSON tasks.
+class Import:
+    """The tasks that one `--column` makes of a sheet.
 
-    A row whose key is in `stored` gets the id of that task, so adding it again changes nothing.
+    Attributes:
+        sources: The digests that identify the import. New tasks get the first.
+        stored: The tasks that it already has.
+        used: The columns that become a task's input. Empty if they are unknown.
     """
-    used = [words] if words in table.names else _FIELD.findall(words or "")
-    if words is not None and {table.names.count(name) for name in used} != {1}:
-        raise ValueError(
-            "--column needs a column's name, or a template in which each {name} is one column. "
-            f"The columns in row {table.header_row} are: {', '.join(map(repr, table.names))}. "
-            "If that row is a title, add an empty row below it"
+
+    def __init__(self, table: Table, stored: Stored, words: str | None) -> None:
+        """`words` is a column's name or a template, or None for JSON tasks, which have all columns."""
+        self._table = table
+        self._template = None if words is None else Template(words, table)
+        self.sources = [*map(_digest, self._template.spellings() if self._template else [""])]
+        self.stored = [row for source in reversed(self.sources) for row in stored.get(source, ())]
+        self._is_json = words is None
+        inputs = sorted((column.name, column.index) for column in table.columns if column.is_input)
+        self.used = self._template.used if self._template else [index for _, index in inputs]
+        self._fields = sorted(
+            (column.field, column.index)
+            for column in table.columns
+            if column.field not in _NOT_CONTENT and not column.is_input
         )
-    seen: Counter[str] = Counter()
-    for number, cells in table.filled_rows():
-        key = row_key(table, cells, seen)
-        values = dict(zip_longest(table.names, cells, fillvalue=""))
-        task = table.task(number, cells)
-        if words is not None:
-            if not any(values[name] for name in used):
-                table.warn("words", f"rows that have no text for --column get no task, such as row {number}")
+
+    @classmethod
+    def of_unknown_template(cls, table: Table, stored: list[StoredRow]) -> Import:
+        """Return the import that `stored` is from, by the columns that its newest label names."""
+        found = cls(table, {}, None)
+        found.stored = stored
+        found._is_json = False
+        marks = [_name_mark(table, index) for index in range(len(table.names))]
+        named = stored[-1].columns
+        wanted = [named[start : start + _NAME_DIGITS] for start in range(0, len(named), _NAME_DIGITS)]
+        found.used = [*map(marks.index, wanted)] if all(marks.count(mark) == 1 for mark in wanted) else []
+        return found
+
+    def lacks_text(self, row: Row) -> bool:
+        """Return True if a row gets no task, because all the cells for its words are empty."""
+        return bool(self.used) and not self._is_json and not any(row.cells[index] for index in self.used)
+
+    def match(self, rows: Iterable[Row]) -> dict[int, StoredRow]:
+        """Return the stored task of each row that has one, by the row's number.
+
+        Unchanged rows keep their tasks. The others, in order, get the remaining tasks with their content.
+        """
+        by_key = {task.key: task for task in reversed(self.stored)}
+        found = {}
+        changed = []
+        for row in rows:
+            if row.key in by_key:
+                found[row.number] = by_key[row.key]
+            else:
+                changed.append(row)
+        taken = set(found.values())
+        spare = defaultdict(list)
+        for task in sorted(self.stored, key=lambda task: task.state == "cancelled")[
+            ::-1
+        ]:  # `pop` takes the last
+            if task not in taken:
+                spare[task.content].append(task)
+        for row in changed if spare and self.used else ():
+            if tasks := spare.get(_digest(self._input(row))) or spare.get(self._content(row)):
+                found[row.number] = tasks.pop()
+        return found
+
+    def tasks(self) -> Iterator[FileTask]:
+        """Yield a task for each row. One that is stored has its id, so adding it again changes nothing."""
+        table = self._table
+        rows = list(rows_of(table)) if self.stored else rows_of(table)
+        found = self.match(rows) if self.stored else {}
+        columns = ""
+        if self._template:
+            table.use_only(self.used)
+            columns = "".join(_name_mark(table, index) for index in self.used if len(self.used) <= _NAMES_MAX)
+        for row in rows:
+            if self.lacks_text(row):
+                table.check_width(row.number, row.cells)
+                table.warn(
+                    "words", f"rows that have no text for --column get no task, such as row {row.number}"
+                )
                 continue
-            task |= text_tasks.fields(_filled(words, values), task.get("labels"))
-        task["labels"] = {**task.get("labels", {}), text_tasks.ROW_LABEL: f"{_digest(words or '')}:{key}"}
-        yield FileTask(f"row {number}", {"task_id": stored[key][0], **task} if key in stored else task)
+            task = table.task(row.number, row.cells)
+            if self._template:
+                task |= text_tasks.fields(self._template.filled(row.cells), task.get("labels"))
+            label = f"{self.sources[0]}:{row.key}:{self._content(row)}:{columns}"
+            task["labels"] = {**task.get("labels", {}), text_tasks.ROW_LABEL: label}
+            if row.number in found:
+                task.setdefault("task_id", found[row.number].task_id)
+            yield FileTask(f"row {row.number}", task)
+
+    def _input(self, row: Row) -> list[tuple[str, str]] | None:
+        """Return the sorted fields of a row's input, or None if the template is unknown."""
+        if self._template:
+            return [(text_tasks.WORDS, self._template.filled(row.cells))]
+        pairs = [(self._table.names[index], row.cells[index]) for index in self.used if row.cells[index]]
+        return pairs if self._is_json else None
+
+    def _content(self, row: Row) -> str:
+        fields = [(field, row.cells[index]) for field, index in self._fields if row.cells[index]]
+        cells = self._input(row) if self._is_json else [row.cells[index] for index in self.used]
+        return _digest({"cells": cells, "fields": fields})
 
 
-def _filled(words: str, values: dict[str, str]) -> str:
-    return values[words] if words in values else _FIELD.sub(lambda field: values[field[1]], words)
+def imports_of(table: Table, stored: Stored) -> list[Import]:
+    """Return every import that has stored tasks, for a command that was not given the `--column`."""
+    known = [Import(table, stored, None)]
+    for name in filter(None, table.names) if stored else ():
+        with suppress(ValueError):  # several columns have the name
+            known.append(Import(table, stored, name))
+    sources = {source for each in known for source in each.sources}
+    others = [Import.of_unknown_template(table, stored[source]) for source in stored if source not in sources]
+    return [each for each in known if each.stored] + others
+
+
+def _name_mark(table: Table, index: int) -> str:
+    return _digest(normal_name(table.names, index))[:_NAME_DIGITS]

@@ -1,19 +1,21 @@
-"""Read tasks from a JSON, JSON Lines or CSV file."""
+"""Read tasks from a JSON, JSON Lines, CSV or .xlsx file."""
 
 from __future__ import annotations
 
+import io
 import json
 from collections.abc import Iterator, Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from tessera.cli.tasks.task_tables import FIELDS, Table, has_header
+from tessera.cli.tasks.worksheets import SUFFIXES, Worksheet
 from tessera.core.documents.json_documents import DocumentTooLarge, documents
 from tessera.core.text.text_decoding import NotText, TextReader
 from tessera.swarm.plans.formats.structured import github
 from tessera.swarm.plans.formats.structured.unknown import largest_array
 from tessera.swarm.plans.vocabulary import priority_of
 
-TABLES: Final = (".csv", ".tsv", ".tab")
+TABLES: Final = (".csv", ".tsv", ".tab", *SUFFIXES)
 # Task fields that apply only in a JSON object that also has a `brief`. In a CSV row they become part of the
 # brief.
 ONLY_BESIDE_A_BRIEF: Final = frozenset(
@@ -33,14 +35,14 @@ class TaskFile:
 
     def __init__(
         self,
-        file: BinaryIO,
+        file: BinaryIO | Worksheet,
         name: str,
         encoding: str | None = None,
         defaults: Mapping[str, Any] = {},
         *,
         raw: bool = False,
     ) -> None:
-        """Wrap an open file of tasks.
+        """Wrap an open file of tasks, or a worksheet.
 
         `defaults` has the values for fields that a task omits.
 
@@ -49,7 +51,8 @@ class TaskFile:
         """
         self._raw = raw
         self._defaults = defaults
-        self.text = TextReader(file, encoding)
+        self.worksheet = file if isinstance(file, Worksheet) else None
+        self.text = TextReader(io.BytesIO() if isinstance(file, Worksheet) else file, encoding)
         self.name = name
         self.table: Table | None = None
         self._in_briefs: set[str] = set()
@@ -78,10 +81,16 @@ class TaskFile:
         return found + (self.table.warnings if self.table else [])
 
     def open_table(self) -> Table | None:
-        """Read the header if the file is CSV. Return None if it is JSON."""
+        """Read the header if the file is a table. Return None if it is JSON."""
+        if self.table is None and self.worksheet:
+            self.table = Table.of_worksheet(self.worksheet, self._defaults)
         if self.table is None and (self.name.lower().endswith(TABLES) or not _is_json(self.text.beginning)):
             self.table = Table(self.text.lines(), self._defaults, raw=self._raw)
         return self.table
+
+    def lines(self) -> Iterator[str]:
+        """Yield the file's lines. Those of a worksheet are its rows, with tabs between the cells."""
+        return map("\t".join, self.worksheet.rows) if self.worksheet else self.text.lines()
 
     def tasks(self) -> Iterator[FileTask]:
         """Yield the tasks in order without loading the whole file."""

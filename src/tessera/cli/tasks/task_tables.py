@@ -18,7 +18,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.cli.common import csv_cells
-from tessera.cli.tasks import table_doubts
+from tessera.cli.tasks import table_doubts, worksheets
 from tessera.core.documents.csv_rows import SEPARATORS, TITLE_ROWS_MAX, field_name, first_row, read_rows
 from tessera.core.documents.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
@@ -51,6 +51,11 @@ class Column(Struct, frozen=True):
     is_repeated: bool = False  # the cells of all columns with this name become a list
 
     @property
+    def is_input(self) -> bool:
+        """True if the column goes into the brief, or is the brief."""
+        return self.field in (None, "brief")
+
+    @property
     def place(self) -> str:
         """The column's spreadsheet letter and name, for error messages."""
         return f"column {_letters(self.index)} ({shortened(self.name, 40)})"
@@ -59,7 +64,14 @@ class Column(Struct, frozen=True):
 class Table:
     """The tasks of a CSV file. An invalid or ambiguous cell raises `ValueError` with its row and column."""
 
-    def __init__(self, lines: Iterator[str], defaults: Mapping[str, Any] = {}, *, raw: bool = False) -> None:
+    def __init__(
+        self,
+        lines: Iterator[str],
+        defaults: Mapping[str, Any],
+        separators: str = SEPARATORS,
+        *,
+        raw: bool = False,
+    ) -> None:
         """Start reading the CSV text in `lines`, and find its header row.
 
         `defaults` supplies values for empty cells and missing columns.
@@ -73,19 +85,26 @@ class Table:
         beginning = list(islice(lines, 2 * TITLE_ROWS_MAX))
         if not "".join(beginning).strip():
             raise ValueError("the file is empty")
-        self.separator, self.header_row, names = _header(beginning, defaults.keys())
+        self.separator, self.header_row, names = _header(beginning, defaults.keys(), separators)
         self.rows = read_rows(chain(beginning, lines), self.separator)
-        if csv_cells.RESULTS_COLUMN in names and not raw:
+        if not raw and (csv_cells.RESULTS_COLUMN in names or csv_cells.has_answers(names)):
             names = [csv_cells.unescape(name) for name in names]
             self.rows = ((number, [*map(csv_cells.unescape, cells)]) for number, cells in self.rows)
         self.names = names
         self.columns = _columns(names, self.header_row)
+        self._unnamed = [index for index, name in enumerate(names) if not name]
+        self._units_row = 0
         self.odd_name = None if any(column.field for column in self.columns) else table_doubts.data_in(names)
         if self.odd_name:
             self._warnings["header"] = (
                 f"row {self.header_row} is read as the header, but {shortened(self.odd_name, 40)!r} looks"
                 " like data. If that row is a task, add a row of column names above it"
             )
+
+    @classmethod
+    def of_worksheet(cls, worksheet: worksheets.Worksheet, defaults: Mapping[str, Any]) -> Table:
+        """Return the table in a worksheet."""
+        return cls(worksheet.lines(), defaults, ",", raw=True)
 
     @property
     def warnings(self) -> list[str]:
@@ -102,35 +121,45 @@ class Table:
         rows = (row for row in islice(self.rows, self.header_row, None) if any(row[1]))
         first = list(islice(rows, 2))
         if len(first) == 2 and table_doubts.are_units(first[0][1], below=first[1][1]):
-            self._doubt(first[0][0], "units")
-        for number, cells in chain(first, rows):
-            if table_doubts.are_totals(cells):
-                self._doubt(number, "totals")
-            yield number, cells
+            self._units_row = first[0][0]
+        yield from chain(first, rows)
+
+    def use_only(self, used: list[int]) -> None:
+        """Read only these columns as input, and as plain text. Other input cells may then hold anything."""
+        fields = [column for column in self.columns if not column.is_input]
+        self.columns = [*(Column(index, self.names[index], None) for index in used), *fields]
+        self._unnamed = []
 
     def warn(self, topic: str, warning: str) -> None:
         """Record a warning, unless there is already one about `topic`."""
         self._warnings.setdefault(topic, warning)
 
-    def _doubt(self, number: int, content: str) -> None:
-        self.warn(content, f"row {number} looks like a row of {content}, but becomes a task")
-
-    def task(self, number: int, cells: list[str]) -> dict[str, Any]:
-        """Return the task of one row."""
-        task: dict[str, Any] = dict(self._defaults)
-        brief: dict[str, Any] = {}
-        known = {column.index for column in self.columns}
-        for index, cell in enumerate(cells):
-            if cell and index not in known:
+    def check_width(self, number: int, cells: list[str]) -> None:
+        """Reject a cell without a column, which an unquoted separator may have pushed out of its own."""
+        for index in (*self._unnamed, *range(len(self.names), len(cells))):
+            if index < len(cells) and cells[index]:
                 raise ValueError(
                     f"row {number}, column {_letters(index)}: the column has no name in row {self.header_row}"
                     " (the header). Name the column, or quote any cell that contains the separator"
                 )
+
+    def task(self, number: int, cells: list[str]) -> dict[str, Any]:
+        """Return the task of one row."""
+        self.check_width(number, cells)
+        if number == self._units_row or table_doubts.are_totals(cells):
+            content = "units" if number == self._units_row else "totals"
+            self.warn(content, f"row {number} looks like a row of {content}, but becomes a task")
+        task: dict[str, Any] = dict(self._defaults)
+        brief: dict[str, Any] = {}
         for column in self.columns:
             cell = cells[column.index] if column.index < len(cells) else ""
             if not cell:
                 continue
             try:
+                if cell == worksheets.NO_VALUE:
+                    raise ValueError(
+                        "the formula has no result: open and save the file in a spreadsheet program"
+                    )
                 if _FAILED_FORMULA.fullmatch(cell):
                     raise ValueError(f"{cell} is a formula error: fix or clear the cell")
                 if column.is_repeated:
@@ -166,10 +195,10 @@ class Table:
 def has_header(beginning: str) -> bool:
     """Return True if the text starts with a CSV header that has `queue` and `kind`."""
     lines = io.StringIO(beginning, newline="").readlines()[: 2 * TITLE_ROWS_MAX]
-    return _row_naming(REQUIRED, lines) is not None
+    return _row_naming(REQUIRED, lines, SEPARATORS) is not None
 
 
-def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]:
+def _header(beginning: list[str], given: Set[str], separators: str) -> tuple[str, int, list[str]]:
     """Find the CSV header row, and return the separator, the row's number and the column names.
 
     The header is recognized by its `queue` and `kind` columns. Either column may be absent if `given`, the
@@ -177,8 +206,8 @@ def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]
     file's layout.
     """
     required = REQUIRED - given
-    found = _row_naming(REQUIRED, beginning) or (
-        _row_naming(required, beginning) if required else first_row(beginning)
+    found = _row_naming(REQUIRED, beginning, separators) or (
+        _row_naming(required, beginning, separators) if required else first_row(beginning, separators)
     )
     if found is None:
         raise ValueError(
@@ -190,12 +219,12 @@ def _header(beginning: list[str], given: Set[str]) -> tuple[str, int, list[str]]
     return found
 
 
-def _row_naming(fields: Set[str], beginning: list[str]) -> tuple[str, int, list[str]] | None:
+def _row_naming(fields: Set[str], beginning: list[str], separators: str) -> tuple[str, int, list[str]] | None:
     """Find the first row that contains every column name in `fields`.
 
     Return `(separator, row number, cells)`, or None if there is no such row.
     """
-    for separator in SEPARATORS:
+    for separator in separators:
         rows = read_rows(beginning, separator, strict=False)
         for number, cells in islice(rows, TITLE_ROWS_MAX):
             if {field_name(cell) for cell in cells} >= fields:

@@ -32,7 +32,7 @@ def read_rows(lines: Iterable[str], separator: str, *, strict: bool = True) -> I
         yield number, [cell.replace("\r\n", "\n").strip() for cell in cells]
 
 
-def first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
+def first_row(beginning: list[str], separators: str = SEPARATORS) -> tuple[str, int, list[str]]:
     """Guess the header row of a CSV file, and return `(separator, row number, cells)`.
 
     `beginning` is the file's first lines. The header is the first non-empty row, ignoring a `sep=` line and
@@ -41,7 +41,7 @@ def first_row(beginning: list[str]) -> tuple[str, int, list[str]]:
     """
     rows = [
         (separator, number, cells)
-        for separator in SEPARATORS
+        for separator in separators
         for number, cells in read_rows(beginning, separator, strict=False)
         if any(cells) and not cells[0].startswith("sep=")
     ]

@@ -108,7 +108,9 @@ class TextReader:
     def __init__(self, file: BinaryIO, encoding: str | None = None) -> None:
         beginning = file.read(_PIECE_BYTES)
         if beginning.startswith(_WORKBOOKS):
-            raise ValueError('this is a workbook or an archive, not text: save the sheet as "CSV UTF-8"')
+            raise ValueError(
+                "this is a workbook or an archive, not text: save the sheet as an .xlsx or CSV file"
+            )
         self._file = file
         self._encoding = encoding or encoding_of(beginning)
         self._decoder = codecs.getincrementaldecoder(self._encoding)()
