@@ -28,7 +28,7 @@ from tessera.worker import children, lease_state
 from tessera.worker.background import Background
 from tessera.worker.batches import TRANSIENT_ERRORS, UNKNOWN_OPERATION, Batcher
 from tessera.worker.lease_clock import StoreClock, deadline_us, margin_seconds
-from tessera.worker.lease_state import Phase, Renewal, State
+from tessera.worker.lease_state import Renewal, State
 from tessera.worker.outcomes import Failed
 from tessera.worker.shared_timer import SharedTimer
 
@@ -124,7 +124,7 @@ class HeldLease:
         self._state = lease_state.claimed(
             lease, deadline_us(link.clock, lease), self.received_us, is_patient, link.survives_pauses
         )
-        self._lead_us = self._wall_lead_us() if link.excuses_pauses else 0
+        self._lead_us = link.runtime.now_us() - self.received_us
         self.has_slept = False
         self._lock = threading.RLock()  # handlers' threads and the watchdog also cause transitions
         self._on_progress: Callable[[], None] | None = None
@@ -159,11 +159,6 @@ class HeldLease:
         return self._now_us() - int(seconds * SECOND_US)
 
     @property
-    def has_overdue_result(self) -> bool:
-        """True if a result is still being submitted, although the lease may have expired."""
-        return self._state.phase is Phase.SUBMITTING and self.seconds_left <= 0
-
-    @property
     def interval_seconds(self) -> float:
         """The seconds between this worker's heartbeats."""
         return lease_state.interval_seconds(self._state)
@@ -184,7 +179,12 @@ class HeldLease:
 
     @property
     def _may_adopt(self) -> bool:
-        return lease_state.may_adopt(self._state, self._now_us()) and self._seconds_until_timeout > 0
+        return lease_state.may_adopt(self._state) and self._seconds_until_timeout > 0
+
+    @property
+    def _may_have_expired(self) -> bool:
+        is_paused = self.has_slept or self._wall_lead_us() - self._lead_us >= PAUSE_US_MIN
+        return is_paused or self.seconds_left <= 0
 
     def apply(self, transition: Callable[[State, *Arguments], State], *args: *Arguments) -> State:
         """Apply a transition of `lease_state`, and return the state before it. Safe in any thread."""
@@ -328,12 +328,7 @@ class HeldLease:
             except _REJECTIONS as error:
                 if link.excuses_pauses:  # the pause may have begun during this request
                     await self.resume_after_pause(link)
-                    if self.lease.fencing_token != token:
-                        return
-                may_continue = lease_state.may_survive_lapse(self._state) or isinstance(
-                    error, errors.ScopeDenied
-                )
-                if not (may_continue and await self._recover(link, token, error)):
+                if not await self._recover(link, token, error):
                     raise
 
     def _estimated_status(self) -> tuple[LeaseStatus, float]:
@@ -379,7 +374,7 @@ class HeldLease:
         """Continue under a newly claimed `lease` if it directly follows this one. Return True if it does.
 
         After a lease has expired, the worker's own claim can get the task before `reclaim` does. A second
-        attempt would repeat the steps that this one has not recorded yet.
+        attempt would repeat the work of this one.
         """
         if not (lease_state.is_successor(self._state, lease) and self._may_adopt):
             return False
@@ -410,7 +405,7 @@ class HeldLease:
         is_renewed = self._state.renewing_token == token and await self._replace(token, renew)
         if is_renewed or (self._state.is_patient and await self._replace(token, link.store.reclaim)):
             return self.lease.fencing_token != token or isinstance(rejection, errors.StaleLease)
-        if self._may_adopt and link.find_unreceived is not None:
+        if self._may_adopt and self._may_have_expired and link.find_unreceived is not None:
             unreceived = await link.find_unreceived(link.store)
             if self._may_adopt and any(lease_state.is_successor(self._state, each) for each in unreceived):
                 raise errors.Unavailable("the task's new lease has not arrived yet", definite=True)

@@ -47,6 +47,8 @@ class LeaseEnding:
 
         The idempotency key is built from the task id and fencing token, as it is by `tessera submit`.
         """
+        if not ok:
+            self._held.apply(lease_state.failed)
         return self._end_lease(partial(self._send_result, ok, output, error, retry))
 
     def _send_result(

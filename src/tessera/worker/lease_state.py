@@ -30,16 +30,14 @@ class Policy(Struct, frozen=True, kw_only=True):
     """How a kind of work uses its lease.
 
     Attributes:
-        outlives_lease: The work continues after a lapse, which is not a failure, and may adopt a new lease.
+        outlives_lease: The work continues after a lapse, which is not a failure.
         stops_itself: The handler stops its work after a lapse, so it is neither timed out nor abandoned.
-        reclaims_while_running: A lapsed lease may be replaced before the work has finished.
         keeps_result: The result is kept through an outage of any length, not only until the lease expires.
         renewal_heartbeats: How many heartbeats before its maximum duration progress renews the lease.
     """
 
     outlives_lease: bool = False
     stops_itself: bool = False
-    reclaims_while_running: bool = True
     keeps_result: bool = True
     renewal_heartbeats: int = 1
 
@@ -47,8 +45,8 @@ class Policy(Struct, frozen=True, kw_only=True):
 HANDLER: Final = Policy()
 # It renews early, because a lease that an outage takes to its maximum duration is lost for good.
 DURABLE: Final = Policy(outlives_lease=True, renewal_heartbeats=EARLY_RENEWAL_HEARTBEATS)
-# A program has the token in its environment. `tessera work` reports a lost result in its exit code.
-PROGRAM: Final = Policy(stops_itself=True, reclaims_while_running=False, keeps_result=False)
+# `tessera work` reports a lost result in its exit code.
+PROGRAM: Final = Policy(stops_itself=True, keeps_result=False)
 
 
 class Phase(Enum):
@@ -76,8 +74,9 @@ class State(Struct, frozen=True, gc=False):
         deadline_us: An early estimate of that expiry on the worker's clock.
         granted_us: When the worker received the current fencing token.
         is_patient: Requests are retried for as long as an outage lasts, and a lapsed lease is reclaimed.
-        survives_pauses: Even a running program continues under a reclaimed lease.
+        survives_pauses: The handler's own requests also reclaim a lapsed lease.
         is_rejected: The store has rejected the lease for good.
+        has_failed: The outcome that is on its way to the store is a failure.
         deliveries_us: For each result or step that is on its way to the store, when it was first sent.
         made_progress: The handler has reported progress under the current fencing token.
         unsent_progress: The fields for the next heartbeat.
@@ -96,6 +95,7 @@ class State(Struct, frozen=True, gc=False):
     policy: Policy = HANDLER
     phase: Phase = Phase.WORKING
     is_rejected: bool = False
+    has_failed: bool = False
     deliveries_us: tuple[int, ...] = ()
     made_progress: bool = False
     unsent_progress: Mapping[str, Any] = {}
@@ -221,6 +221,11 @@ def submitting(state: State, now_us: int) -> State:
     return replace(state, phase=Phase.SUBMITTING, deliveries_us=(*state.deliveries_us, now_us))
 
 
+def failed(state: State) -> State:
+    """The task's outcome is a failure, so its next lease may be the retry."""
+    return replace(state, has_failed=True)
+
+
 def releasing(state: State) -> State:
     """The worker is giving the task back."""
     return replace(state, phase=Phase.RELEASING)
@@ -293,22 +298,23 @@ def awaits_ending(state: State, now_us: int) -> bool:
     return state.phase is Phase.SUBMITTING and seconds_left(state, now_us) > 0
 
 
-def may_survive_lapse(state: State) -> bool:
-    """Return True if a heartbeat that finds the lease lapsed should try to get it back."""
-    return state.survives_pauses or state.policy.reclaims_while_running or state.phase is Phase.SUBMITTING
-
-
-def may_adopt(state: State, now_us: int) -> bool:
-    """Return True if the work is still running, although it may have missed too many heartbeats."""
-    is_running = state.phase is Phase.WORKING and state.is_patient and not state.is_rejected
-    return is_running and state.policy.outlives_lease and seconds_left(state, now_us) <= 0
+def may_adopt(state: State) -> bool:
+    """Return True if the work, running or finished, would be repeated by a new attempt."""
+    return state.is_patient and not (state.is_rejected or state.has_failed or state.phase is Phase.RELEASING)
 
 
 def is_successor(state: State, lease: Lease) -> bool:
-    """Return True if `lease` directly follows this one, and the task was not edited in between."""
+    """Return True if `lease` directly follows this one's expiry, and the task has not changed in between.
+
+    Both times are the store's, because the worker's clock misses a sleep.
+    """
     own = state.lease
     is_next = (lease.task_id, lease.fencing_token) == (own.task_id, own.fencing_token + 1)
-    return is_next and (lease.queue, lease.kind, lease.brief) == (own.queue, own.kind, own.brief)
+    return is_next and lease.claimed_at >= state.expires_at and _work_of(lease) == _work_of(own)
+
+
+def _work_of(lease: Lease) -> object:
+    return lease.queue, lease.kind, lease.brief, lease.parks, [each.task_id for each in lease.children]
 
 
 def _is_last_extension(state: State) -> bool:

@@ -54,7 +54,7 @@ _NO_ADDRESSES: Final = (
     "cannot take addressed tasks, because the service is older than version 0.7. "
     "Upgrade the service, or start the worker without addresses"
 )
-RESUME_SECONDS: Final = 2  # within which the running commands get their leases back after a pause
+RESUME_SECONDS: Final = 2  # within which the machine's workers get their commands' leases back after a pause
 T = TypeVar("T")
 MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the queues to claim from
 # For the metrics of this process:
@@ -365,8 +365,6 @@ class WorkerRun:
         self._listener.cannot_claim(error)
         seconds = (error.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
         await _wait(self._stopping, seconds)
-        while not self._stopping.is_set() and self._has_overdue_result():
-            await _wait(self._stopping, RETRY_SECONDS)
 
     async def _sync_clock(self) -> None:
         """Send a health check to estimate how far the store's clock is from the local clock.
@@ -433,12 +431,7 @@ class WorkerRun:
     def _pause_seconds(self) -> float:
         assert self._settings.pause_seconds is not None
         paused = min(self._settings.pause_seconds(), RETRY_SECONDS)  # the user can end it
-        seconds = paused or self._claim_delay.seconds()
-        return seconds or (RETRY_SECONDS if self._has_overdue_result() else 0)
-
-    def _has_overdue_result(self) -> bool:
-        """Return True if a claim could take a task whose finished result this worker is about to submit."""
-        return any(each.held.has_overdue_result for each in self._attempts)
+        return paused or self._claim_delay.seconds()
 
     def _wanted_kinds(self) -> list[str] | None:
         """Return the kinds of task to claim now, or None for all."""

@@ -193,6 +193,90 @@ def test_a_worker_does_not_claim_the_task_whose_late_result_it_is_submitting(clu
     assert runs_of_a_command(cluster, node, miss_limit=2) == 1
 
 
+def sleep_for_a_night(monkeypatch):
+    monkeypatch.setattr(World, "now_us", World.now_us + NIGHT_SECONDS * SECOND_US)
+
+
+def start_with_a_spare_slot(cluster, node, handler, kind="command"):
+    cluster.store.define_queue("q", backoff_base_seconds=0)
+    cluster.store.enqueue(queue="q", kind="k", brief={}, task_id="t")
+
+    def main():
+        worker = tessera.Worker("q", node.store, parallel=2, **node.settings)
+        worker.handles()(handler)
+        if kind == "command":
+            run_unattended(worker, lambda: 0)
+        worker.run()
+
+    node.spawn(main)
+
+
+@pytest.mark.parametrize("is_claim_slow", [False, True])
+@pytest.mark.parametrize("has_finished", [False, True])
+@pytest.mark.parametrize("kind", ["command", "handler", "durable"])
+def test_a_worker_adopts_the_lease_that_it_claims_after_a_sleep(
+    cluster, monkeypatch, kind, has_finished, is_claim_slow
+):
+    node = cluster.node(has_watchdog=False)
+    runs = []
+
+    async def work(lease, context):
+        if kind == "durable":
+            context.held_lease.run_durably(lambda *_: True)
+        runs.append(lease.fencing_token)
+        node.on_send = let_only_claims_through
+        sleep_for_a_night(monkeypatch)
+        await asyncio.sleep(0 if has_finished else 100)
+        return "result"
+
+    def let_only_claims_through(operation, _):
+        if not operation.startswith("claim") and cluster.store.task("t").fencing_token == 1:
+            raise tessera.errors.Unavailable("the request was lost")
+
+    def delay_the_new_lease(operation):
+        if is_claim_slow and operation.startswith("claim") and cluster.store.task("t").fencing_token == 2:
+            node.on_request = len
+            cluster.sleep(25)
+
+    node.on_request = delay_the_new_lease
+    start_with_a_spare_slot(cluster, node, work, kind)
+    cluster.until(lambda: node.reports)
+
+    assert (runs, cluster.store.result("t")) == ([1], "result")
+
+
+@pytest.mark.parametrize("ending", ["question", "release", "failure"])
+def test_a_lease_that_follows_a_deliberate_ending_starts_a_new_attempt(cluster, monkeypatch, ending):
+    node = cluster.node(has_watchdog=False)
+
+    async def work(lease, context):
+        if lease.attempts > 1:
+            return "second"
+        if ending == "failure":
+            node.on_request = lose_the_receipt
+            raise tessera.worker.Failed("first")
+        if ending == "question":
+            cluster.store.park("t", 1, "Which?")
+            sleep_for_a_night(monkeypatch)
+            cluster.store.resume("t", "That")
+        else:
+            cluster.store.release("t", 1)
+        await asyncio.sleep(8)
+        return "first"
+
+    def lose_the_receipt(operation):
+        if operation.startswith("submit") and cluster.store.results("t"):
+            node.on_request = len
+            sleep_for_a_night(monkeypatch)
+            cluster.sleep(8)
+            raise tessera.errors.Unavailable("the response was lost")
+
+    start_with_a_spare_slot(cluster, node, work)
+    cluster.until(lambda: cluster.store.task("t").state == "done")
+
+    assert (cluster.store.result("t"), cluster.store.task("t").attempts) == ("second", 2)
+
+
 def test_time_limits_omit_a_pause(cluster, node):
     seconds = []
 
