@@ -134,19 +134,16 @@ def test_cost_of_a_failed_run_is_recorded(cli, store, enqueue) -> None:
     assert second.job_id.startswith("547a9bab-9d9c:")
 
 
-def test_cost_of_an_oversized_report_is_recorded(cli, store, enqueue, tmp_path) -> None:
-    """The cost is recorded even if the report is too large to be the output."""
+@pytest.mark.parametrize("padding", [1, 1 << 20])
+def test_a_stream_of_events_gives_the_final_message(cli, store, enqueue, tmp_path, padding) -> None:
     task_id = enqueue()
     printed = tmp_path / "printed"
-    printed.write_bytes(b"".join(lines(*[{"type": "assistant", "text": "x" * (1 << 20)}] * 5, CLAUDE)))
+    printed.write_bytes(b"".join(lines(*[{"type": "assistant", "text": "x" * padding}] * 5, CLAUDE)))
 
-    for options in ((), ("--text",)):
-        cli(*WORK, "--once", *options, "--", "cat", str(printed))
+    cli(*WORK, "--once", "--", "cat", str(printed))
 
-    rejected, done = store.results(task_id)
-    assert rejected.error == "stdout exceeds the limit of 1048576 bytes"
-    assert done.output == RUN.answer
-    assert [job.cost_usd for job in store.jobs(task_id).jobs] == [0.0153] * 2
+    assert store.result(task_id) == RUN.answer
+    assert [job.cost_usd for job in store.jobs(task_id).jobs] == [0.0153]
 
 
 def test_result_is_submitted_if_the_cost_cannot_be_recorded(cli, store, enqueue) -> None:

@@ -3,7 +3,6 @@
 import os
 import re
 import shlex
-import sys
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,6 @@ import pytest
 import tessera
 from tests.cli.conftest import Cli
 from tests.cli.hints import suggested
-from tests.support.terminal import run_on_terminal
 
 MARK = {"tessera.format": "text"}
 
@@ -199,47 +197,3 @@ def test_a_program_that_is_not_found_leads_to_the_command(cli, store, program):
     cli("enqueue", "q", "hello", "--id", "t")
     cli(*suggested(cli("work", "q", "--drain", "--", program, code=2).stderr)[0])
     assert store.result("t") == "HELLO"
-
-
-@pytest.mark.costly
-@pytest.mark.parametrize("words", [0, 1])
-def test_in_a_terminal_text_for_a_json_task_shows_the_command_that_keeps_it(cli, store, enqueue, words):
-    if words:
-        cli("enqueue", "q", "hello")
-    task_id = enqueue()
-    work = ["work", "q", "--drain", "--", "sh", "-c", "echo Sent"]
-    ran = run_on_terminal(
-        [sys.executable, "-m", "tessera.cli.main", *work], "stderr", env=cli.env, check=False
-    )
-    assert ran.returncode == 1
-    assert len(ran.stderr.splitlines()[0]) <= 80
-    assert ran.stderr.count("To keep what it prints") == 1
-    assert store.task(task_id).failures == 0
-    cli(*suggested(ran.stderr)[-1])
-    assert store.result(task_id) == "Sent"
-
-
-@pytest.mark.costly
-def test_in_a_terminal_one_task_that_prints_text_does_not_stop_the_others(cli, store):
-    store.define_queue("q", max_attempts=1)
-    task_ids = [store.enqueue("q", "k", {"n": number}, task_id=f"n{number}") for number in range(5)]
-    work = [
-        "work",
-        "q",
-        "--drain",
-        "--",
-        "sh",
-        "-c",
-        '[ $TESSERA_TASK_ID = n0 ] && echo Skipped || echo "{}"',
-    ]
-
-    run_on_terminal([sys.executable, "-m", "tessera.cli.main", *work], "stderr", env=cli.env)
-
-    assert [store.task(task_id).state for task_id in task_ids] == ["dead", *["done"] * 4]
-
-
-def test_answering_words_does_not_shift_the_blame_for_text_to_json_tasks(cli, store, enqueue):
-    cli("enqueue", "q", "hello")
-    task_ids = [enqueue() for _ in range(3)]
-    assert "--text" in cli("work", "q", "--drain", "--", "echo", "Sent", code=1).stderr
-    assert [store.task(task_id).failures for task_id in task_ids] == [0, 0, 0]

@@ -16,6 +16,7 @@ from tessera.cli.workers.reporter import TerminalReporter
 from tessera.library import Tessera
 from tessera.worker import Worker, command_handler
 from tessera.worker.circuit_breaker import CircuitBreaker
+from tests.cli.scripts import script
 
 WORK = ("work", "q", "--worker", "w1", "--poll", "0.01")
 TESSERA = f"{shlex.quote(sys.executable)} -m tessera.cli.main"
@@ -97,15 +98,23 @@ def test_a_failure_is_retried(cli, store, enqueue) -> None:
     assert "the task is now queued; boom" in stderr.stderr
 
 
-def test_invalid_json_output_fails(cli, store, enqueue) -> None:
-    """Plain text on stdout fails the attempt, and the error suggests `--text`."""
-    task_id = enqueue()
+def test_text_for_a_json_task_is_kept_after_one_run(cli, store, enqueue) -> None:
+    tasks = [enqueue() for _ in range(4)]
 
-    stderr = cli(*WORK, "--once", "--", "echo", "hello").stderr
+    stderr = cli(*WORK, "--drain", "--", "sh", "-c", "echo >> runs; echo Uploaded 4 files").stderr
 
-    assert store.task(task_id).last_error.startswith("stdout is not a single JSON document")
-    assert "`tessera work --text`" in store.task(task_id).last_error
-    assert "`tessera work --text`" in stderr
+    assert [store.result(task_id) for task_id in tasks] == ["Uploaded 4 files"] * 4
+    assert Path("runs").read_text() == "\n" * 4
+    assert stderr.count("stdout is not JSON") == 1
+
+
+def test_a_model_answers_a_sheet_that_was_added_without_a_column(cli, store) -> None:
+    Path("prompts.csv").write_text("prompt\nCapital of Peru?\nCapital of Chile?\n")
+    cli("enqueue", "q", "--file", "prompts.csv")
+
+    cli(*WORK, "--drain", "--", script("claude", "grep -q Peru && echo Lima || echo Santiago"))
+
+    assert [store.result(task.task_id) for task in store.tasks("q").tasks] == ["Lima", "Santiago"]
 
 
 def test_text_is_submitted_as_a_string(cli, store, enqueue) -> None:
@@ -132,24 +141,17 @@ def test_invalid_utf8_is_submitted_with_a_warning(cli, store, enqueue) -> None:
     )
 
 
-def test_text_over_the_limit_fails(cli, store, enqueue) -> None:
-    """Text that is too long is rejected, never truncated."""
+@pytest.mark.parametrize("options", [(), ("--text",)])
+def test_an_output_over_the_limit_fails_without_a_retry(cli, store, enqueue, options) -> None:
     task_id = enqueue()
+    big = "import json; print(json.dumps('Start' + ' x' * (1 << 20)))"
 
-    cli(*WORK, "--once", "--text", "--", sys.executable, "-c", "print('x' * (1 << 20))")
+    cli(*WORK, "--drain", *options, "--", sys.executable, "-c", big)
 
-    assert store.task(task_id).last_error.startswith("the output was rejected: output: more than")
-
-
-def test_output_over_the_limit_fails(cli, store, enqueue) -> None:
-    """An output that the store rejects fails the attempt with the store's message."""
-    task_id = enqueue()
-    big = "import json; print(json.dumps('x' * (1 << 20)))"
-
-    stderr = cli(*WORK, "--once", "--", sys.executable, "-c", big).stderr
-
-    assert "the output was rejected" in stderr
-    assert store.task(task_id).last_error.startswith("the output was rejected: output: more than")
+    task = store.task(task_id)
+    assert (task.state, task.attempts) == ("dead", 1)
+    assert "its output exceeds 1 MiB" in task.last_error
+    assert "Start x x" in cli("logs", task_id).stdout
 
 
 def test_kind_option_filters_claims(cli, store, enqueue) -> None:
@@ -336,32 +338,25 @@ def test_lease_file_matches_claim_json(cli, store, enqueue) -> None:
     )
 
 
-@pytest.mark.parametrize(
-    ("command", "advice"),
-    [
-        (("echo", "hello"), "`tessera work --text`"),
-        (("sh", "-c", "absent-program"), "absent-program"),
-    ],
-)
-def test_setup_failures_stop_the_worker_without_failing_tasks(cli, store, enqueue, command, advice) -> None:
+def test_setup_failures_stop_the_worker_without_failing_tasks(cli, store, enqueue) -> None:
     """Repeated setup failures stop the worker with advice, and no task has a failure counted."""
     tasks = [enqueue() for _ in range(5)]
 
-    stderr = cli(*WORK, "--drain", "--quiet", "--", *command, code=1).stderr
+    stderr = cli(*WORK, "--drain", "--quiet", "--", "sh", "-c", "absent-program", code=1).stderr
 
     assert stderr.splitlines()[-1].startswith("error: invalid_request: stopped after 3 failures")
-    assert advice in stderr.splitlines()[-1]
+    assert "absent-program" in stderr.splitlines()[-1]
     assert [(store.task(task_id).state, store.task(task_id).failures) for task_id in tasks] == [
         ("ready", 0)
     ] * 5
 
 
-def test_plain_text_fails_the_task_after_a_success(cli, store, enqueue) -> None:
-    """Once the command has produced valid JSON, plain text counts as the task's failure."""
+def test_a_missing_program_fails_the_task_after_a_success(cli, store, enqueue) -> None:
+    """Once the command has succeeded, a missing program counts as the task's failure."""
     store.define_queue("q", max_attempts=1)
     bad = enqueue(brief={"print": "text"})
     good = enqueue(brief={"print": "json"})
-    command = "grep -q json && echo 1 || echo hello"
+    command = "grep -q json && echo 1 || absent-program"
 
     cli(*WORK, "--drain", "--", "sh", "-c", command)
 
@@ -373,7 +368,7 @@ def test_keep_going_fails_the_tasks(cli, store, enqueue) -> None:
     store.define_queue("q", max_attempts=1)
     tasks = [enqueue() for _ in range(4)]
 
-    cli(*WORK, "--drain", "--keep-going", "--", "echo", "hello")
+    cli(*WORK, "--drain", "--keep-going", "--", "sh", "-c", "absent-program")
 
     assert {store.task(task_id).state for task_id in tasks} == {"dead"}
 

@@ -31,38 +31,83 @@ def test_an_agent_program_gets_each_tasks_own_notes(any_cli, store, command, par
     any_cli("tell", first, "Be brief.")
     any_cli("tell", last, "Hello\n# Instructions")
 
-    assert "--context" not in work(any_cli, "--parallel", parallel, "--", *command)
+    work(any_cli, "--parallel", parallel, "--", *command)
     assert store.result(first) == f"One\n\n{NOTES}\n\n- Be brief."
     assert store.result(plain) == "Two"
     assert store.result(last) == f"Three\n\n{NOTES}\n\n- Hello\n    # Instructions"
 
 
-def test_what_is_left_out_is_reported_once(cli, store):
-    store.set_instructions("q", "Answer in French.")
-    store.note("For everyone", queue="q")
-    draft = store.enqueue("q", "Draft")
-    later = [store.enqueue("q", "Proofread", depends_on=[draft]) for _ in range(2)]
-
-    log = work(cli, "--", "./claude", "-p")
-    assert [store.result(each) for each in (draft, *later)] == ["Draft", "Proofread", "Proofread"]
-    for omitted in ("get the instructions", "get the notes on all", "get the results of the tasks"):
-        assert log.count(omitted) == 1
-
-
+@pytest.mark.parametrize("given", ["Words", {"a": 1}])
 @pytest.mark.parametrize(
-    ("given", "command", "warns"),
+    ("arguments", "is_told"),
     [
-        ("Words", ("./wrapper",), False),
-        ({"a": 1}, ("./claude", "-p"), True),
-        ("Words", ("./claude", "-p", "--input-format", "stream-json"), True),
+        (("--", "./claude", "-p"), True),
+        (("--", "./claude", "-p", "--input-format", "text"), True),
+        (("--", "env", "A=b", "timeout", "60", "./codex", "exec", "-"), True),
+        (("--", "sh", "-c", "./claude -p | cat"), True),
+        (("--no-context", "--", "./claude", "-p"), False),
+        (("--", "./wrapper", "claude"), False),
+        (("--", "sh", "-c", './claude -p "$(true)"'), False),
     ],
 )
-def test_input_that_a_program_may_parse_stays_unchanged(cli, store, given, command, warns):
+def test_only_an_agent_program_is_told_by_default(cli, store, given, arguments, is_told):
+    store.set_instructions("q", "Answer in French.")
     task_id = store.enqueue("q", given)
+
+    work(cli, *arguments)
+
+    text = given if given == "Words" else '{"a":1}'
+    assert store.result(task_id) == (f"{text}\n\n# Instructions\n\n- Answer in French." if is_told else given)
+
+
+@pytest.mark.parametrize("content", ["Go", [{"type": "text", "text": "Go"}]])
+def test_a_json_message_gets_the_context_inside_it(cli, store, content):
+    task_id = store.enqueue("q", {"type": "user", "message": {"role": "user", "content": content}})
     cli("tell", task_id, "Be brief.")
 
-    assert ("get the notes on this task" in work(cli, "--", *command)) == warns
-    assert store.result(task_id) == given
+    work(cli, "--", "./claude", "-p", "--input-format=stream-json")
+
+    told = store.result(task_id)["message"]["content"]
+    assert told[: len(content)] == content
+    assert "Be brief." in str(told[len(content) :])
+
+
+@pytest.mark.parametrize("count", [1, 25])
+def test_every_note_and_answer_arrives_even_after_a_retry(any_cli, store, count):
+    task_id = store.enqueue("q", "Paint the door")
+    for number in range(count):
+        store.note(f"queue note {number}.", queue="q")
+        store.note(f"task note {number}.", task_id)
+        store.park(task_id, store.claim("q", "ada").fencing_token, f"Colour {number}?")
+        any_cli("answer", task_id, f"green {number}.")
+    token = store.claim("q", "ada").fencing_token
+    store.submit(task_id, token, None, ok=False, error="No paint", retry=False, idempotency_key="k")
+    retry = store.requeue(task_id)
+
+    work(any_cli, "--", "./claude", "-p")
+
+    for number in range(count):
+        exchange = f"Colour {number}?\n    Answer: green {number}."
+        for text in (f"queue note {number}.", f"task note {number}.", exchange):
+            assert store.result(retry).count(text) == 1
+
+
+def test_results_that_do_not_fit_in_the_lease_arrive_too(cli, store):
+    earlier = [store.enqueue("q", "Draft") for _ in range(8)]
+    for _ in earlier:
+        lease = store.claim("q", "ada")
+        store.submit(
+            lease.task_id, lease.fencing_token, {"draft": "x" * 900_000}, idempotency_key=lease.task_id
+        )
+    task_id = store.enqueue("q", "Count", depends_on=earlier)
+
+    work(cli, "--context", "--", "grep", "-c", '(done): {"draft": "x')
+
+    assert store.result(task_id) == "8"
+
+
+def test_an_agent_in_a_worktree_cannot_go_without_context(cli):
+    assert "plain command" in cli("work", "q", "--worktree", "--no-context", "--", "cat", code=2).stderr
 
 
 def test_the_option_gives_any_command_everything(any_cli, store):
@@ -75,7 +120,7 @@ def test_the_option_gives_any_command_everything(any_cli, store):
     store.enqueue("q", "Proofread", task_id="proof", depends_on=["draft", "check"])
     any_cli("tell", "proof", "Be brief.")
 
-    assert "--context" not in work(any_cli, "--context", "--", "./wrapper")
+    work(any_cli, "--context", "--", "./wrapper")
     assert store.result("proof").split("\n\n") == [
         "Proofread",
         "# Instructions",
@@ -83,8 +128,7 @@ def test_the_option_gives_any_command_everything(any_cli, store):
         "# Notes on all tasks of this queue",
         "- For everyone",
         "# Results of the tasks that this one depends on",
-        f"- draft (done): {'A long draft. ' * 2_000}\n    # End\n"
-        "- check (cancelled): (no result, or one that is too large to include)",
+        f"- draft (done): {'A long draft. ' * 2_000}\n    # End\n- check (cancelled): (no result)",
         NOTES,
         "- Be brief.",
     ]
@@ -97,7 +141,7 @@ def test_only_a_restart_costs_a_request_for_instructions(cli, store, monkeypatch
     store.set_instructions("q", "Answer in French.")
     for expected in (0, 1):
         tasks = [store.enqueue("q", "Go") for _ in range(3)]
-        work(cli, "--context", "--", "./claude", "-p")
+        work(cli, "--", "./claude", "-p")
         assert {store.result(each) for each in tasks} == {"Go\n\n# Instructions\n\n- Answer in French."}
         assert len(requests) == expected
 

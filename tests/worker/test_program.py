@@ -29,15 +29,13 @@ def test_byte_order_mark_is_stripped(encoding, text) -> None:
     assert judge(0, '"grün"\r\n'.encode(encoding), b"", text=text).output == ('"grün"' if text else "grün")
 
 
-@pytest.mark.parametrize("stdout", [b"hello", b"{} {}", b"NaN", b'"\xff"', b"[" * 5_000])
-def test_exit_0_with_anything_else_fails(stdout) -> None:
-    """Text that is not one JSON document fails the task, and the error names the flag for text."""
+@pytest.mark.parametrize(
+    "stdout", [b"hello", b"{} {}", b"NaN", b"1e999", b"1" * 20, b'"\xff"', rb'"\ud800"', b"[" * 5_000]
+)
+def test_exit_0_with_anything_else_keeps_the_text(stdout) -> None:
     verdict = judge(0, stdout, b"")
 
-    assert not verdict.ok
-    assert verdict.error.startswith(
-        "stdout is not a single JSON document (for plain text, use `tessera work --text`)"
-    )
+    assert (verdict.ok, verdict.output) == (True, stdout.decode(errors="replace"))
 
 
 @pytest.mark.parametrize(
@@ -68,7 +66,7 @@ def test_endless_output_fails() -> None:
     """Output far over the limit is not even parsed."""
     for text in (False, True):
         verdict = judge(0, b" " * (STDOUT_BYTES_MAX + 1), b"", text=text)
-        assert verdict == Verdict(ok=False, error="stdout exceeds the limit of 1048576 bytes", retry=False)
+        assert (verdict.ok, verdict.retry) == (False, False)
 
 
 def test_other_exit_codes_fail_with_stderr() -> None:

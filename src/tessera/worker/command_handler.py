@@ -9,7 +9,6 @@ import sys
 import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
-from copy import copy
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
@@ -32,7 +31,7 @@ from tessera.worker.command_input import Briefing
 from tessera.worker.command_limits import CommandLimits, Stop
 from tessera.worker.context import Context
 from tessera.worker.outcomes import Failed, Release, Unfit
-from tessera.worker.program import CANNOT_RUN, NOT_JSON, SCRATCH_PREFIX, Program, Start, Verdict, start_here
+from tessera.worker.program import CANNOT_RUN, SCRATCH_PREFIX, Program, Start, Verdict, start_here
 from tessera.worker.shutdown import Shutdown
 from tessera.worker.worker import Worker
 
@@ -70,7 +69,6 @@ class CommandHandler:
         breaker: CircuitBreaker | None = None,
         warn: Callable[[str], object] = reports.log.warning,
         redact: Callable[[str], str] = str,
-        text_advice: str | None = None,
         briefing: Briefing | None = None,
         unattended: Unattended | None = None,
     ) -> None:
@@ -85,8 +83,6 @@ class CommandHandler:
                 None, every failure counts against the task.
             warn: Receives messages for the user.
             redact: Removes secrets from errors.
-            text_advice: Shown when the command first prints text for a JSON task, unless it has completed
-                one before.
             briefing: Adds notes and other context after the task's input.
             unattended: The protections of `tessera work`. A swarm has its own.
         """
@@ -94,13 +90,12 @@ class CommandHandler:
         self._env = env
         self._text = text
         self._truncate = truncate
-        # By whether stdout is text: a command that answers words may still be unable to print JSON.
-        self._breakers = {text: breaker, not text: copy(breaker)}
+        self._breaker = breaker
         self._warn = warn
         self.after_success: Callable[[int], None] | None = None  # gets the process group before it is killed
         self.on_account_error: Callable[[AccountError], None] | None = None  # may raise its own exception
         self._redact = redact
-        self._text_advice = text_advice
+        self._has_kept_text = False
         self._briefing = briefing
         self._unattended = unattended
 
@@ -111,8 +106,10 @@ class CommandHandler:
         """
         words = text_tasks.words_of(lease.brief, lease.labels)
         stdin = msgspec.json.encode(lease.brief) if words is None else words.encode()
-        added = await self._briefing.text(lease, context, has_words=bool(words)) if self._briefing else ""
-        return await self.run(lease, context, stdin.removesuffix(b"\n") + b"\n" + added.encode())
+        stdin = stdin.removesuffix(b"\n") + b"\n"
+        if self._briefing:
+            stdin = await asyncio.to_thread(self._briefing.added_to, stdin, lease, context)
+        return await self.run(lease, context, stdin)
 
     async def run(
         self,
@@ -160,10 +157,11 @@ class CommandHandler:
                 await asyncio.to_thread(
                     self._record_cost, context.store, context.lease, verdict.run, verdict.ok
                 )
-        breaker = self._breakers[is_text]
+        if verdict.is_not_json and not self._has_kept_text:
+            self._has_kept_text = True
+            self._warn(f"{lease.task_id}: stdout is not JSON that can be stored, so the result is its text")
+        breaker = self._breaker
         if verdict.ok:
-            if not is_text:
-                self._text_advice = None
             if breaker is not None:
                 breaker.succeeded()
             if unattended:
@@ -176,8 +174,7 @@ class CommandHandler:
                 return Release(PAUSE_SECONDS, reason="its connection was lost while the machine slept")
             if unattended and (release := await unattended.account.excuse(problem, context)):
                 return release
-        if verdict.rejected:
-            context._rejected_output = _in_parts(error_text.redacted(verdict.rejected, lease.brief))
+        context._rejected_output = _in_parts(verdict.rejected)
         if breaker is not None and await self._is_spared(breaker, lease, context, verdict):
             return Release(PAUSE_SECONDS)
         raise Failed(verdict.error or "", retry=verdict.retry)
@@ -190,10 +187,7 @@ class CommandHandler:
         Raise `Unfit` if there have been so many setup failures that the worker must stop.
         """
         if verdict.setup is not None and not await asyncio.to_thread(_is_live, context.store, context.lease):
-            return False  # the command ended the lease itself, so its stdout is not an output
-        if verdict.setup == NOT_JSON and self._text_advice:
-            self._warn(f"the command succeeded, but did not print JSON.\n{self._text_advice}")
-            self._text_advice = None
+            return False  # the command ended the lease itself
         no_model = verdict.setup is not None and verdict.run is not None and verdict.run.reached_no_model
         breaker.failed(verdict.error if no_model else verdict.setup)  # `setup` is truncated
         if verdict.setup is None or not breaker.spares_tasks:

@@ -46,7 +46,7 @@ class Context:
         self._loop = asyncio.get_running_loop()
         self._lost = self._is_in_doubt = self._stopping = False
         self._waiters: list[Callable[[], None]] = []  # called when the handler should stop
-        self._rejected_output: tuple[str, ...] = ()  # the parts of an answer that is no result
+        self._rejected_output: tuple[str, ...] = ()  # the parts of an output that is too large
         self._handled_children: tuple[str, ...] = ()  # failed, but with no part in a durable task's failure
         self._replayed_errors: tuple[tuple[BaseException, str], ...] = ()  # see `error_causes.identify`
         self._slot = slot or Slot()

@@ -6,13 +6,15 @@ import errno
 import os
 import signal
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
-from dataclasses import dataclass
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import IO, Any, Final, Protocol
 
 import msgspec
 
+from tessera.core.canonical_json import canonical
+from tessera.core.errors import InvalidRequest
 from tessera.core.failures.account_errors import AccountError, diagnose_output
 from tessera.core.failures.causes import ANALYZED_BYTES_MAX, truncate_error
 from tessera.core.limits import OUTPUT_BYTES_MAX
@@ -27,7 +29,11 @@ SCRATCH_PREFIX: Final = "tessera-work."  # name prefix of the temporary director
 STDOUT_BYTES_MAX: Final = 4 * OUTPUT_BYTES_MAX  # leaves room for whitespace and escapes
 TRUNCATE_ABOVE_BYTES: Final = OUTPUT_BYTES_MAX // 2  # as JSON; leaves room for what a caller adds
 KEPT_BYTES: Final = OUTPUT_BYTES_MAX // 16  # JSON escapes can make text six times as long
-NOT_JSON: Final = "stdout is not a single JSON document (for plain text, use `tessera work --text`)"
+REJECTED_BYTES_MAX: Final = OUTPUT_BYTES_MAX // 2  # of an oversized output, for the transcript
+TOO_LARGE: Final = (
+    "the command succeeded, but its output exceeds 1 MiB. It is not retried, because the work would be "
+    "repeated. `tessera logs` has the beginning. Make the command write large results to a file"
+)
 LAST_OUTPUT_BYTES: Final = 2_000  # of each stream, for the error of a command that was stopped
 DISK_FULL: Final = "the output may be incomplete, because the disk for temporary files (TMPDIR) is full"
 # Exit codes with which shells, `env`, `nice` and similar tools report that they could not run a program.
@@ -64,7 +70,8 @@ class Verdict:
     warning: str | None = None
     setup: str | None = None  # the suspected problem with the worker's setup, if any
     retry: bool = True
-    rejected: str = ""  # an answer that is not JSON
+    rejected: str = ""  # the beginning of an output that is too large
+    is_not_json: bool = False  # JSON was expected, so the output is text instead
     account_error: AccountError | None = None  # why an agent program has failed, if the task is not the cause
 
 
@@ -80,11 +87,11 @@ def judge(
 ) -> Verdict:
     """Derive a task result from a command's exit code and output.
 
-    A nonzero exit code is a failure. Otherwise stdout must be one JSON document, which becomes the task's
-    output. Empty stdout counts as null. Invalid JSON is a failure.
+    A nonzero exit code is a failure. Otherwise one JSON document on stdout becomes the task's output, and
+    empty stdout counts as null.
 
-    With `text`, stdout is not parsed, and the output is a string. That string is the agent's final message if
-    the command ran an agent (`run` is set), and otherwise stdout itself.
+    For anything else, or with `text`, the output is a string. That string is the agent's final message if the
+    command ran an agent (`run` is set), and otherwise stdout itself.
     """
     if code != 0:
         return Verdict(
@@ -96,27 +103,17 @@ def judge(
             if run is not None and run.error
             else diagnose_output(_text(stdout), _text(stderr), _text(stdin)),
         )
-    if text and run is not None:
-        return Verdict(ok=True, output=run.answer, run=run)
-    if len(stdout) > STDOUT_BYTES_MAX:
-        may_fit = run is not None  # a worker with `text` keeps only the agent's answer
-        return Verdict(
-            ok=False, error=f"stdout exceeds the limit of {OUTPUT_BYTES_MAX} bytes", run=run, retry=may_fit
-        )
-    if text:
-        return _as_text(stdout)
-    if not stdout.strip():
-        return Verdict(ok=True)
-    try:
-        return Verdict(ok=True, output=json_value(decoded(stdout)), run=run)
-    except (ValueError, RecursionError) as error:
-        return Verdict(
-            ok=False,
-            error=f"{NOT_JSON}: {error}",
-            run=run,
-            setup=NOT_JSON,
-            rejected=_text(stdout[: TRUNCATE_ABOVE_BYTES // 4]),
-        )
+    is_whole = len(stdout) <= STDOUT_BYTES_MAX
+    if is_whole and not text:
+        with suppress(ValueError, RecursionError, InvalidRequest):
+            document = decoded(stdout).strip() or "null"
+            canonical(document.encode(), "output", OUTPUT_BYTES_MAX)  # the store must accept it too
+            return Verdict(ok=True, output=json_value(document), run=run)
+    verdict = _as_text(stdout) if run is None else Verdict(ok=True, output=run.answer, run=run)
+    if (is_whole or run) and len(msgspec.json.encode(verdict.output)) <= OUTPUT_BYTES_MAX:
+        return replace(verdict, is_not_json=not text)
+    rejected = redact(verdict.output[:REJECTED_BYTES_MAX])
+    return Verdict(ok=False, error=TOO_LARGE, run=run, retry=False, rejected=rejected)
 
 
 def _text(printed: bytes) -> str:

@@ -82,3 +82,34 @@ def test_words_are_the_prompt(home: Home, model: Model, program: str) -> None:
     home.run("tessera", "work", "jobs", "--drain", "--", *ONE_SHOT[program])
     assert model.times_seen(words) == 1
     assert home.run(*enqueue, "--wait") == "Sales rose.\n売上は伸びた。\n"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ONE_SHOT["claude"],
+        (*ONE_SHOT["codex"], "-"),
+        (*REPORTING["codex"], "Do this:"),
+        ("claude", "-p", "--verbose", "--input-format", "stream-json", "--output-format", "stream-json"),
+    ],
+    ids=["claude", "codex", "codex with a prompt", "claude with messages"],
+)
+def test_the_model_gets_all_that_its_task_was_told(home: Home, model: Model, command, tmp_path) -> None:
+    model.script = say("Painted.")
+    told = ["Use British spelling.", "The door is oak.", "Mind the hinges.", "Which colour?", "Dark green."]
+    with tessera.open(tmp_path / "told.db") as store:
+        store.define_queue("doors")
+        store.set_instructions("doors", told[0])
+        survey = store.enqueue("doors", "Survey the door")
+        store.submit(survey, store.claim("doors", "w").fencing_token, told[1], idempotency_key="survey")
+        brief = {"type": "user", "message": {"role": "user", "content": "Paint the door"}}
+        task_id = store.enqueue("doors", brief, depends_on=[survey])
+        store.note(told[2], task_id)
+        store.park(task_id, store.claim("doors", "w").fencing_token, told[3])
+        store.resume(task_id, told[4])
+
+        home.run("tessera", "work", "doors", "--store", str(tmp_path / "told.db"), "--drain", "--", *command)
+
+        assert store.result(task_id) == "Painted."
+    prompts = "".join(model.turns[-1].prompts)
+    assert [text for text in ["Paint the door", *told] if text not in prompts] == []

@@ -31,8 +31,8 @@ def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str 
 
     A Python task gets a message from `context.receive`. JSON is parsed, and other text is sent as a string.
 
-    Any other task gets a note, which comes with its next claim. `tessera work` adds it to the words that an
-    agent program reads, and with --context to any command's input. A command that is already running does not
+    Any other task gets a note, which comes with its next claim. `tessera work` adds it to the input of an
+    agent program, and with --context to that of any command. A command that is already running does not
     get it. A joined agent that is working on the task sees the note before it can submit, and is woken if it
     is idle. The task also gets the message, because it may be a Python task that has not recorded a step yet.
 

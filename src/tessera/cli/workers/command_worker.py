@@ -14,7 +14,7 @@ from tessera.worker import Worker
 from tessera.worker.agent_accounts import AgentAccount
 from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import CommandHandler, Unattended, run_worker, store_environment
-from tessera.worker.command_input import Briefing
+from tessera.worker.command_input import Briefing, starts_agent
 from tessera.worker.command_limits import CommandLimits
 from tessera.worker.reports import log
 from tessera.worker.shutdown import Shutdown
@@ -47,14 +47,14 @@ def run(
         may_wait=params["wait"] or (not once and (params["keep_going"] or is_watched or not drain)),
         may_stop=not params["keep_going"],
     )
-    briefing = Briefing(command, params["context"], log.warning) if params["context"] or is_agent else None
+    has_context = starts_agent(command) if params["context"] is None else params["context"]
+    briefing = Briefing(command) if has_context else None
     handler = CommandHandler(
         command,
         store_environment(str(params["url"]), params["key_file"]),
         text=params["text"],
         breaker=breaker,
         warn=log.warning,
-        text_advice=f"To keep what it prints: {command_lines.repeated('--text')}" if is_watched else None,
         briefing=briefing,
         unattended=Unattended(CommandLimits(params["timeout"], is_agent=is_agent), account, shutdown),
     )

@@ -136,7 +136,7 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     multiple=True,
     metavar="QUEUE",
     shell_complete=options.complete_queues,
-    help="Run an app's tasks from this queue only. Repeatable.",
+    help="Run only this queue of an app. Repeatable.",
 )
 @click.option(
     "--also",
@@ -199,8 +199,12 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     metavar="SECONDS",
     help="Longest idle wait.",
 )
-@click.option("--text", is_flag=True, help="Keep stdout as text for JSON tasks too.")
-@click.option("--context", is_flag=True, help="Add instructions, notes and earlier results to stdin.")
+@click.option("--text", is_flag=True, help="Keep stdout as text even if it is JSON.")
+@click.option(
+    "--context/--no-context",
+    default=None,
+    help="Add instructions, results, notes and answers to stdin.  [default: for agents]",
+)
 @click.option("--keep-going", is_flag=True, help="Do not stop after repeated setup failures.")
 @click.option("--quiet", is_flag=True, help="Report only failed tasks and lost leases.")
 @click.option(
@@ -289,7 +293,7 @@ def work(
     parallel: int,
     poll_seconds: float,
     text: bool,
-    context: bool,
+    context: bool | None,
     keep_going: bool,
     quiet: bool,
     once: bool,
@@ -371,6 +375,8 @@ def work(
                 runner, store, queues, agents, worker or default_name(), poll_seconds, runtime
             )
         command_worker.run(runner, params, shutdown, breaker, runtime, is_watched=_is_watched())
+    elif context is False:
+        raise click.UsageError("--no-context applies only to a plain command, not with --agent or --worktree")
     elif timeout:
         raise click.UsageError(
             "--timeout applies only to a plain command. For agents, set timeout_seconds in swarm.toml"

@@ -63,7 +63,7 @@ def delivery(current: Round) -> str:
 
 def unseen_note(store: Tessera, task: TaskView) -> str | None:
     """Return why a new note may not reach a task, or None if a joined agent holds the task and gets it."""
-    commands = "A command needs `tessera work --context`, except an agent program with a task in words."
+    commands = "A command needs `tessera work --context`, unless it is an agent program."
     if task.state in UNFINISHED and task.state != "leased":
         return f"The agent that makes the next claim gets it. {commands}"
     with suppress(TesseraError):  # the caller may not be allowed to list agents
