@@ -226,6 +226,13 @@ def test_cells_that_share_a_long_text_count_with_its_length(cli, monkeypatch):
     assert "1,000 characters" in add(cli, code=2).stderr
 
 
+def test_the_limit_of_cells_covers_all_worksheets_that_are_read(cli, monkeypatch):
+    monkeypatch.setattr(worksheets, "CELLS_MAX", 3)
+    save(one=[["prompt"], ["a"]], two=[["text"], ["b"]])
+    assert "--worksheet" in add(cli, code=2).stderr
+    add(cli, "prompt", "--worksheet", "one")
+
+
 @pytest.mark.parametrize("content", [b"", b"prompt\none\n", b"\xd0\xcf\x11\xe0 an encrypted workbook"])
 def test_another_format_under_that_name_is_refused(cli, content):
     Path("in.xlsx").write_bytes(content)

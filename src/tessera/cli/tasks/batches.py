@@ -39,11 +39,11 @@ def enqueue_batch(
     name: str,
     **fields: Any,
 ) -> None:
-    """Add tasks from a JSON or CSV file or a plan, and print their ids in order.
+    """Add tasks from a JSON, CSV or .xlsx file or a plan, and print their ids in order.
 
     FILE (or @FILE, or - for standard input) contains JSON objects, one after another or in an array. It can
-    also be CSV with one task per row. Up to 1,000 tasks are stored atomically. Larger files are stored in
-    batches.
+    also be a sheet with one task per row. Up to 1,000 tasks are stored atomically. Larger files are stored
+    in batches.
 
     \b
     A task's fields (see `tessera enqueue --help`):
@@ -53,8 +53,8 @@ def enqueue_batch(
       JSON only  title, unique_key, uses (a list of resources),
                  alone (a list of locks), cancel_after_seconds, labels
 
-    In CSV, all other columns become the brief. To depend on an earlier task in the file, put its task_id in
-    depends_on.
+    In a sheet, all other columns become the brief. To depend on an earlier task in the file, put its task_id
+    in depends_on.
 
     --queue, --kind and --effect set defaults. With any of these options, a JSON object may omit `brief`. The
     brief is then built from all keys except the required and optional fields above.

@@ -103,8 +103,15 @@ def _candidates(
             chosen = [sheet for sheet in sheets if sheet.sheet_state == "visible"]
         else:
             chosen = [sheet for sheet in sheets if sheet.title.casefold() == name.casefold()]
-        found = [Worksheet(sheet.title, _rows(file, sheet, on_progress)) for sheet in chosen]
-    return [sheet.title for sheet in sheets], [each for each in found if each.rows]
+        found = []
+        for sheet in chosen:
+            if rows := _rows(file, sheet, on_progress):
+                found.append(Worksheet(sheet.title, rows))
+            if sum(len(each.rows) * len(each.rows[0]) for each in found) > CELLS_MAX:
+                raise TooLarge(
+                    f"the worksheets have more than {CELLS_MAX:,} cells: name one with --worksheet"
+                )
+    return [sheet.title for sheet in sheets], found
 
 
 def _check_expansion(file: BinaryIO) -> None:
