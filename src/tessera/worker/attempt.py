@@ -97,11 +97,11 @@ class Attempt:
         held = self.held
         held.start(self._hasten_heartbeat)
         self.context.activity.time_out = self._time_out
-        seconds_left = held.seconds_left
-        self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, seconds_left / 2)))
         try:
-            if seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
+            if held.seconds_left <= 0 and (await held.heartbeat())[0] is not LeaseStatus.LIVE:
                 self._lose()  # the claim's response was read too late
+            # Not earlier: the store rejects a second heartbeat for a lease in the same batch.
+            self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, held.seconds_left / 2)))
             if held.lease.labels and _may_be_held_back(held.lease, checks_needs):
                 await self._check_needs()
             if held.lease.children and children.may_lack_outputs(held.lease) and not self._ended.done():

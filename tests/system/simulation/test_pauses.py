@@ -294,3 +294,27 @@ def test_time_limits_omit_a_pause(cluster, node):
 
     assert seconds[0] == pytest.approx(60, abs=2)
     assert cluster.now == pytest.approx(240, abs=2)
+
+
+@pytest.mark.parametrize("latency", [0, 0.001, 0.08])
+def test_a_command_keeps_a_lease_that_was_granted_just_before_a_sleep(cluster, monkeypatch, latency):
+    monkeypatch.setattr("tests.support.simulation.cluster.LATENCIES_SECONDS", (latency,))
+    node = cluster.node(has_watchdog=False)
+    runs = []
+
+    async def work(lease, context):
+        runs.append(lease.task_id)
+        await asyncio.sleep(5)
+
+    def hold_the_response(operation):
+        if operation.startswith("claim") and cluster.store.task("t").state == "leased":
+            node.on_request = len
+            cluster.sleep(12)
+            sleep_for_a_night(monkeypatch)
+
+    node.on_request = hold_the_response
+    cluster.store.define_queue("q", heartbeat_seconds=1, miss_limit=10)
+    start_with_a_spare_slot(cluster, node, work)
+    cluster.until(lambda: node.reports)
+
+    assert (runs, node.reports[0].word) == (["t"], "done")
