@@ -27,6 +27,7 @@ TRANSITIONS: dict[str, tuple[set[str], set[str]]] = {
     "released": ({"leased"}, {"ready"}),
     "split": ({"leased"}, {"waiting"}),
     "parked": ({"leased"}, {"waiting"}),
+    "held_back": ({"ready"}, {"waiting"}),
     "parent_ready": ({"waiting"}, {"ready"}),
     "dependencies_met": ({"waiting"}, {"ready"}),
     "resumed": ({"waiting"}, {"ready", "waiting"}),

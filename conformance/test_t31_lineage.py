@@ -101,18 +101,21 @@ def test_a_successor_replaces_a_dead_child(bench: Bench) -> None:
 
 
 def test_a_successor_replaces_a_dead_dependency(bench: Bench) -> None:
-    """A waiting dependent switches to the successor. An already unblocked dependent keeps the dead task."""
+    """A waiting or ready dependent switches to the successor. A leased dependent keeps the dead task."""
     queue = bench.queue(max_attempts=1)
     dead, other = bench.enqueue(queue, kind="a"), bench.enqueue(queue, kind="b")
     waiting = bench.enqueue(queue, kind="waiting", depends_on=[dead, other])
     released = bench.enqueue(queue, kind="released", depends_on=[dead])
+    running = bench.enqueue(queue, kind="running", depends_on=[dead])
     kill(bench, queue, "a")
+    bench.claim(queue, kinds=["running"])
 
     successor = bench.client.requeue(dead)
     finish(bench, queue, "b")
 
     assert (bench.state(waiting), bench.task(waiting).depends_on) == ("waiting", [successor, other])
-    assert (bench.state(released), bench.task(released).depends_on) == ("ready", [dead])
+    assert (bench.state(released), bench.task(released).depends_on) == ("waiting", [successor])
+    assert (bench.state(running), bench.task(running).depends_on) == ("leased", [dead])
     finish(bench, queue, "a")
     assert outcomes(bench.claim(queue, kinds=["waiting"]).dependencies) == ["a", "b"]
     audit(bench)

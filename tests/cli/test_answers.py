@@ -153,7 +153,9 @@ def test_an_empty_store_suggests_a_first_task(cli, empty_store, view) -> None:
 
 def test_the_next_commands_of_a_queued_task_work(cli, store, enqueue) -> None:
     shown, other = (enqueue() for _ in range(2))
-    _, work, cancel = cli("tasks", "show", shown).stdout.split(" tessera ")
+    result = cli("tasks", "show", shown)
+    cancel = result.stdout.split(" tessera ")[-1]
+    work = result.stderr.split(" tessera ")[-1]
 
     cli(*cancel.split())
     cli(*work.replace("-- claude -p", "--drain -- echo 1").split())

@@ -25,7 +25,7 @@ def test_the_suggestion_for_a_guessed_edit_works(cli, store):
 
 def test_words_do_not_replace_json(cli, store):
     in_json = store.enqueue("q", {"a": 1})
-    assert "--brief" in cli.json("tasks", "edit", in_json, "--words", "new")["passed_over"][in_json]
+    assert "--brief" in cli.json("tasks", "edit", in_json, "--words", "new", code=1)["passed_over"][in_json]
     in_words = store.enqueue("q", "old")
     assert cli.json("tasks", "edit", "--queue", "q", "--words", "new")["edited"] == [in_words]
     assert store.task(in_json).brief == {"a": 1}

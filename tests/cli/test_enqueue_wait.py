@@ -94,9 +94,9 @@ def test_it_reports_other_tasks_and_limits(cli, store, enqueue):
 def test_a_task_that_has_just_started_does_not_wait_for_itself(cli, store, monkeypatch):
     backlog = Tessera.backlog
 
-    def after_a_claim(*arguments):
+    def after_a_claim(*arguments, **options):
         store.claim("q", "ada")
-        return backlog(*arguments)
+        return backlog(*arguments, **options)
 
     monkeypatch.setattr(Tessera, "backlog", after_a_claim)
     assert "a worker has just taken it" in reason(cli)

@@ -114,7 +114,7 @@ def test_retry_prefers_a_task_to_a_queue_of_the_same_name(cli: Cli, failed: Tess
     failed.enqueue(queue="q", kind="k", brief={}, task_id="code")
     assert (
         cli.json("retry", "code", code=1)["requeued"]
-        == cli.json("tasks", "requeue", "code")["requeued"]
+        == cli.json("tasks", "requeue", "code", code=1)["requeued"]
         == {}
     )
     assert "1 task to retry" in cli("retry", "docs", "--dry-run").stderr

@@ -78,8 +78,8 @@ def test_a_duplicate_id_is_reported_with_its_line(cli) -> None:
     assert "tasks[3]: task_id: tasks[0] has the same id but a different brief" in rejected
     assert "(tasks[3] is in line 4, tasks[0] is in line 1)" in rejected
     cli("enqueue-batch", "-", input=given[0])
-    warned = cli("enqueue-batch", "-", input="".join(given[1:]))
-    assert warned.stderr == "warning: a (line 3) already exists and keeps its original input\n"
+    warned = cli("enqueue-batch", "-", input="".join(given[1:]), code=1)
+    assert warned.stderr.startswith("warning: a (line 3) already exists and keeps its original input\n")
 
 
 @pytest.mark.costly

@@ -1,21 +1,113 @@
-"""`tessera work` holds a step whose needed task has failed, and `tessera retry` resumes it."""
+"""`--depends-on` waits for success and `--after` for any end. A blocked task hangs nothing."""
+
+import pytest
 
 from tessera.core import needs
 
-WORK = ("work", "q", "--once", "--poll", "0.01", "--")
+DRAIN = ("work", "q", "--drain", "--poll", "0.01", "--")
+UNLESS_BACKUP = ("sh", "-c", "! grep -q backup")
 
 
-def test_a_step_runs_only_after_a_successful_retry(cli, store, enqueue) -> None:
+@pytest.fixture
+def failed(cli, store):
+    """The output of a worker under which `backup` has failed."""
     store.define_queue("q", max_attempts=1)
-    first = enqueue(title="Implement B")
-    step = enqueue(labels=needs.mark(1), depends_on=[first])
-    cli(*WORK, "false")
-    cli(*WORK, "cat")
-    assert store.task(step).wait_reason == "input"
+    cli("enqueue", "q", "backup", "--id", "backup")
+    cli("enqueue", "q", "lint", "--id", "lint")
+    cli("enqueue", "q", "purge", "--id", "purge", "--depends-on", "backup", "--after", "lint")
+    cli("enqueue", "q", "report", "--id", "report", "--after", "purge")
+    cli("enqueue", "q", "tidy", "--id", "tidy", "--after", "backup", "--depends-on", "lint")
+    return cli(*DRAIN, *UNLESS_BACKUP)
 
-    cli("retry", first)
-    assert store.task(step).wait_reason == "dependencies"
-    cli(*WORK, "cat")
-    cli(*WORK, "cat")
 
-    assert store.task(step).state == "done"
+def states(store, *task_ids):
+    return [store.task(task_id).state for task_id in task_ids]
+
+
+def test_a_task_runs_only_after_a_successful_retry(cli, store, failed) -> None:
+    assert states(store, "backup", "purge", "report", "tidy") == ["dead", "waiting", "waiting", "done"]
+    assert "2 in q blocked by a failed task" in failed.output
+
+    cli("retry", "backup")
+    assert store.task("purge").wait_reason == "dependencies"
+    cli(*DRAIN, "cat")
+    assert states(store, "purge", "report") == ["done", "done"]
+
+
+def test_a_person_lets_a_blocked_task_run(cli, store, failed) -> None:
+    cli("answer", "purge", "run")
+    cli(*DRAIN, "cat")
+    assert states(store, "purge", "report") == ["done", "done"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code"),
+    [
+        (("status",), 0),
+        (("tasks", "show", "purge"), 0),
+        (("tasks", "show", "report"), 0),
+        (("tasks", "wait", "report"), 1),
+        (("enqueue", "q", "more", "--depends-on", "report", "--wait"), 1),
+        (("enqueue", "q", "more", "--depends-on", "backup", "--wait"), 1),
+        (("enqueue", "q", "more", "--depends-on", "backup"), 0),
+    ],
+)
+def test_the_reason_and_the_remedy_are_shown(cli, failed, arguments, code) -> None:
+    assert "tessera retry backup" in " ".join(cli(*arguments, code=code).output.split())
+
+
+def test_a_script_cannot_claim_a_blocked_task(any_cli, store) -> None:
+    any_cli("enqueue", "q", "backup", "--id", "backup")
+    any_cli("cancel", "backup")
+    any_cli("enqueue", "q", "purge", "--id", "purge", "--depends-on", "backup")
+    any_cli("claim", "q")
+    assert store.task("purge").attempts == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("t.csv", "task_id,Depends on,After,n\na,,,1\nb,a,,2\nc,,a,3\n"),
+        ("t.jsonl", '{"task_id":"a"}\n{"task_id":"b","depends_on":["a"]}\n{"task_id":"c","after":["a"]}\n'),
+    ],
+)
+def test_a_files_fields_mean_what_the_options_mean(cli, store, tmp_path, name, text) -> None:
+    (tmp_path / name).write_text(text)
+    cli("enqueue", "q", "--file", name)
+    store.cancel("a", "No.")
+    assert states(store, "b", "c") == ["waiting", "ready"]
+
+
+def test_a_column_named_after_is_input_in_a_table_without_ids(cli, store, tmp_path) -> None:
+    (tmp_path / "t.csv").write_text("before,after\nold,new\n")
+    task_id = cli("enqueue", "q", "--file", "t.csv").stdout.strip()
+    assert store.task(task_id).brief == {"before": "old", "after": "new"}
+
+
+def test_a_plans_items_need_each_other(cli, store, tmp_path) -> None:
+    (tmp_path / "plan.md").write_text("- [ ] Back up id=a\n- [ ] Purge after=a\n")
+    first, second = cli("enqueue", "q", "--file", "plan.md").stdout.split()
+    store.cancel(first, "No.")
+    assert needs.RUN in store.task(second).park_reason
+
+
+@pytest.mark.costly
+def test_a_cancelled_command_has_stopped_before_its_lock_is_taken(cli, store, pipe, tmp_path) -> None:
+    store.define_queue("q", heartbeat_seconds=5, miss_limit=10)
+    cli("enqueue", "q", "first", "--id", "first", "--lock", "db")
+    cli("enqueue", "q", "second", "--id", "second", "--lock", "db")
+    script = f"""
+        if grep -q first; then
+            echo started > {pipe.path}
+            while true; do echo first >> log; sleep 0.05; done
+        else echo second >> log; fi"""
+    with cli.process(
+        "work", "q", "--parallel", "2", "--drain", "--poll", "0.05", "--", "sh", "-c", script
+    ) as worker:
+        pipe.line()
+        expires_at = store.task("first").expires_at
+        cli("cancel", "first")
+        worker.communicate()
+
+    assert (tmp_path / "log").read_text().split()[-1] == "second"
+    assert store.task("second").updated_at < expires_at  # the worker has confirmed the stop

@@ -330,7 +330,7 @@ def test_a_sorted_or_edited_sheet_never_gets_another_rows_answer(cli):
 def test_other_sheets_tasks_and_copies_are_ignored(cli, store):
     store.enqueue("q", "one more")
     first = add(cli, "task_id,prompt\na,one\nb,two\n").stdout.split()[0]
-    add(cli, "task_id,prompt\na,same id\nc,three\n", name="other.csv")
+    add(cli, "task_id,prompt\na,same id\nc,three\n", name="other.csv", code=1)
     store.enqueue("q", "a follow-up", labels=store.task(first).labels)
     work(cli)
     cli("rerun", first)

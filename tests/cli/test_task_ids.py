@@ -62,7 +62,7 @@ def test_the_id_of_a_removed_task_is_still_exact(cli: Cli, store: Tessera, enque
 
 def test_a_bulk_change_mixes_ids_and_prefixes(cli: Cli, store: Tessera) -> None:
     """All tasks join one change, and an ambiguous prefix is skipped with its candidates."""
-    result = cli.json("tasks", "cancel", "report", "job", "review", "--reason", "not needed")
+    result = cli.json("tasks", "cancel", "report", "job", "review", "--reason", "not needed", code=1)
 
     assert result["cancelled"] == ["report", "job-10"]
     assert "review-south" in result["passed_over"]["review"]
@@ -83,10 +83,10 @@ def test_an_exact_id_costs_no_extra_request(cli: Cli, monkeypatch: pytest.Monkey
     cli("cancel", "report", "not needed")
     cli("retry", "report")
 
-    # `queues` finds swarms, whose tasks have later stages, and `questions` finds blocked tasks.
-    advice = ["steps", "steps"]  # whether a replay can help, and whether a write was lost
-    retry = ["requeue_tasks", "queues", "requeue_tasks", "queues", "questions"]  # the first is a preview
-    assert operations == ["task", "task_messages", "doubts", "team_jobs", "queues", "cancel", *advice, *retry]
+    exact = operations.copy()
+    operations.clear()
+    cli("tasks", "show", "job")
+    assert set(operations) - set(exact) == {"find_tasks", "removed_task"}
 
 
 def test_a_plan_item_is_found_by_its_name_unless_two_plans_use_it(cli, store, tmp_path) -> None:

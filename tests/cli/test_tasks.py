@@ -183,13 +183,10 @@ def test_details_are_framed_only_on_a_terminal(cli, url, enqueue) -> None:
     assert lines[0].startswith("╭")
 
 
-def test_an_existing_id_with_another_brief_gets_a_warning(cli) -> None:
-    """The id is printed as usual, with a warning that the existing brief is kept."""
+def test_an_existing_id_accepts_only_the_same_input(cli) -> None:
     cli("enqueue", "q", "k", '{"n": 1}', "--task-id", "a")
 
-    again = cli("enqueue", "q", "k", '{"n": 2}', "--task-id", "a")
-
-    assert (again.stdout, again.stderr) == ("a\n", "warning: a already exists and keeps its original input\n")
+    cli("enqueue", "q", "k", '{"n": 2}', "--task-id", "a", code=1)
     assert cli("enqueue", "q", "k", '{"n": 1.0}', "--task-id", "a").stderr == ""
 
 

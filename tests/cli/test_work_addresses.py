@@ -102,17 +102,9 @@ def released_service(cli, tmp_path, release):
             service.kill()
 
 
-def test_a_service_without_addresses_is_named_as_the_problem(cli, tmp_path):
-    with released_service(cli, tmp_path, VERSION_0_6):
+def test_an_older_service_is_named_as_the_problem(cli, tmp_path):
+    with released_service(cli, tmp_path, LAST_RELEASE):
         assert "Upgrade the service" in cli(*WORK, "--drain", "--", "cat", code=1).stderr
-
-
-def test_version_0_7_gives_it_the_tasks_and_knows_that_it_is_alive(cli, tmp_path):
-    with released_service(cli, tmp_path, LAST_RELEASE) as client:
-        task_id = client.enqueue("q", "Review it", recipient="codex")
-        cli(*WORK, "--drain", "--", "cat")
-        assert client.task(task_id).state == "done"
-        assert client.workers_page().alive == {"w": True}
 
 
 def test_an_idle_worker_of_a_service_gets_a_new_task(cli, store, tmp_path):

@@ -11,6 +11,7 @@ SAMPLES = {
     "priority": {"priority": 7},
     "task_id": {"task_id": "chosen"},
     "depends_on": {"depends_on": ["earlier"]},
+    "needs": {"needs": ["earlier"]},
     "delay_seconds": {"delay_seconds": 60},
     "cancel_after_seconds": {"cancel_after_seconds": 3_600},
     "traceparent": {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"},

@@ -5,7 +5,6 @@ import re
 import pytest
 
 from tessera.core import needs
-from tessera.swarm.dependencies import blocked
 from tests.team.joined_agents import HOUR, coarse, enqueue, ignores, machine, store  # noqa: F401
 
 # ruff: noqa: F811
@@ -98,34 +97,17 @@ def test_cancelling_a_waiting_step_holds_the_next_one(cluster, store, lead, mach
     assert f'"Merge B and push" ({lead.second}), which was cancelled' in lead.reports[-1]
 
 
-@pytest.mark.parametrize("is_parked", [True, False])
-def test_a_step_continues_after_a_retry_with_its_result(cluster, store, lead, machine, is_parked):
+def test_a_step_continues_after_a_retry_with_its_result(cluster, store, lead, machine):
     fail(store)
     agent = machine.start(records)
-    if is_parked:
-        cluster.sleep(20)
+    cluster.sleep(20)
     retry = store.requeue(lead.first)
-    blocked.resume(store)  # as `tessera retry` does
     cluster.sleep(90)
 
     assert [lease["task_id"] for lease in agent.reports] == [retry, lead.second]
     (given,) = agent.reports[1]["dependencies"]
     assert (given["task_id"], given["state"], given["output"]) == (retry, "done", "done")
-    assert len(store.questions(lead.second).questions) == is_parked
-
-
-def test_a_step_is_still_held_if_its_first_claimer_was_killed(cluster, store, lead, machine):
-    fail(store)
-    store.define_queue("q", max_attempts=3)
-    victim = machine.start(records)
-    victim.node.on_send = lambda operation, request: operation == "park" and victim.kill()
-    cluster.sleep(20)
-    assert store.task(lead.second).state == "leased"
-    agent = machine.start(records)
-    cluster.sleep(400)
-
-    assert victim.reports + agent.reports == []
-    assert question(store, lead.second).purpose == "dependency"
+    assert store.questions(lead.second, open=True).questions == []
 
 
 def test_parts_and_children_do_not_inherit_the_mark(store, lead, machine):
@@ -157,6 +139,6 @@ def test_retention_keeps_a_needed_task_and_a_removed_one_is_refused(coarse, clus
     cluster.sleep(HOUR)
     store.remove_expired()
 
-    assert "retention has removed it" in lead.call("delegate", text="Ship", needs=[removed])["detail"]
+    assert "removed by retention" in lead.call("delegate", text="Ship", needs=[removed])["detail"]
     assert machine.start(ignores).claim() is None
     assert question(store, lead.second).purpose == "dependency"

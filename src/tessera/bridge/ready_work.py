@@ -87,7 +87,7 @@ class ReadyWork:
 
     def _claimable(self, limit: int) -> list[ClaimableTask]:
         kinds = None if self._rule.kind is None else [self._rule.kind]
-        return self._store.claimable(self._rule.queue, kinds, limit=limit)
+        return self._store.claimable(self._rule.queue, kinds, limit=limit, runner="program")
 
     def _may_wake(self, agent: str, task: Task) -> bool:
         last = self._wakes.latest.get(agent)

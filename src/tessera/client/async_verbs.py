@@ -25,7 +25,14 @@ from tessera.library.lite import _without_unset
 from tessera.library.queue_results import QueueResults, result_of
 from tessera.library.recall import _split_ref
 from tessera.library.receipts_and_leases import ReceiptsAndLeases
-from tessera.library.task_arguments import CANCEL_REASON, brief_or_input, task_fields, with_brief, with_briefs
+from tessera.library.task_arguments import (
+    CANCEL_REASON,
+    brief_or_input,
+    task_fields,
+    with_brief,
+    with_briefs,
+    with_definition,
+)
 from tessera.library.tessera import _encoded, _listed, _only_set, _output, _queue_field, _with_errors
 from tessera.library.triage import _batches, _listed_ids
 from tessera.library.typed_arguments import (
@@ -130,7 +137,13 @@ class AsyncVerbs:
         return await self._call("queues", limit=limit, after=after)
 
     async def backlog(
-        self, name: str, *, outlook: bool = False, by_recipient: bool = False
+        self,
+        name: str,
+        *,
+        outlook: bool = False,
+        by_recipient: bool = False,
+        obstacles: bool = False,
+        by_handler: bool = False,
     ) -> models.Backlog:
         """Count a queue's unfinished tasks.
 
@@ -138,6 +151,8 @@ class AsyncVerbs:
             name: The queue's name.
             outlook: Also count `needs_person` and `upcoming`, which show whether a worker should wait.
             by_recipient: Also report `recipients` and `only_addressed`, which show whom the tasks are for.
+            obstacles: Also count `blocked` and `python_tasks`, which wait for a retry or a Python app.
+            by_handler: Also report `unknown_kinds`, which no running worker has a handler for.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
@@ -146,7 +161,11 @@ class AsyncVerbs:
             NotFound: The queue does not exist.
         """
         return await self._call(
-            "backlog", name=name, **_only_set(outlook=bool(outlook), by_recipient=by_recipient)
+            "backlog",
+            name=name,
+            **_only_set(
+                outlook=bool(outlook), by_recipient=by_recipient, obstacles=obstacles, by_handler=by_handler
+            ),
         )
 
     async def enqueue(
@@ -199,6 +218,7 @@ class AsyncVerbs:
                     `tessera:from`.
                 recipient: The only agent or program that may claim the task. Shown as the read-only label
                     `tessera:to`.
+                needs: The ids of tasks that must succeed before this one starts. Up to 100.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
@@ -213,7 +233,10 @@ class AsyncVerbs:
             await store.enqueue(queue="docs", kind="index", brief={}, depends_on=[fetch])
         """
         keywords = fields if input is None else {**fields, "input": input}
-        return (await self._call("enqueue", **task_fields(spec, values, keywords))).task_id
+        try:
+            return (await self._call("enqueue", **task_fields(spec, values, keywords))).task_id
+        except NotFound as error:
+            raise with_definition(error) from None
 
     async def enqueue_batch(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
         """Add up to 1,000 tasks atomically: either all are added or none.
@@ -230,7 +253,10 @@ class AsyncVerbs:
             IdempotencyConflict: A `task_id` is already used in another queue.
             InvalidRequest: The batch has the same `task_id` twice with different inputs.
         """
-        return (await self._call("enqueue_batch", tasks=with_briefs(tasks))).task_ids
+        try:
+            return (await self._call("enqueue_batch", tasks=with_briefs(tasks))).task_ids
+        except NotFound as error:
+            raise with_definition(error) from None
 
     async def task(
         self, task_id: str, *, wait_seconds: float = 0, follow: bool = False, original: bool = False
@@ -485,6 +511,7 @@ class AsyncVerbs:
         wait_seconds: float = 0,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> models.Lease | None:
         """Lease the next ready task: highest priority first, then oldest.
 
@@ -503,6 +530,8 @@ class AsyncVerbs:
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -524,6 +553,7 @@ class AsyncVerbs:
             wait_seconds=wait_seconds,
             handover=handover,
             addresses=addresses,
+            runner=runner,
         )
         return response if isinstance(response, models.Lease) else None
 
@@ -538,6 +568,7 @@ class AsyncVerbs:
         wait_seconds: float = 0,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> models.Lease | models.Empty:
         """Lease the next ready task or, if there is none, return when to try again.
 
@@ -553,6 +584,8 @@ class AsyncVerbs:
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -568,7 +601,7 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses)),
+            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
         )
 
     async def claim_batch(
@@ -583,6 +616,7 @@ class AsyncVerbs:
         wait_seconds: float = 0,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> list[models.Lease]:
         """Lease several ready tasks in one request.
 
@@ -599,6 +633,8 @@ class AsyncVerbs:
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -616,6 +652,7 @@ class AsyncVerbs:
             wait_seconds=wait_seconds,
             handover=handover,
             addresses=addresses,
+            runner=runner,
         )
         return response.leases if isinstance(response, models.Leases) else []
 
@@ -631,6 +668,7 @@ class AsyncVerbs:
         wait_seconds: float = 0,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> models.Leases | models.Empty:
         """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
@@ -647,6 +685,8 @@ class AsyncVerbs:
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -663,7 +703,7 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses)),
+            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
         )
 
     async def heartbeat(
@@ -743,6 +783,7 @@ class AsyncVerbs:
         *,
         limit: int = 1,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> list[models.ClaimableTask]:
         """List the tasks that a claim could lease now, without leasing them.
 
@@ -753,6 +794,8 @@ class AsyncVerbs:
             limit: The maximum number of tasks for each queue, up to 100.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             The tasks that no delay, pause, limit or dependency holds back.
@@ -767,12 +810,18 @@ class AsyncVerbs:
                 kinds=kinds,
                 effect_classes=effect_classes,
                 limit=limit,
-                **_only_set(addresses=_listed(addresses)),
+                **_only_set(addresses=_listed(addresses), runner=runner),
             )
         ).tasks
 
     async def announce_worker(
-        self, worker: str, queues: list[str], slots: int, *, addresses: Iterable[str] | None = None
+        self,
+        worker: str,
+        queues: list[str],
+        slots: int,
+        *,
+        addresses: Iterable[str] | None = None,
+        kinds: Iterable[str] | None = None,
     ) -> models.Announced:
         """Report that a worker is running. `Worker` does this automatically.
 
@@ -783,6 +832,7 @@ class AsyncVerbs:
             queues: The queues that it serves.
             slots: The number of tasks that it runs concurrently.
             addresses: The addresses that it uses in its claims.
+            kinds: The kinds of task that it has handlers for. Default: all.
 
         Returns:
             The `interval_seconds` after which to call this again.
@@ -795,7 +845,7 @@ class AsyncVerbs:
             worker=worker,
             queues=queues,
             slots=slots,
-            **_only_set(addresses=_listed(addresses)),
+            **_only_set(addresses=_listed(addresses), kinds=_listed(kinds)),
         )
 
     async def heartbeat_batch(
@@ -885,6 +935,7 @@ class AsyncVerbs:
         idempotency_key: str | None = None,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
@@ -904,6 +955,8 @@ class AsyncVerbs:
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
@@ -918,7 +971,7 @@ class AsyncVerbs:
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses)),
+            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
         )
         results = _with_errors(response.results)
         return ReceiptsAndLeases(results, response.leases, response.retry_after_seconds)

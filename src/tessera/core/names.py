@@ -108,7 +108,7 @@ EVENT_TYPES: Final = (
     "agent_defined", "queue_assigned", "contest_voided", "noted", "asked", "answered", "instructions_set",
     "dismissed", "renewed", "schedule_defined", "schedule_removed", "slots_skipped", "edited",
     "limit_defined", "starts_paused", "retention_set", "removed", "imported", "failures_reset",
-    "message_sent",
+    "message_sent", "held_back",
 )  # fmt: skip
 EVENT_NUMBER: Final = {name: number for number, name in enumerate(EVENT_TYPES)}
 ENDING_EVENTS: Final = frozenset({"submitted", "dead_lettered", "cancelled"})  # events that can end a task

@@ -1,29 +1,46 @@
-"""Steps that start only if their dependencies have succeeded.
+"""The label of a task that starts only if the tasks that it *needs* have succeeded.
 
-The store releases a dependent however its dependencies end, so a label marks such a step, and its claimer
-holds it back. The label's value has the number of dependencies, because an import can leave some out.
+The label's value has the number of dependencies, because an import can leave some out. It is followed by the
+digests of those dependencies that only have to end.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import hashlib
+import re
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 LABEL: Final = "tessera.needs"
-_PREFIX: Final = "succeeded:"  # of the value, because a user's own label may have the same key
+_VALUE: Final = re.compile(r"succeeded:(\d+)(:[0-9a-f]{8})*")  # a user's own label may have the same key
+OTHERS_MAX: Final = 12  # digests that fit in a label
 # The answers to a question about a failed dependency.
 RUN: Final = "run"
 RECHECK: Final = "recheck"
 ANSWER_SCHEMA: Final = {"enum": [RUN, RECHECK]}
 
 
-def mark(needed: int) -> dict[str, str]:
-    """Return the label of a step with this many dependencies."""
-    return {LABEL: f"{_PREFIX}{needed}"}
+def mark(dependencies: int, others: Iterable[str] = ()) -> dict[str, str]:
+    """Return the label of a task with this many dependencies. It needs all except the ids `others`."""
+    return {LABEL: ":".join((f"succeeded:{dependencies}", *map(_digest, others)))}
 
 
 def count(labels: object) -> int:
-    """Return how many tasks must succeed before one with these labels, which may be None or unset."""
-    value = labels.get(LABEL, "") if isinstance(labels, Mapping) else ""
-    number = value.removeprefix(_PREFIX)
-    return int(number) if number != value and number.isdecimal() else 0
+    """Return the number of dependencies of a marked task, or else 0. `labels` may be None or unset."""
+    found = _VALUE.fullmatch(labels.get(LABEL, "")) if isinstance(labels, Mapping) else None
+    return int(found[1]) if found else 0
+
+
+def is_needed(labels: Mapping[str, str], task_ids: Iterable[str]) -> bool:
+    """Return True if a marked task needs the dependency whose retries have these ids."""
+    others = labels[LABEL].split(":")[2:]
+    return not others or set(others).isdisjoint(map(_digest, task_ids))
+
+
+def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels for a task that does not have the same dependencies."""
+    return {key: value for key, value in labels.items() if key != LABEL or not count(labels)}
+
+
+def _digest(task_id: str) -> str:
+    return hashlib.sha256(task_id.encode()).hexdigest()[:8]

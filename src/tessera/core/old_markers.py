@@ -1,8 +1,8 @@
 """Read and write the markers with which earlier releases gave questions and notes a meaning.
 
 Those releases used a text's wording, a schema's `$comment` or an author's name. Their rows and exports are
-decoded here, as are the requests of their workers, which may still run against a newer service. A marker is
-read only if no meaning was declared. The strings in this module are a stored format, and must not change.
+decoded here. A marker is read only if no meaning was stored, and a new request's wording is never one. The
+strings in this module are a stored format, and must not change.
 """
 
 from __future__ import annotations
@@ -157,19 +157,7 @@ def declared(operation: str, fields: dict[str, Any]) -> dict[str, Any]:
     author = str(fields.get("worker"))
     if operation == "answer":
         return {"withdraw": False} | fields if author in (_WITHDRAWER, *_WITHDRAWERS.values()) else fields
-    if operation == "note":
-        return (
-            fields
-            if note_in(str(fields.get("text")), author)[0] == "general"
-            else {"kind": "general"} | fields
-        )
-    text = str(fields.get("question") or fields.get("reason"))
-    schemas = [fields.get("answer_schema") or fields.get("input_schema")]
-    match schemas[0]:
-        case {"$ref": _, "$defs": dict(definitions)}:  # the store inlines the definition
-            schemas += definitions.values()
-    is_plain = all(question_in(text, schema)[0] == "general" for schema in schemas)
-    return fields if is_plain else {"purpose": "general"} | fields
+    return {"kind": "general"} | fields if operation == "note" and is_person(author) else fields
 
 
 def _reviewed_in(schema: Any) -> Subject:

@@ -4,9 +4,10 @@
 against `TASK`. Attempting a transition that is not in the table is a bug in the caller.
 `docs/reference/states.md` is generated from the tables.
 
-Two transitions are easy to overlook:
+Three transitions are easy to overlook:
 
 - `ready` -> `dead`: A claim finds that the task's stored input (its brief) no longer matches its hash.
+- `ready` -> `waiting`: A failed child or dependency is requeued, or a task that it needs has failed.
 - `waiting` -> `waiting`: A task is parked for human input, and meanwhile one of its children or dependencies
   is requeued. When the input arrives, the task must still wait for the requeued task.
 """
@@ -41,7 +42,8 @@ TASK: Final[dict[tuple[int | None, int], frozenset[str]]] = {
     (LEASED, DEAD): frozenset({"dead_lettered"}),
     (LEASED, WAITING): frozenset({"split", "parked"}),
     (WAITING, READY): frozenset({"parent_ready", "dependencies_met", "resumed", "park_expired"}),
-    (WAITING, WAITING): frozenset({"resumed", "park_expired"}),
+    (WAITING, WAITING): frozenset({"resumed", "park_expired", "parked"}),
+    (READY, WAITING): frozenset({"held_back", "parked"}),
     (READY, DEAD): frozenset({"dead_lettered"}),
     (READY, CANCELLED): frozenset({"cancelled"}),
     (LEASED, CANCELLED): frozenset({"cancelled"}),

@@ -143,7 +143,7 @@ SYNONYMS: Final = {
     "--unique-key": "enqueue --idempotency-key?, --dedupe?, --unique?",
     "--lease-seconds": "--lease?, --ttl?, --lease-ttl?, --visibility-timeout?",
     "--count": "init --agents?",
-    "--depends-on": "--after?, --needs?",
+    "--depends-on": "--needs",
     "--cancel-after": "enqueue --ttl?",
     "--delay": "--in",
     "--every": "--interval",

@@ -51,8 +51,8 @@ def words_of(brief: object, labels: object) -> str | None:
 
 def without_mark(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the labels that the user chose, which are the ones to display and to pass on to children."""
-    marks = {LABEL: TEXT} | (needs.mark(count) if (count := needs.count(labels)) else {})
-    return {key: value for key, value in labels.items() if marks.get(key) != value and key != ROW_LABEL}
+    pairs = needs.without_mark(labels).items()
+    return {key: value for key, value in pairs if (key, value) != (LABEL, TEXT) and key != ROW_LABEL}
 
 
 def own_words(brief: Any) -> tuple[str, str]:

@@ -27,7 +27,7 @@ from tessera.features.triage.agent_list import AgentList
 from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.problems import Kind, description_in, idle_since, kind_of
 from tessera.features.user_tasks.reviews import questions as review_questions
-from tessera.library import Tessera, team_report
+from tessera.library import Tessera, queue_advice, team_report
 from tessera.library.agent_reasons import AgentReasons, Reason
 
 SUMMARY_CHARS_MAX: Final = 200
@@ -122,7 +122,7 @@ def read(
         *islice(_agents(agents, reasons), limit),
         *map(_stuck, team.stuck[:limit]),
         *islice(_set_up(agents, reasons) if team.stuck else (), limit),
-        *islice(_stalled(queues, reasons, now_us), limit),
+        *islice(_stalled(store, queues, reasons, workers, now_us), limit),
         *islice(_unresponsive(workers, agents), limit),
         *_paused(store, queues, paused, agents.listed),
         *(_doubt(group, doubts.more) for group in doubts.groups[:limit]),
@@ -305,14 +305,26 @@ def _stuck(waiting: team_report.Waiting) -> Finding:
 
 
 def _stalled(
-    queues: Mapping[str, models.QueueHealth], reasons: Mapping[str, Reason | None], now_us: int
+    store: Tessera,
+    queues: Mapping[str, models.QueueHealth],
+    reasons: Mapping[str, Reason | None],
+    workers: models.Workers,
+    now_us: int,
 ) -> Iterator[Finding]:
-    """Yield the stalled queues, except those whose tasks are known to wait for an agent."""
+    """Yield the tasks that no worker has a handler for, and the stalled queues that wait for no agent."""
+    has_workers = any((workers.alive or {}).values())
     for name, queue in queues.items():
-        if queue.stalled and not reasons.get(name):
+        is_offered = has_workers and name in reasons and not reasons[name]
+        unknown = queue_advice.unknown_kinds(store, name) if is_offered else {}
+        for kind, count in unknown.items():
+            text = f"{count} queued, but {queue_advice.describe_unknown([kind])}"
+            command = f"tessera tasks list --queue {name} --kind {kind} --state queued"
+            yield advice("stalled", text, command, queue=name, subject=name, count=count)
+        if queue.stalled and not (unknown or reasons.get(name)):
             text = f"{queue.ready} queued, but no worker is claiming"
             since = rfc3339(now_us - round((queue.oldest_ready_age_seconds or 0) * SECOND_US))
-            command = f"tessera work {name} --worker NAME -- COMMAND"
+            arguments = f"{name} --worker NAME -- COMMAND"
+            command = f"tessera work {'MODULE:APP' if queue_advice.has_app(store, name) else arguments}"
             summary = f"{text} (for {age(since, now_us)})"
             yield Finding("stalled", summary, command, name, subject=name, what=text, since=since)
 

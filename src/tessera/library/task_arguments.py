@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from tessera.core import text_tasks
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, NotFound
 
 CANCEL_REASON: Final = "cancelled by its caller"
 _ADDRESSES: Final = ("sender", "recipient")
@@ -71,6 +72,12 @@ def with_briefs(tasks: Any) -> Any:
         else:
             listed.append(with_brief(_without_null_addresses(task)))
     return listed
+
+
+def with_definition(error: NotFound) -> NotFound:
+    """Return `error`, with the call that creates the queue if that is what does not exist."""
+    missing = re.search(r"no queue (\S+): define it first$", error.detail)
+    return NotFound(f'{error.detail}, with store.define_queue("{missing[1]}")') if missing else error
 
 
 def brief_or_input(brief: Any, input: Any) -> Any:

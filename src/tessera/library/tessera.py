@@ -40,7 +40,7 @@ from tessera.library.retention import RetentionMethods
 from tessera.library.schedules import ScheduleMethods
 from tessera.library.statistics import StatisticsMethods
 from tessera.library.steps import StepMethods
-from tessera.library.task_arguments import CANCEL_REASON, task_fields, with_briefs
+from tessera.library.task_arguments import CANCEL_REASON, task_fields, with_briefs, with_definition
 from tessera.library.task_erasure import TaskErasureMethods
 from tessera.library.transcripts import TranscriptMethods
 from tessera.library.triage import TriageMethods
@@ -256,13 +256,23 @@ class Tessera(
         """
         return self._call("queues", limit=limit, after=after)
 
-    def backlog(self, name: str, *, outlook: bool = False, by_recipient: bool = False) -> models.Backlog:
+    def backlog(
+        self,
+        name: str,
+        *,
+        outlook: bool = False,
+        by_recipient: bool = False,
+        obstacles: bool = False,
+        by_handler: bool = False,
+    ) -> models.Backlog:
         """Count a queue's unfinished tasks.
 
         Args:
             name: The queue's name.
             outlook: Also count `needs_person` and `upcoming`, which show whether a worker should wait.
             by_recipient: Also report `recipients` and `only_addressed`, which show whom the tasks are for.
+            obstacles: Also count `blocked` and `python_tasks`, which wait for a retry or a Python app.
+            by_handler: Also report `unknown_kinds`, which no running worker has a handler for.
 
         Returns:
             The numbers of `ready`, `leased`, `waiting` (for other tasks) and `parked` tasks.
@@ -270,7 +280,13 @@ class Tessera(
         Raises:
             NotFound: The queue does not exist.
         """
-        return self._call("backlog", name=name, **_only_set(outlook=bool(outlook), by_recipient=by_recipient))
+        return self._call(
+            "backlog",
+            name=name,
+            **_only_set(
+                outlook=bool(outlook), by_recipient=by_recipient, obstacles=obstacles, by_handler=by_handler
+            ),
+        )
 
     # Tasks
 
@@ -324,6 +340,7 @@ class Tessera(
                     `tessera:from`.
                 recipient: The only agent or program that may claim the task. Shown as the read-only label
                     `tessera:to`.
+                needs: The ids of tasks that must succeed before this one starts. Up to 100.
 
         Returns:
             The id of the new task, or of the existing task with the same `task_id` or `unique_key`.
@@ -338,7 +355,10 @@ class Tessera(
             store.enqueue(queue="docs", kind="index", brief={}, depends_on=[fetch])
         """
         keywords = fields if input is None else {**fields, "input": input}
-        return self._call("enqueue", **task_fields(spec, values, keywords)).task_id
+        try:
+            return self._call("enqueue", **task_fields(spec, values, keywords)).task_id
+        except NotFound as error:
+            raise with_definition(error) from None
 
     def enqueue_batch(self, tasks: Iterable[Mapping[str, Any]]) -> list[str]:
         """Add up to 1,000 tasks atomically: either all are added or none.
@@ -355,7 +375,10 @@ class Tessera(
             IdempotencyConflict: A `task_id` is already used in another queue.
             InvalidRequest: The batch has the same `task_id` twice with different inputs.
         """
-        return self._call("enqueue_batch", tasks=with_briefs(tasks)).task_ids
+        try:
+            return self._call("enqueue_batch", tasks=with_briefs(tasks)).task_ids
+        except NotFound as error:
+            raise with_definition(error) from None
 
     def task(
         self, task_id: str, *, wait_seconds: float = 0, follow: bool = False, original: bool = False
@@ -609,6 +632,7 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> models.Lease | None:
         """Lease the next ready task: highest priority first, then oldest.
 
@@ -627,6 +651,8 @@ class Tessera(
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -648,6 +674,7 @@ class Tessera(
             wait_seconds=wait_seconds,
             handover=handover,
             addresses=addresses,
+            runner=runner,
         )
         return response if isinstance(response, models.Lease) else None
 
@@ -662,6 +689,7 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> models.Lease | models.Empty:
         """Lease the next ready task or, if there is none, return when to try again.
 
@@ -677,6 +705,8 @@ class Tessera(
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -692,7 +722,7 @@ class Tessera(
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses)),
+            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
         )
 
     def claim_batch(
@@ -707,6 +737,7 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> list[models.Lease]:
         """Lease several ready tasks in one request.
 
@@ -723,6 +754,8 @@ class Tessera(
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -740,6 +773,7 @@ class Tessera(
             wait_seconds=wait_seconds,
             handover=handover,
             addresses=addresses,
+            runner=runner,
         )
         return response.leases if isinstance(response, models.Leases) else []
 
@@ -755,6 +789,7 @@ class Tessera(
         wait_seconds: float = 0,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> models.Leases | models.Empty:
         """Lease several ready tasks. If none is ready, return the time to wait before trying again.
 
@@ -771,6 +806,8 @@ class Tessera(
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -787,7 +824,7 @@ class Tessera(
             idempotency_key=idempotency_key,
             wait_seconds=wait_seconds,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses)),
+            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
         )
 
     def heartbeat(
@@ -867,6 +904,7 @@ class Tessera(
         *,
         limit: int = 1,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> list[models.ClaimableTask]:
         """List the tasks that a claim could lease now, without leasing them.
 
@@ -877,6 +915,8 @@ class Tessera(
             limit: The maximum number of tasks for each queue, up to 100.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             The tasks that no delay, pause, limit or dependency holds back.
@@ -890,11 +930,17 @@ class Tessera(
             kinds=kinds,
             effect_classes=effect_classes,
             limit=limit,
-            **_only_set(addresses=_listed(addresses)),
+            **_only_set(addresses=_listed(addresses), runner=runner),
         ).tasks
 
     def announce_worker(
-        self, worker: str, queues: list[str], slots: int, *, addresses: Iterable[str] | None = None
+        self,
+        worker: str,
+        queues: list[str],
+        slots: int,
+        *,
+        addresses: Iterable[str] | None = None,
+        kinds: Iterable[str] | None = None,
     ) -> models.Announced:
         """Report that a worker is running. `Worker` does this automatically.
 
@@ -905,6 +951,7 @@ class Tessera(
             queues: The queues that it serves.
             slots: The number of tasks that it runs concurrently.
             addresses: The addresses that it uses in its claims.
+            kinds: The kinds of task that it has handlers for. Default: all.
 
         Returns:
             The `interval_seconds` after which to call this again.
@@ -917,7 +964,7 @@ class Tessera(
             worker=worker,
             queues=queues,
             slots=slots,
-            **_only_set(addresses=_listed(addresses)),
+            **_only_set(addresses=_listed(addresses), kinds=_listed(kinds)),
         )
 
     def heartbeat_batch(self, heartbeats: Iterable[Mapping[str, Any]]) -> list[models.Lease | TesseraError]:
@@ -1005,6 +1052,7 @@ class Tessera(
         idempotency_key: str | None = None,
         handover: bool = False,
         addresses: Iterable[str] | None = None,
+        runner: str | None = None,
     ) -> ReceiptsAndLeases:
         """Submit up to 100 results and lease the next tasks, in one request and one commit.
 
@@ -1024,6 +1072,8 @@ class Tessera(
             handover: Include instructions, notes, answers and the last checkpoint in `lease.handover`.
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
+            runner: "program" if the worker runs a command or an agent, which gets no Python task that has
+                recorded steps. A swarm's workers pass "swarm".
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call
@@ -1038,7 +1088,7 @@ class Tessera(
             effect_classes=_listed(effect_classes),
             idempotency_key=idempotency_key,
             **_queue_field(queue),
-            **_only_set(handover=handover, addresses=_listed(addresses)),
+            **_only_set(handover=handover, addresses=_listed(addresses), runner=runner),
         )
         results = _with_errors(response.results)
         return ReceiptsAndLeases(results, response.leases, response.retry_after_seconds)

@@ -48,6 +48,7 @@ class TaskFields(TypedDict, total=False):
     labels: Mapping[str, str]
     sender: str | None
     recipient: str | None
+    needs: Sequence[str]
 
 
 class ScheduleSettings(TypedDict, total=False):

@@ -64,6 +64,8 @@ class Tool(Declaration, frozen=True, kw_only=True):
         reserved = () if self.is_internal else RESERVED_FIELDS.get(self.row.name, ())
         if newer := self.hidden.union(reserved) & arguments.keys():
             raise InvalidRequest(f"Unknown field '{min(newer)}'")
+        if issubclass(self.request, Claim):
+            arguments = {**arguments, "runner": "program"}
         document = request_json(self.row.name, old_markers.declared(self.row.name, arguments))
         for name in waitable.FIELDS:  # checked first, because the operation's own limit is higher
             wait = arguments.get(name)

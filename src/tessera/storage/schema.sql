@@ -1,4 +1,4 @@
--- Version 49 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 50 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -1014,6 +1014,8 @@ create table workers (
   queue integer not null,
   slots integer not null,
   seen_at integer not null,
+  -- The kinds of task that a worker claims, as a JSON array. Null if it claims all kinds, or has not announced them.
+  announced_kinds text,
   primary key (worker, queue)
 ) strict, without rowid;
 create index workers_seen on workers (seen_at);
@@ -1209,6 +1211,18 @@ create view suspended_tasks as
 select t.serial, t.queue, t.lane, t.due from tasks t
 where t.state = 0 and t.due is not null and (t.attempts > t.failures or t.budget is not null or t.labels is not null)
   and t.attempts = (select w.suspended_attempt from task_waits w where w.serial = t.serial);
+
+-- The resources of tasks that were cancelled while they ran. They count as used until the worker that has `key_id`
+-- reports that it has stopped, or its lease would have expired.
+create table held_locks (
+  task_id text not null primary key,
+  serial integer not null,
+  queue integer not null,
+  uses text not null,
+  key_id text,
+  expires_at integer not null
+) strict, without rowid;
+create index held_locks_expiring on held_locks (queue, expires_at);
 
 -- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values

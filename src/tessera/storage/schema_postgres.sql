@@ -1,4 +1,4 @@
--- Version 49 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 50 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -1078,6 +1078,8 @@ create table workers (
   queue bigint not null,
   slots bigint not null,
   seen_at bigint not null,
+  -- The kinds of task that a worker claims, as a JSON array. Null if it claims all kinds, or has not announced them.
+  announced_kinds text collate "C",
   primary key (worker, queue)
 );
 create index workers_seen on workers (seen_at);
@@ -1273,6 +1275,18 @@ create view suspended_tasks as
 select t.serial, t.queue, t.lane, t.due from tasks t
 where t.state = 0 and t.due is not null and (t.attempts > t.failures or t.budget is not null or t.labels is not null)
   and t.attempts = (select w.suspended_attempt from task_waits w where w.serial = t.serial);
+
+-- The resources of tasks that were cancelled while they ran. They count as used until the worker that has `key_id`
+-- reports that it has stopped, or its lease would have expired.
+create table held_locks (
+  task_id text collate "C" not null primary key,
+  serial bigint not null,
+  queue bigint not null,
+  uses text collate "C" not null,
+  key_id text collate "C",
+  expires_at bigint not null
+);
+create index held_locks_expiring on held_locks (queue, expires_at);
 
 insert into generation values (0);
 insert into buckets (name, description) values

@@ -74,7 +74,9 @@ class _SessionWork(ReadyWork):
     def _own_claimable(self, limit: int, kinds: list[str] | None) -> list[ClaimableTask]:
         own = addresses(self.situation.own)
         try:
-            return self._store.claimable(self._rule.queue, kinds, limit=limit, addresses=own)
+            return self._store.claimable(
+                self._rule.queue, kinds, limit=limit, addresses=own, runner="program"
+            )
         except InvalidRequest as error:
             if not lacks_addresses(error):
                 raise

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from tessera.core import errors, needs, states, text_tasks
+from tessera.core import errors, states, text_tasks
 from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
@@ -64,6 +64,7 @@ class Attempt:
         self._variables = contextvars.copy_context()  # includes the trace context
         self._heartbeat: asyncio.Task[None] | None = None  # the one that is under way
         self._handed_back = False
+        self._is_abandoned = False  # the handler may still be running
         self._why_lost = ""
         self._timeout: asyncio.Task[Report] | None = None
         self.unfit: Unfit | None = None
@@ -92,7 +93,7 @@ class Attempt:
         self.held.apply(lease_state.given_up)
         self._loop.call_soon_threadsafe(self._lose)
 
-    async def run(self, handler: Handler, on_loop: bool, checks_needs: bool = True) -> Report:
+    async def run(self, handler: Handler, on_loop: bool) -> Report:
         """Run the handler, end the lease and return a report. Set `on_loop` for an `async` handler."""
         held = self.held
         held.start(self._hasten_heartbeat)
@@ -102,8 +103,8 @@ class Attempt:
                 self._lose()  # the claim's response was read too late
             # Not earlier: the store rejects a second heartbeat for a lease in the same batch.
             self._timer.schedule(self._beat, min(held.interval_seconds, max(0.0, held.seconds_left / 2)))
-            if held.lease.labels and _may_be_held_back(held.lease, checks_needs):
-                await self._check_needs()
+            if held.lease.attempts > 1 and text_tasks.is_text(held.lease.labels):
+                await self._check_interruption()
             if held.lease.children and children.may_lack_outputs(held.lease) and not self._ended.done():
                 await self._load_child_outputs()
             if not self.context._slot.enter():  # its lender took it back during the claim
@@ -133,15 +134,14 @@ class Attempt:
 
     # While the handler runs
 
-    async def _check_needs(self) -> None:
-        """If the step may not start yet, store its outcome in `_ended`, so that the handler does not run."""
-        from tessera.worker import needed_tasks  # imported lazily: few tasks need it
+    async def _check_interruption(self) -> None:
+        """If the task may not start yet, store its outcome in `_ended`, so that the handler does not run."""
+        from tessera.worker import interruptions  # imported lazily: few tasks need it
 
-        check = asyncio.to_thread(needed_tasks.check, self.context.store, self.held.lease)
+        check = asyncio.to_thread(interruptions.check, self.context.store, self.held.lease)
         self._ended = self._loop.create_task(check)
         await self._until_ended()
-        if isinstance(results := self._outcome(), list):
-            self.held.amend(dependencies=results)
+        if self._outcome() is None:
             self._ended = self._loop.create_future()
 
     async def _load_child_outputs(self) -> None:
@@ -201,6 +201,7 @@ class Attempt:
             self._ended.set_exception(failure)
 
     def _leave_thread(self, failure: BaseException) -> None:
+        self._is_abandoned = True
         self.context.activity.abandon_threads()
         self._set_outcome(None, failure)
 
@@ -272,6 +273,7 @@ class Attempt:
     def _abandon(self) -> None:
         """Stop waiting for a handler that ignores its interruption, unless it supervises a program."""
         if not self.held.state.policy.stops_itself and self._ended.cancel():
+            self._is_abandoned = True
             lease = self.held.lease
             running = self.context.activity
             position = [running, *running.steps][-1].position()
@@ -289,6 +291,7 @@ class Attempt:
             if self._timeout is not None:
                 with suppress(errors.TesseraError):
                     return await self._timeout
+            await self._confirm_stop()
             why = self._why_lost or self._ending.why_lost() or "the lease ended while the handler was running"
             return self._report(reports.LOST, why)
         outcome = self._outcome()
@@ -299,11 +302,16 @@ class Attempt:
         except errors.TesseraError as rejection:
             if self._handed_back or await self._ending.was_handed_back():
                 return self._report(reports.HANDED_BACK)
+            await self._confirm_stop()
             unanswered = isinstance(rejection, TRANSIENT_ERRORS) and not isinstance(outcome, Release)
             why = f"{rejection.code}: {rejection.detail}"
             if isinstance(rejection, errors.StaleLease) and (cause := self._ending.why_lost()):
                 why = f"{rejection.code}: {cause}"
             return self._report(reports.LOST, why, result_lost=unanswered)
+
+    async def _confirm_stop(self) -> None:
+        if not (self._is_abandoned or self.context.activity.steps):
+            await self._ending.confirm_stop()
 
     def _outcome(self) -> Any:
         """Return the handler's return value or exception, or `Release` if the handler was stopped."""
@@ -434,13 +442,6 @@ class Attempt:
     ) -> Report:
         seconds = (self._runtime.elapsed_us() - self._start_us) / SECOND_US
         return Report(self.held.lease, word, seconds, why, receipt, result_lost, output)
-
-
-def _may_be_held_back(lease: Lease, checks_needs: bool) -> bool:
-    """Return True if a task needs others, or is in words and may have been interrupted in a terminal."""
-    if needs.count(lease.labels):
-        return checks_needs
-    return lease.attempts > 1 and text_tasks.is_text(lease.labels)
 
 
 def _describe(release: Release) -> str:

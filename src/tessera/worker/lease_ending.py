@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -164,6 +165,14 @@ class LeaseEnding:
         self._was_cancelled = task.state == "cancelled"
         uncounted = not (self._was_cancelled or self._has_lapsed(task)) and task.failures == lease.failures
         return lease.fencing_token in tokens or (uncounted and not is_live)
+
+    async def confirm_stop(self) -> None:
+        """Report that a cancelled task has stopped, which frees its locks. Call `was_handed_back` first."""
+        lease = self._held.lease
+        if self._was_cancelled:
+            with suppress(errors.TesseraError, TimeoutError):  # the store always rejects it
+                async with asyncio.timeout(QUERY_SECONDS):
+                    await self._store.release(lease.task_id, lease.fencing_token)
 
     def _has_lapsed(self, task: models.TaskView) -> bool:
         """Return True if the lease seems to have lapsed, which not every queue counts as a failure."""

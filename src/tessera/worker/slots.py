@@ -50,10 +50,7 @@ RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_aft
 LAST_CLAIM_SECONDS: Final = 1.0  # time allowed for a non-waiting claim to finish during shutdown
 ORPHAN_SECONDS: Final = 4.0  # time allowed for releasing a lease that a cancelled claim obtained
 ANY: Final = "*"
-_NO_ADDRESSES: Final = (
-    "cannot take addressed tasks, because the service is older than version 0.7. "
-    "Upgrade the service, or start the worker without addresses"
-)
+_OLD_SERVICE: Final = "cannot claim tasks, because the service is older than this worker. Upgrade the service"
 RESUME_SECONDS: Final = 2  # within which the machine's workers get their commands' leases back after a pause
 T = TypeVar("T")
 MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the queues to claim from
@@ -79,7 +76,7 @@ class Settings(Struct, frozen=True):
     survives_pauses: bool = False  # see `pauses`
     # For commands: seconds to wait before a claim. Their leases are also reclaimed after a pause.
     pause_seconds: Callable[[], float] | None = None
-    checks_needs: bool = True  # see `needed_tasks`
+    runner: str | None = None  # what it tells the store in its claims, if it runs programs
     handover: bool = False  # each lease includes its task's handover
 
 
@@ -119,6 +116,7 @@ class WorkerRun:
             "kinds": self._kinds,
             "effect_classes": settings.effect_classes,
             **({"addresses": settings.addresses} if settings.addresses else {}),  # unknown to older services
+            **({"runner": settings.runner} if settings.runner else {}),
             **({"handover": True} if settings.handover else {}),
         }
         self._listener = listener
@@ -285,10 +283,7 @@ class WorkerRun:
         settings = self._settings
         slots = sum(slots.size for slots in self._dispatched)
         announce = partial(self._async_store.announce_worker, settings.name, settings.queues, slots)
-        if settings.addresses:
-            with suppress(InvalidRequest):  # version 0.7 accepts addresses only in claims
-                return await announce(addresses=settings.addresses)
-        return await announce()
+        return await announce(addresses=settings.addresses, kinds=self._kinds)
 
     async def _keep_announcing(self, seconds: float) -> None:
         while True:
@@ -317,8 +312,8 @@ class WorkerRun:
                 if self._stopping.is_set() and not error.definite:
                     await self._release_orphans(key)
             except InvalidRequest as error:
-                if error.detail.startswith("Unknown field 'addresses'"):
-                    raise InvalidRequest(_NO_ADDRESSES) from None
+                if error.detail.startswith("Unknown field"):
+                    raise InvalidRequest(_OLD_SERVICE) from None
                 raise
             if isinstance(response, list):
                 self._start(response, slots, key)
@@ -457,6 +452,7 @@ class WorkerRun:
                 wait_seconds=wait_seconds,
                 handover=self._settings.handover,
                 addresses=addresses,
+                runner=self._settings.runner,
             )
         response = await store.claim_or_wait(
             queues,
@@ -467,6 +463,7 @@ class WorkerRun:
             wait_seconds=wait_seconds,
             handover=self._settings.handover,
             addresses=addresses,
+            runner=self._settings.runner,
         )
         return Leases([response]) if isinstance(response, Lease) else response
 
@@ -589,11 +586,36 @@ class WorkerRun:
             return False
         if await self._unless_stopped(self._is_all_addressed(response)):
             return True
+        if await self._unless_stopped(self._is_all_stuck(response)):
+            return True
         waiting = sum(counts.waiting for counts in named)
         if waiting and not self._has_reported_waits:
             self._has_reported_waits = True
             log.info("draining: %d waiting for an answer or another task (see `tessera status`)", waiting)
         return not (waiting or any(counts.ready for counts in named))
+
+    async def _is_all_stuck(self, before: Counts) -> bool:
+        """Return True if tasks remain, but each needs a failed task or a Python app, and report that."""
+        counts = {name: before.queues[name] for name in self._settings.queues if name in before.queues}
+        reasons = []
+        for name, each in counts.items():
+            if each.ready or each.waiting:
+                backlog = await self._async_store.backlog(name, obstacles=True)
+                for_app = (self._settings.runner and backlog.python_tasks) or 0
+                if each.ready > for_app or each.waiting > (backlog.blocked or 0):
+                    return False
+                if each.waiting:
+                    reasons.append(
+                        f"{each.waiting} in {name} blocked by a failed task (see `tessera status`)"
+                    )
+                if for_app:
+                    reasons.append(
+                        f"{for_app} in {name} left to a Python app (run `tessera work MODULE:APP`)"
+                    )
+        if not reasons or not counts.items() <= (await self._async_store.counts()).queues.items():
+            return False
+        log.warning("not finished: %s", "; ".join(reasons))
+        return True
 
     async def _is_all_addressed(self, before: Counts) -> bool:
         """Return True if tasks remain in the worker's queues, but each of them is addressed to others."""
@@ -652,9 +674,7 @@ class WorkerRun:
             if self._stopping.is_set():
                 attempt.stop()
             try:
-                self._last = report = await attempt.run(
-                    self._handlers[kind], self._is_async(kind), self._settings.checks_needs
-                )
+                self._last = report = await attempt.run(self._handlers[kind], self._is_async(kind))
             finally:
                 del self._attempts[attempt]
             if span is not None:

@@ -386,9 +386,9 @@ def survive_pauses(worker: Worker) -> None:
     """Make a worker's running programs continue after a pause of the machine. Call this before it runs.
 
     A pause counts no failure if the queues have `max_crashes`. This is for a swarm's workers, so it also
-    leaves the check of a task's dependencies to their own gate.
+    leaves the wait for a dependency's landing to their own gate.
     """
-    worker._settings = replace(worker._settings, survives_pauses=True, checks_needs=False)
+    worker._settings = replace(worker._settings, survives_pauses=True, runner="swarm")
 
 
 def run_unattended(worker: Worker, pause_seconds: Callable[[], float]) -> None:
@@ -396,4 +396,4 @@ def run_unattended(worker: Worker, pause_seconds: Callable[[], float]) -> None:
 
     Unlike `survive_pauses`, this leaves the heartbeats, and so a command's first token, as they are.
     """
-    worker._settings = replace(worker._settings, pause_seconds=pause_seconds)
+    worker._settings = replace(worker._settings, pause_seconds=pause_seconds, runner="program")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from pathlib import Path
 from typing import Any
 
@@ -70,11 +71,13 @@ def test_reworded_landing_approvals_hold(store: Tessera, monkeypatch: pytest.Mon
     assert None not in landing_outcomes(store, "t", "another.toml")
 
 
-@pytest.mark.parametrize("asker", ["application", "agent"])
+@pytest.mark.parametrize("asker", ["application", "agent", "http"])
 def test_a_lookalike_gains_no_meaning(store: Tessera, asker: str, tmp_path: Path) -> None:
     for text, schema in LOOKALIKES:
         if asker == "agent":
             assert is_accepted(store, "short", "ask", **LEASE, question=text, answer_schema=schema)
+        elif asker == "http":
+            store.door.call("ask", json.dumps(LEASE | {"question": text, "answer_schema": schema}).encode())
         else:
             store.ask("t", 1, text, answer_schema=schema)
     for asked in store.questions("t").questions:
@@ -84,6 +87,15 @@ def test_a_lookalike_gains_no_meaning(store: Tessera, asker: str, tmp_path: Path
         for each in (store, copy):
             assert [asked.purpose for asked in each.questions("t").questions] == ["general"] * len(LOOKALIKES)
             assert Approvals(each, "t").decision(MAKE) is None
+
+
+def test_the_wording_of_a_raw_park_or_note_means_nothing(store: Tessera) -> None:
+    request = {"reason": "May the agent email the customer?", "input_schema": {"enum": ["allow", "deny"]}}
+    store.door.call("park", json.dumps(LEASE | request).encode())
+    note = {"task_id": "t", "text": old_markers.NOTE_TEXTS["issue_closed"]}
+    store.door.call("note", json.dumps(note).encode())
+    assert [asked.purpose for asked in store.questions("t").questions] == ["general"]
+    assert [each.kind for each in store.notes("t").notes] == ["general"]
 
 
 def test_an_authors_name_withdraws_nothing_and_a_sentence_revokes_nothing(store: Tessera) -> None:

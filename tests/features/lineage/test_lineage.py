@@ -374,8 +374,10 @@ def test_warnings_name_what_still_misses_a_result(harness):
 
     harness.enqueue("r", task_id="part")
     harness.enqueue("r", task_id="total", depends_on=["part"])
-    undone = harness.store.undo_change(harness.store.cancel_tasks(["part"], "by mistake").change_id)
-    assert "total is already queued" in undone.warnings["total"]
+    change_id = harness.store.cancel_tasks(["part"], "by mistake").change_id
+    harness.store.claim("r", "w")
+    undone = harness.store.undo_change(change_id)
+    assert "total is already running" in undone.warnings["total"]
 
 
 def test_notes_on_a_cancelled_rerun_reach_the_next_one(harness):

@@ -77,14 +77,15 @@ def test_only_the_dead(harness: StoreHarness, state: str) -> None:
 
 
 def test_a_requeued_child_becomes_a_root(harness: StoreHarness) -> None:
-    """The successor of a dead child has no parent if the parent has already counted that child."""
+    """The successor of a dead child has no parent if the parent is already running again."""
     harness.queue("q", max_attempts=1)
     harness.leased(task_id="p", kind="p")
     harness.store.split("p", 1, [{"brief": {}, "kind": "c", "task_id": "c"}])
     harness.fail(harness.claim(kinds=["c"]))
+    harness.claim(kinds=["p"])
     task = harness.store.task(harness.store.requeue("c"))
     assert (task.parent_id, task.depth) == (None, 0)
-    assert [one.task_id for one in harness.claim(kinds=["p"]).children] == ["c"]
+    assert harness.store.task("p").children == ["c"]
 
 
 def test_a_damaged_brief(harness: StoreHarness, dead: str) -> None:

@@ -330,6 +330,13 @@ def test_woken() -> None:
     assert changed(before, transitions.woken(before, NOW)) == TOUCHED | {"state": READY, "wait_reason": None}
 
 
+def test_waiting_again() -> None:
+    """A ready task loses its timer while it waits for a retry."""
+    before = a_waiting_task(state=READY, wait_reason=None, pending_children=0, pending_deps=1, due=NOW + 1)
+    after = transitions.waiting_again(before, NOW)
+    assert (after.state, after.wait_reason, after.due) == (WAITING, DEPENDENCIES, None)
+
+
 def test_every_move_is_tested() -> None:
     """Every transition function has a test here."""
     public = {

@@ -22,7 +22,7 @@ from tests.support import raw_sql
 
 FILE = "src/tessera/features/tables/declarations.py"
 # Tasks with a workspace's claims are never removed, and the others have rows only while work is under way.
-OUTLIVE_NO_TASK = {"tasks", "claims", "leases", "import_links", "places", "permits"}
+OUTLIVE_NO_TASK = {"tasks", "claims", "leases", "import_links", "places", "permits", "held_locks"}
 
 
 def problems(connection):

@@ -14,7 +14,11 @@ TRANSITIONS = {
     "dead_lettered": ({"failing", "leased", "ready"}, {"dead"}),  # ready: its brief is damaged
     "released": ({"leased", "failing"}, {"ready"}),
     "split": ({"leased"}, {"waiting"}),
-    "parked": ({"leased"}, {"waiting"}),
+    "parked": (
+        {"leased", "ready", "waiting"},
+        {"waiting"},
+    ),  # ready, waiting: a task that it needs has failed
+    "held_back": ({"ready"}, {"waiting"}),
     "parent_ready": ({"waiting"}, {"ready"}),
     "dependencies_met": ({"waiting"}, {"ready"}),
     "resumed": ({"waiting"}, {"ready", "waiting"}),  # waiting: a child or dependency was requeued meanwhile

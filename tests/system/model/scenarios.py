@@ -171,7 +171,7 @@ class History(Generator):
         parent = yield from self.add(self.pick(QUEUES))
         first, second = yield from self.split(parent, {}, {"priority": 0})
         yield from self.kill(first)
-        if self.chance(0.4):  # the parent is parked, not waiting for children, when its child is requeued
+        if self.chance(0.6):  # the parent is parked, not waiting for children, when its child is requeued
             yield call("cancel", task_id=second, reason=self.text())
             yield from self.lease(parent)
             yield call("park", task_id=parent, reason=self.text())
@@ -212,9 +212,11 @@ class History(Generator):
     def needed_dead_task(self) -> Calls:
         queue = self.pick(QUEUES)
         name = yield from self.add(queue)
-        yield from self.add(self.pick(QUEUES), depends_on=[name], delay_seconds=300, priority=0)
+        dependent = yield from self.add(self.pick(QUEUES), depends_on=[name])
         yield from self.kill(name)
+        yield from self.lease(dependent)  # a running task keeps its failed dependency
         yield call("requeue", task_id=name)
+        yield call("release", task_id=dependent, delay_seconds=300)
         yield from self.succeed(self.current(name))
         yield from self.succeed((yield from self.add(queue)))  # the newest task and result may always stay
         yield from self.apply_retention("tasks")

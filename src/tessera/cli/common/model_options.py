@@ -86,6 +86,7 @@ TASK_HELP: Final = {
     "labels": 'Up to 8 fixed pairs, such as {"tenant": "acme"}.',
     "sender": "The agent that waits for the result and does not claim the task.",
     "recipient": "The only agent or program that may claim the task.",
+    "needs": "The ids of tasks that must succeed before this one starts. Repeatable.",
 }
 SCHEDULE_HELP: Final = {
     "name": "The name.",

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from tessera.cli.common import answer_text, options, text_layout
 from tessera.cli.common.command_lines import command
-from tessera.cli.tasks.waiting_hints import why_unfinished
+from tessera.cli.tasks.waiting_hints import blocking_question, describe_blockage, why_unfinished
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.limits import SECOND_US
@@ -60,6 +60,9 @@ def _awaited(store: Tessera, task_id: str, until_us: float, runtime: Runtime) ->
         task = store.task(task_id, wait_seconds=min(left, REASON_SECONDS), follow=True)
         if task.state in ENDED_STATES:
             return task
+        if asked := blocking_question(store, task):
+            click.echo(describe_blockage(asked), err=True)
+            raise click.exceptions.Exit(1)
         reason = why_unfinished(store, task)
         if reason != reported:
             click.echo(f"Waiting, because {visible(reason)}", err=True)

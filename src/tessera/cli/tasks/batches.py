@@ -49,12 +49,13 @@ def enqueue_batch(
     A task's fields (see `tessera enqueue --help`):
       required   queue, kind, brief (the task's input)
       optional   effect_class (allowed side effects), priority, task_id,
-                 depends_on, delay_seconds, traceparent
+                 depends_on, after, delay_seconds, traceparent
       JSON only  title, unique_key, uses (a list of resources),
                  alone (a list of locks), cancel_after_seconds, labels
 
-    In a sheet, all other columns become the brief. To depend on an earlier task in the file, put its task_id
-    in depends_on.
+    In a sheet, all other columns become the brief. To wait for an earlier task, put its task_id in depends_on
+    if it must succeed, or in after if it only has to end. The column after needs a task_id or depends_on
+    column beside it.
 
     --queue, --kind and --effect set defaults. With any of these options, a JSON object may omit `brief`. The
     brief is then built from all keys except the required and optional fields above.

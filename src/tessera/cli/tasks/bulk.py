@@ -13,7 +13,7 @@ from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.cli.common.queue_names import queue_hint
 from tessera.cli.common.task_ids import expand, is_unknown
-from tessera.cli.tasks import handled_failures, landing_hints
+from tessera.cli.tasks import handled_failures, landing_hints, retries
 from tessera.cli.tasks.child_hints import hint_at_children
 from tessera.cli.tasks.search import filter_options, worker_named
 from tessera.core import text_tasks
@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 DEFAULT_REASON: Final = "no reason given"
 SAMPLE: Final = 5  # tasks shown before a bulk change
 UNFINISHED: Final = ("waiting", "ready", "leased")  # waiting tasks first, or they would start meanwhile
+
+# By action, the reasons for skipping a task which mean that the action has already been taken.
+_ALREADY: Final = {"cancel": ("the task is already cancelled",), "retry": ("already requeued",)}
 
 Preview = Callable[[Sequence[str], bool], None]  # describes a change to tasks, and may ask for confirmation
 
@@ -84,7 +87,7 @@ def requeue_many(
     replays the failure. The command lists those steps first, also with --dry-run. --from-failure discards
     them and keeps the earlier work; in a terminal, it asks for confirmation.
 
-    `tessera retry` exits 1 if a task that you named was skipped. Given a coding task that could not land, it
+    The exit code is 1 if a task that you named was skipped. Given a coding task that could not land, it
     retries the step that failed.
 
     Three options also run a finished task again, and take exactly one task. --message gives a coding task
@@ -181,7 +184,8 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
     Their unfinished child tasks are cancelled too, at any depth. Without --state, the filters match every
     unfinished task. In a terminal, the command asks for confirmation unless you name tasks.
 
-    A coding agent's task is unfinished until it lands. The exit code is 1 if its landing cannot be stopped.
+    A coding agent's task is unfinished until it lands. The exit code is 1 if its landing cannot be stopped,
+    or if a task that you named was skipped and is not cancelled.
 
     \b
     Example:
@@ -197,7 +201,7 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
     canceller = Canceller(store, DEFAULT_REASON if reason is None else reason)
     continued = {} if selection["task_ids"] or selection["state"] else canceller.continued_tasks()
     _change(store, emit, "cancel", canceller.cancel_many, UNFINISHED, continued=continued, **selection)
-    if canceller.may_land:  # for a task that has ended, scripts rely on exit code 0
+    if canceller.may_land:
         raise click.exceptions.Exit(1)
 
 
@@ -247,7 +251,8 @@ def edit(store: Tessera, emit: Any, to_queue: str | None, words: str | None, **s
     """Edit queued tasks by id or by filter.
 
     Without --state, the filters match queued and waiting tasks. In a terminal, it asks for confirmation
-    unless you name tasks. `tessera tasks edit TASK "several words"` is short for --words.
+    unless you name tasks. `tessera tasks edit TASK "several words"` is short for --words. The exit code is 1
+    if a task that you named was skipped.
 
     \b
     Example:
@@ -300,12 +305,15 @@ def undo(store: Tessera, emit: Any, change_id: str) -> None:
     Undoing a retry cancels the new tasks, unless a worker has claimed them. Undoing a cancel retries the
     tasks under new ids. Undoing a dismiss makes the tasks count as failures again. Undoing an edit restores
     the previous values. A change cannot be undone after retention has deleted its events from the event log.
+    The exit code is 1 if a task was skipped.
 
     \b
     Example:
       tessera tasks undo c_006490a1f3b2c4d0a1b2c3d4
     """
-    _report(emit, store.undo_change(change_id))
+    result = store.undo_change(change_id)
+    _report(emit, result)
+    _exit_if_skipped(result.passed_over, _ALREADY["cancel"] + _ALREADY["retry"])
 
 
 def _change(
@@ -332,6 +340,8 @@ def _change(
         options.hint(f"To change tasks, give the worker's full name: --worker {worker}")
     if preview and not (filters or dry_run):
         preview(task_ids, not yes)
+    if task_ids and action != "retry":
+        apply = partial(_to_retries, store, apply, action)
     result = _apply(action, apply, task_ids) if task_ids and not (filters or dry_run) else None
     may_be_queue = action == "retry" and len(task_ids) == 1 and (result is None or result.passed_over)
     if may_be_queue and "queue" not in filters and _is_queue(store, task_ids[0]):
@@ -366,7 +376,22 @@ def _change(
         if result.passed_over and click.get_current_context().info_name == "retry":
             if may_be_queue and is_unknown(store, task_ids[0]):
                 raise NotFound(f"no task or queue is named {task_ids[0]!r}{queue_hint(store, task_ids[0])}")
-            raise click.exceptions.Exit(1)  # only here: scripts rely on `tasks requeue` exiting 0
+            raise click.exceptions.Exit(1)
+        _exit_if_skipped(result.passed_over, _ALREADY.get(action, ()))
+
+
+def _exit_if_skipped(passed_over: dict[str, str], harmless: tuple[str, ...]) -> None:
+    """Exit with an error if a task was skipped, unless the reason starts with one of `harmless`."""
+    if not all(reason.startswith(harmless) for reason in passed_over.values()):
+        raise click.exceptions.Exit(1)
+
+
+def _to_retries(
+    store: Tessera, apply: Callable[..., Any], action: str, task_ids: Sequence[str], change_id: str | None
+) -> Any:
+    """Apply an action to the named tasks, or to the retries that have replaced them."""
+    current = [retries.latest_id(store, task_id, or_cancelled=action != "dismiss") for task_id in task_ids]
+    return apply(current, change_id=change_id)
 
 
 def _apply(action: str, apply: Callable[..., Any], task_ids: Sequence[str], result: Any = None) -> Any:

@@ -24,6 +24,12 @@ from tessera.cli.tasks import (
     unread,
 )
 from tessera.cli.tasks.swarm_queues import swarm_queues
+from tessera.cli.tasks.waiting_hints import (
+    BLOCKAGE_SECONDS,
+    blocking_question,
+    describe_blockage,
+    hint_at_task,
+)
 from tessera.core.errors import InvalidState, TesseraError
 from tessera.core.limits import SECOND_US, WAIT_SECONDS_MAX
 from tessera.core.names import DEFAULT_MAILBOX
@@ -154,6 +160,8 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     show_messages(store, emit, task.task_id)
     show_doubts(store, emit, task.task_id)
     show_job(store, task.task_id)
+    if not options.wants_json():
+        hint_at_task(store, task)
     if task.depends_on and task.attempts > task.failures + 1 and swarm_queues(store, task.queue):
         options.hint(
             "Its attempts include the checks of whether its dependencies had landed, which ran no agent."
@@ -213,7 +221,8 @@ def children(store: Tessera, emit: Any, task_id: str, after: int, limit: int) ->
 def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | None, follow: bool) -> None:
     """Wait until tasks have ended, and print their results.
 
-    Exits 0 if all are done, and 1 otherwise or on timeout. A retry counts only with --follow.
+    Exits 0 if all are done, and 1 otherwise, on timeout, or if one needs a failed task. A retry counts only
+    with --follow.
 
     \b
     Example:
@@ -240,7 +249,7 @@ def wait(store: Tessera, emit: Any, task_ids: tuple[str, ...], timeout: float | 
                 f"Follow the retry: {command('tasks', 'wait', task_id, '--follow')}",
                 err=True,
             )
-    if unfinished:
+    if unfinished and timeout is not None and elapsed_us() >= until_us:
         click.echo(f"{unfinished} of {len(seen)} tasks had not ended after {timeout:g} s.", err=True)
     if any(task.state != "done" for task in seen.values()):
         raise click.exceptions.Exit(1)
@@ -289,12 +298,17 @@ def _show_result(store: Tessera, task: models.TaskView, heading: str) -> None:
 
 
 def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool) -> models.TaskView:
-    """Wait until a task has ended, and return the task. On timeout, return it unfinished."""
+    """Wait until a task has ended, and return the task. If it is blocked or time is up, it has not."""
+    longest = BLOCKAGE_SECONDS
     while True:
-        seconds = min(WAIT_SECONDS_MAX, max(0.0, left()))
+        seconds = min(longest, max(0.0, left()))
         task = store.task(task_id, wait_seconds=seconds, follow=follow)
         if task.state in ENDED_STATES or not seconds:
             return task
+        if asked := blocking_question(store, task):
+            click.echo(describe_blockage(asked), err=True)
+            return task
+        longest = BLOCKAGE_SECONDS if task.depends_on and not task.attempts else WAIT_SECONDS_MAX
 
 
 @click.command()
@@ -306,9 +320,9 @@ def _ended(store: Tessera, task_id: str, left: Callable[[], float], follow: bool
 def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_option: str | None) -> None:
     """Cancel a task and its unfinished child tasks, at any depth.
 
-    A running task stops at its worker's next heartbeat. Tasks that depend on the cancelled task stop waiting
-    for it. A coding agent's task can be cancelled until it lands. To cancel many tasks, or to be able to
-    undo, use `tessera tasks cancel`.
+    A running task stops at its worker's next heartbeat. A task that needs it is blocked, and one that was
+    added with --after starts. A coding agent's task can be cancelled until it lands. To cancel many tasks, or
+    to be able to undo, use `tessera tasks cancel`.
 
     \b
     Example:
@@ -320,6 +334,7 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
     reasons = [each for each in (reason, reason_option) if each is not None]
     if len(reasons) > 1:
         raise click.UsageError('give one reason, as in: tessera cancel TASK "no longer needed"')
+    task_id = retries.latest_id(store, task_id)
     try:
         cancelled = Canceller(store, reasons[0] if reasons else bulk.DEFAULT_REASON).cancel(task_id)
     except InvalidState as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Collection
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -11,17 +12,23 @@ import click
 from tessera import models
 from tessera.cli.common import command_lines, options, queue_names
 from tessera.cli.common.model_options import TASK_HELP
-from tessera.cli.tasks import enqueue_arguments
+from tessera.cli.tasks import dependency_fields, enqueue_arguments
 from tessera.cli.tasks.file_options import Reading, file_options
-from tessera.cli.tasks.waiting_hints import agents_of, hint_at_agents, hint_at_recipient
+from tessera.cli.tasks.waiting_hints import (
+    agents_of,
+    hint_at_agents,
+    hint_at_failure,
+    hint_at_kind,
+    hint_at_recipient,
+)
 from tessera.core import text_tasks
-from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound
 from tessera.core.task_addresses import RECIPIENT
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
 
-_ONLY_FOR_ONE_TASK: Final = ("brief", "task_id", "depends_on", "unique_key")
+_ONLY_FOR_ONE_TASK: Final = ("brief", "task_id", "depends_on", "after", "unique_key")
 
 
 def _reads_task(body: options.Body) -> options.Body:
@@ -92,6 +99,13 @@ def _refuse(names: Collection[str], problem: str) -> None:
     multiple=True,
     metavar="ID",
     type=options.TASK_ID,
+    help="Start only after this task has succeeded. Repeatable.",
+)
+@click.option(
+    "--after",
+    multiple=True,
+    metavar="ID",
+    type=options.TASK_ID,
     help="Start after this task ends, even if it fails or is cancelled. Repeatable.",
 )
 @click.option("--task-id", "--id", "task_id", metavar="ID", help=TASK_HELP["task_id"])
@@ -146,7 +160,8 @@ def enqueue(
     to the file's rows, and a repeated import adds only new and changed rows. For both with JSON inputs, use
     --format sheet.
 
-    With --wait, the exit code is 1 if a task fails or the time runs out. Ctrl-C leaves the task in its queue.
+    The exit code is 1 if --id belongs to a different task. With --wait, it is also 1 if a task fails, needs a
+    failed task, or the time runs out. Ctrl-C leaves the task in its queue.
 
     \b
     Example:
@@ -178,6 +193,10 @@ def enqueue(
         task_ids = adding.task_ids
     if reading.dry_run:
         return
+    if "depends_on" in fields:
+        hint_at_failure(store, fields["depends_on"])
+    if fields["kind"] != text_tasks.DEFAULT_KIND and not (wait or is_addressed):
+        hint_at_kind(store, fields["queue"], fields["kind"])
     if is_addressed:
         hint_at_recipient(store, fields["queue"], fields["recipient"])
     elif not wait:
@@ -205,7 +224,7 @@ def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:
     if isinstance(words := fields.get("brief"), str):
         meant = command_lines.with_arguments(fields["queue"], words, "--kind", fields["kind"])
         raise InvalidRequest(f"brief: JSON input must be an object.\nFor a task in words: {meant}")
-    request = strict_json(fields)
+    request = strict_json(dependency_fields.for_store(fields))
     try:
         result = store.door.call("enqueue", request)
     except NotFound:
@@ -213,6 +232,30 @@ def _add(store: Tessera, fields: dict[str, Any], *, creates_queue: bool) -> str:
             raise
         queue_names.create_if_missing(store, fields["queue"])
         result = store.door.call("enqueue", request)
-    if isinstance(result, models.EnqueuedElsewise):
+    if result.task_id == fields.get("task_id"):
+        _require_same(store, fields, has_other_input=isinstance(result, models.EnqueuedElsewise))
+    elif isinstance(result, models.EnqueuedElsewise):
         click.echo(f"warning: {result.task_id} already exists and keeps its original input", err=True)
     return str(result.task_id)
+
+
+def _require_same(store: Tessera, fields: dict[str, Any], *, has_other_input: bool) -> None:
+    """Raise an error unless the stored task with the given id does what `fields` describes."""
+    task_id = fields["task_id"]
+    difference = "a different input" if has_other_input else None
+    with suppress(Forbidden, NotFound):  # the API key may not read it, or retention has removed it
+        task = store.task(task_id)
+        earlier = (*fields.get("depends_on", ()), *fields.get("after", ()))
+        if task.kind != fields["kind"]:
+            difference = f"the kind {task.kind}"
+        elif earlier and not _current(store, earlier) <= _current(store, task.depends_on):
+            difference = difference or "other dependencies"
+    if difference:
+        raise IdempotencyConflict(
+            f"nothing was added, because the task {task_id} already exists with {difference}. Use another "
+            f"--id, or see that task: {command_lines.command('tasks', 'show', task_id)}"
+        )
+
+
+def _current(store: Tessera, task_ids: Collection[str]) -> set[str]:
+    return {store.task(task_id, follow=True).task_id for task_id in task_ids}

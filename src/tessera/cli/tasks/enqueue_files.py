@@ -11,10 +11,11 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
+from msgspec import json
 
 from tessera.cli.tasks.task_files import FileTask
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import TesseraError
+from tessera.core.errors import IdempotencyConflict, TesseraError
 from tessera.core.limits import BATCH_BYTES_MAX, TASKS_PER_BATCH_MAX
 from tessera.core.models import decode
 from tessera.core.text.safe_text import visible
@@ -72,11 +73,12 @@ class Sender:
     def __init__(self, store: Tessera) -> None:
         self._store = store
         self._warnings = 0
+        self._conflicts = 0
 
     def send(self, batch: list[EncodedTask]) -> list[str]:
         """Store up to 1,000 tasks atomically and return their ids.
 
-        Print a warning if a task already exists with a different brief (input).
+        Report each task that already exists with a different brief (input).
         """
         from tessera.features.queue.models import EnqueuedBatchElsewise
 
@@ -88,7 +90,16 @@ class Sender:
         if isinstance(response, EnqueuedBatchElsewise):
             for index in response.other_briefs:
                 self._warn(f"{response.task_ids[index]} ({batch[index].place}) already exists")
+                self._conflicts += json.decode(batch[index].body).get("task_id") == response.task_ids[index]
         return list(response.task_ids)
+
+    def require_no_conflicts(self) -> None:
+        """Raise an error if a task was not added, because its id belongs to one with a different input."""
+        if self._conflicts:
+            raise IdempotencyConflict(
+                f"{self._conflicts:,} of the file's tasks were not added, because their ids belong to tasks "
+                "with different inputs. Give them other ids, and add them again"
+            )
 
     def _warn(self, message: str) -> None:
         self._warnings += 1

@@ -14,6 +14,7 @@ from tessera.cli.common import options
 from tessera.cli.common.byte_streams import size_of
 from tessera.cli.maintenance.commands import progress
 from tessera.cli.tasks import plan_files, worksheets
+from tessera.cli.tasks.dependency_fields import for_store
 from tessera.cli.tasks.enqueue_files import Sender, describe, encode_all, store_all
 from tessera.cli.tasks.file_options import RECORDS, Reading
 from tessera.cli.tasks.sheet_columns import Template
@@ -37,6 +38,7 @@ class FileImport:
         self, store: Tessera, emit: Any, name: str, defaults: dict[str, Any], reading: Reading
     ) -> None:
         self._store = store
+        self._sender = Sender(store)
         self._emit = emit
         self._name = name.removeprefix("@")
         self._defaults = defaults
@@ -98,17 +100,18 @@ class FileImport:
         return file.tasks()
 
     def _add_records(self, file: TaskFile, size: int | None) -> None:
-        tasks = _with_usage_errors(self._tasks(file))
+        tasks = (FileTask(place, for_store(task)) for place, task in _with_usage_errors(self._tasks(file)))
         first = list(islice(tasks, TASKS_PER_BATCH_MAX + 1))
         self._prepare(file, first)
         if self._reading.dry_run:
             describe(chain(first, tasks), self._emit if options.wants_json() else None)
         elif self._reading.mark is None and len(first) <= TASKS_PER_BATCH_MAX:
-            self._report([Sender(self._store).send(encode_all(first))])
+            self._report([self._sender.send(encode_all(first))])
         else:
             with closing(self._store_many(chain(first, tasks), file, size)) as batches:
                 self._report(batches)
         self._warn(file)
+        self._sender.require_no_conflicts()
 
     def _prepare(self, file: TaskFile, first: list[FileTask]) -> None:
         """Report how the beginning of the file was read, before anything is stored."""
@@ -135,7 +138,7 @@ class FileImport:
         if self._reading.mark is None:
             message = f"More than {TASKS_PER_BATCH_MAX:,} tasks are stored in batches."
             click.echo(f"{message} If this run is interrupted, resume it with --continue {run}", err=True)
-        with progress() as report, closing(store_all(Sender(self._store), tasks, run, stored)) as batches:
+        with progress() as report, closing(store_all(self._sender, tasks, run, stored)) as batches:
             for task_ids in batches:
                 yield task_ids
                 stored += len(task_ids)

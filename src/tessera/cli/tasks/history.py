@@ -34,7 +34,7 @@ _EVENTS: Final = {
     "claimed": "started", "retry_scheduled": "will retry", "lease_lapsed": "lease expired",
     "released": "released", "split": "split", "parent_ready": "children ended",
     "dependencies_met": "dependencies ended", "parked": "parked", "resumed": "resumed",
-    "park_expired": "park expired", "edited": "edited",
+    "park_expired": "park expired", "edited": "edited", "held_back": "waits for a retry",
 }  # fmt: skip
 
 

@@ -122,6 +122,8 @@ def enqueue(
         task.request["brief"] = {**task.item.record, **task.request["brief"]}
         if in_words and not task.item.record:
             task.request["labels"] = {text_tasks.LABEL: text_tasks.TEXT}
+        if "depends_on" in task.request:
+            task.request["needs"] = []  # `storing` fills in the stored ids
         if "recipient" in defaults:
             task.request["recipient"] = defaults["recipient"]
     history = Reruns(store, plan, defaults["queue"], None, Advice(), ()).history

@@ -18,6 +18,7 @@ from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
 from tessera.core.states import state_word
 from tessera.library import Tessera
+from tessera.library.queue_advice import APP_WORKER, has_app
 from tessera.swarm.plans.model import Plan
 
 IDS_SHOWN_MAX: Final = 10
@@ -155,8 +156,10 @@ class QueueImport(FileImport):
         worksheet = ["--worksheet", self._reading.worksheet] if self._reading.worksheet else []
         suffix = "xlsx" if worksheets.is_workbook(self._name) else "csv"
         sheet = ["--sheet", self._name, *encoding, *worksheet, "-o", f"{self._queue}-answers.{suffix}"]
+        is_for_app = has_app(self._store, self._queue)
+        work = APP_WORKER if is_for_app else ("work", self._queue, "--drain", "--", *program)
         options.hint(
-            f"Run the tasks: {command_lines.command('work', self._queue, '--drain', '--', *program)}\n"
+            f"Run the tasks: {command_lines.command(*work)}\n"
             f"Get the answers: {command_lines.command('results', self._queue, *sheet)}"
         )
 

@@ -10,8 +10,10 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
+from tessera.cli.tasks.waiting_hints import start_command
 from tessera.core.errors import TesseraError
 from tessera.core.states import ENDED_STATES, state_word
+from tessera.library import queue_advice
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -37,8 +39,10 @@ def about_queue(store: Tessera, queue: str | None, *, is_empty: bool) -> None:
         if unfinished:
             options.hint(f"No results yet: {unfinished}." if is_empty else f"\nNot finished: {unfinished}.")
             if queue and queued and not running and _needs_worker(store, queue, queued):
-                work = command("work", queue, "--", "claude", "-p")
-                options.hint(f"If no worker is running, start one: {work}")
+                if unknown := queue_advice.unknown_kinds(store, queue):
+                    options.hint(f"Some will wait, because {queue_advice.describe_unknown(unknown)}.")
+                else:
+                    options.hint(f"If no worker is running, start one: {start_command(store, queue)}")
             else:
                 options.hint(f"See what is happening: {command('status')}")
         elif is_empty:

@@ -34,6 +34,15 @@ def current(store: Tessera, task: TaskView) -> TaskView:
     return task
 
 
+def latest_id(store: Tessera, task_id: str, *, or_cancelled: bool = True) -> str:
+    """Return the id of the retry that has replaced a task, or else `task_id`, which may be unknown."""
+    with suppress(TesseraError):
+        if or_cancelled:
+            return store.task(task_id, follow=True).task_id
+        return current(store, store.task(task_id)).task_id
+    return task_id
+
+
 class Listing:
     """Decides which tasks of a list to show. It must see a failed task before that task's cancelled retry."""
 

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
-from tessera.cli.tasks.task_tables import FIELDS, Table, has_header
+from tessera.cli.tasks.task_tables import Table, fields_among, has_header
 from tessera.cli.tasks.worksheets import SUFFIXES, Worksheet
 from tessera.core.documents.json_documents import DocumentTooLarge, documents
 from tessera.core.text.text_decoding import NotText, TextReader
@@ -138,9 +138,10 @@ class TaskFile:
             if "labels" in self._defaults and isinstance(task["labels"], dict):
                 task["labels"] = self._defaults["labels"] | task["labels"]
             return task
-        brief = {name: value for name, value in document.items() if name not in FIELDS}
+        known = fields_among(document.keys())
+        brief = {name: value for name, value in document.items() if name not in known}
         self._in_briefs |= brief.keys() & ONLY_BESIDE_A_BRIEF
-        fields = {name: value for name, value in document.items() if name in FIELDS}
+        fields = {name: value for name, value in document.items() if name in known}
         return {**self._defaults, **fields, "brief": brief}
 
 

@@ -192,6 +192,11 @@ class Table:
         return {**task, "brief": {**given, **brief}}
 
 
+def fields_among(names: Set[str]) -> frozenset[str]:
+    """Return the task fields of a record with these names. `after` is one only beside the ids of tasks."""
+    return FIELDS if names.isdisjoint({"task_id", "depends_on"}) else FIELDS | {"after"}
+
+
 def has_header(beginning: str) -> bool:
     """Return True if the text starts with a CSV header that has `queue` and `kind`."""
     lines = io.StringIO(beginning, newline="").readlines()[: 2 * TITLE_ROWS_MAX]
@@ -236,9 +241,10 @@ def _columns(names: list[str], header: int) -> list[Column]:
     columns: list[Column] = []
     counts = Counter(names)
     by_field: dict[str, Column] = {}
+    fields = fields_among(set(map(field_name, names)))
     for index, name in enumerate(names):
         field = field_name(name)
-        if field in FIELDS:
+        if field in fields:
             column = Column(index, name, field)
             columns.append(column)
             other = by_field.setdefault(field, column)
@@ -288,5 +294,5 @@ _READERS: Final[dict[str, Any]] = {
     "priority": _integer,
     "delay_seconds": _duration,
     "brief": _brief,
-    "depends_on": lambda cell: [task_id for task_id in _BETWEEN_IDS.split(cell) if task_id],
+    **dict.fromkeys(("depends_on", "after"), lambda cell: [*filter(None, _BETWEEN_IDS.split(cell))]),
 }

@@ -188,11 +188,9 @@ def _next_steps(task: models.TaskView) -> list[str]:
         return ["tessera limits show --all-queues", cancel]
     if task.state == "ready" and task_addresses.recipient_of(task.labels):
         return [f"tessera logs {name}", cancel]  # a worker would not get it
-    claim = f"tessera work {task.queue} -- claude -p"
-    if task.kind == LITE:
-        claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"
+    claim = f"tessera lite claim-next {task.queue} --agent AGENT --idempotency-key KEY"
     steps = {
-        "ready": [claim, cancel],
+        "ready": [claim, cancel] if task.kind == LITE else [wait, cancel],
         "leased": [wait, cancel],
         "waiting": [wait, cancel],
         "done": [f"tessera logs {name}"],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -10,8 +11,10 @@ import click
 
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
+from tessera.core import needs
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
+from tessera.core.names import LITE
 from tessera.core.operations.paging import all_pages
 from tessera.core.task_addresses import barred_agent, recipient_of, sender_of
 from tessera.core.text.safe_text import shortened, visible
@@ -19,9 +22,11 @@ from tessera.core.text.safe_text import shortened, visible
 if TYPE_CHECKING:
     from tessera.cli.monitoring.agents import Agents
     from tessera.library import Tessera
-    from tessera.models import TaskView
+    from tessera.models import Question, TaskView
 
 _ERROR_CHARS: Final = 200
+BLOCKAGE_SECONDS: Final = 2  # between checks of whether an awaited task is blocked
+_SEARCHED_TASKS_MAX: Final = 200  # dependencies that are read to find a blocked one
 
 
 def agents_of(store: Tessera) -> Agents:
@@ -35,6 +40,63 @@ def hint_at_recipient(store: Tessera, queue: str, recipient: str) -> None:
     """Report it if the recipient of a new task cannot take it."""
     if absence := agents_of(store).listed.absence(queue, recipient):
         click.echo(f"The task will wait, because {visible(absence)}.", err=True)
+
+
+def hint_at_failure(store: Tessera, needed: Iterable[str]) -> None:
+    """Report it if a new task needs one that has already failed."""
+    for task in (store.task(task_id, follow=True) for task_id in needed):
+        if task.state in ("dead", "cancelled"):
+            outcome = "has failed" if task.state == "dead" else "was cancelled"
+            retry = command("retry", task.task_id)
+            click.echo(
+                f"The task will wait, because {task.task_id} {outcome}. To retry that: {retry}", err=True
+            )
+
+
+def hint_at_kind(store: Tessera, queue: str, kind: str) -> bool:
+    """Report it, and return True, if a queue has workers but none of them claims a kind of task."""
+    from tessera.library import queue_advice
+
+    if is_unknown := kind in queue_advice.unknown_kinds(store, queue):
+        click.echo(f"The task will wait, because {queue_advice.describe_unknown([kind])}.", err=True)
+    return is_unknown
+
+
+def hint_at_task(store: Tessera, task: TaskView) -> None:
+    """Report what a queued or blocked task needs in order to start."""
+    if asked := blocking_question(store, task):
+        options.hint(describe_blockage(asked))
+    elif task.state == "ready" and not (task.wait_reason or recipient_of(task.labels) or task.kind == LITE):
+        with suppress(TesseraError):  # the caller may be allowed to read only this task
+            if needs.count(task.labels) and not task.parks:
+                hint_at_failure(
+                    store, [each for each in task.depends_on if needs.is_needed(task.labels or {}, [each])]
+                )
+            if not hint_at_kind(store, task.queue, task.kind):
+                options.hint(f"If no worker is running, start one: {start_command(store, task.queue)}")
+
+
+def blocking_question(store: Tessera, task: TaskView) -> Question | None:
+    """Return the store's question about a failed dependency that holds up a task, directly or not."""
+    todo = [task]
+    seen: set[str] = set()
+    with suppress(TesseraError):  # the caller may be allowed to read only this task
+        while todo:
+            task = todo.pop()
+            if task.wait_reason == "input" and needs.count(task.labels):
+                for asked in store.questions(task.task_id, open=True).questions:
+                    if asked.purpose == "dependency" and asked.asked_by is None:
+                        return asked
+            elif task.wait_reason == "dependencies" and len(seen) < _SEARCHED_TASKS_MAX:
+                todo += (store.task(task_id) for task_id in task.depends_on if task_id not in seen)
+                seen.update(task.depends_on)
+    return None
+
+
+def describe_blockage(asked: Question) -> str:
+    """Return why a wait has stopped, and the command that starts the blocked task."""
+    run = command("answer", asked.task_id, needs.RUN)
+    return visible(f"{asked.task_id} is blocked. {asked.question}") + f"\nTo start it anyway: {run}"
 
 
 def hint_at_agents(store: Tessera, queue: str) -> None:
@@ -96,6 +158,8 @@ def why_unfinished(store: Tessera, task: TaskView) -> str:
 
 def _obstacle(store: Tessera, task: TaskView) -> str | None:
     """Return what is known to keep a queued task from starting, or None."""
+    from tessera.library import queue_advice
+
     health = store.health()
     if any(queue.paused for queue in store.queues() if queue.name == task.queue):
         return f"its queue is paused. Run: {command('queues', 'resume', task.queue)}"
@@ -103,6 +167,8 @@ def _obstacle(store: Tessera, task: TaskView) -> str | None:
         return f"it is delayed until {task.not_before[:19].replace('T', ' ')} UTC"
     if not task.wait_reason and (addressee := _awaited_agent(store, task)):
         return addressee
+    if task.kind in queue_advice.unknown_kinds(store, task.queue):
+        return queue_advice.describe_unknown([task.kind])
     queue = health.queues.get(task.queue)
     if queue is None or queue.oldest_ready_age_seconds is None:
         return None
@@ -135,8 +201,6 @@ def _current_sender(store: Tessera, task: TaskView) -> str | None:
 
 
 def _why_unclaimed(store: Tessera, task: TaskView) -> str:
-    from tessera.cli.tasks.swarm_queues import swarm_queues
-
     backlog = store.backlog(task.queue)
     if store.task(task.task_id).attempts > task.attempts:  # the backlog may count the task itself
         return "a worker has just taken it"
@@ -146,7 +210,14 @@ def _why_unclaimed(store: Tessera, task: TaskView) -> str:
         return "other tasks of its queue are running"
     if agents_of(store).listed.takers(task.queue):
         return "an agent is being woken for it"
-    start = (
-        "tessera up" if swarm_queues(store, task.queue) else command("work", task.queue, "--", "claude", "-p")
-    )
-    return f"no worker has taken it yet.\nIf none is running, start one: {start}"
+    return f"no worker has taken it yet.\nIf none is running, start one: {start_command(store, task.queue)}"
+
+
+def start_command(store: Tessera, queue: str) -> str:
+    """Return the command that starts the right kind of worker for a queue."""
+    from tessera.cli.tasks.swarm_queues import swarm_queues
+    from tessera.library.queue_advice import worker_arguments
+
+    if swarm_queues(store, queue):
+        return "tessera up"
+    return command(*worker_arguments(store, queue, "claude", "-p"))

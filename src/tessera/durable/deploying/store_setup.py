@@ -14,6 +14,7 @@ from msgspec import to_builtins
 
 from tessera import models
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
+from tessera.core.limits import APP_HEARTBEAT_SECONDS
 from tessera.core.loggers import get_logger
 from tessera.durable.costs.pauses import Limit
 from tessera.durable.declaring.declaration import Declaration
@@ -35,7 +36,7 @@ log = get_logger("tessera")
 
 # A killed worker's lease expires after 20 s, and its task is retried after another 10 s.
 NEW_QUEUE: Final = {
-    "heartbeat_seconds": 5,
+    "heartbeat_seconds": APP_HEARTBEAT_SECONDS,
     "miss_limit": 4,
     "backoff_base_seconds": 5,
     "lease_seconds": 3_600,

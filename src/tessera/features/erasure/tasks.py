@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidState
 from tessera.core.limits import REMOVED_TASKS_PAGE
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
@@ -81,6 +82,12 @@ def _erase(tx: Transaction, runtime: Runtime, caller: Caller, walk: Walk, page: 
     rows = walk.existing(page)
     serials = {row.serial for row in rows}
     locked = tasks.numbered(tx, serials)  # no requeue or new dependent can come before the commit
+    for task in locked.values():
+        if task.uses and tx.one("held_locks_of", task_id=task.task_id):
+            raise InvalidState(
+                f"the cancelled task {task.task_id} may still be running, and holds its locks: erase again "
+                "when its worker has stopped, or its lease has expired"
+            )
     deletion = TaskDeletion(tx, rows, walk.lineages) if rows else None
     resources = ResourceRows(tx, locked.values())
     dead_ends = dead_end_removal.find(tx, page)

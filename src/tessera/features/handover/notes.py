@@ -43,10 +43,9 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
     kind = request.kind
     if kind == "message":
         worker = old_markers.person(request.worker or caller.name or "somebody")
-    elif kind is None and old_markers.note_in(request.text, worker) != old_markers.note_in(
-        request.text, request.worker
-    ):
-        kind = "general"  # the lease holder's name only resembles a marker
+    elif kind is None and old_markers.note_in(request.text, worker)[0] != "general":
+        # Stored without a kind, its wording or the lease holder's name would be read as a marker.
+        kind = "message" if old_markers.is_person(request.worker) else "general"
     note_id = runtime.new_id("n_")
     runtime.reach("note.read")
 

@@ -53,9 +53,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
     schema = stored_questions.checked_schema(
         request.answer_schema, "answer_schema", request.purpose, request.subject
     )
-    purpose, subject = old_markers.meaning(
-        request.purpose, json_text(request.subject), request.question, schema
-    )
+    purpose, subject = (request.purpose, request.subject) if request.purpose else ("general", {})
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     newest = tx.all(
         "question_numbers_of_task", serials=json_text([task.serial]), limit=QUESTIONS_WITH_LEASE_MAX

@@ -12,11 +12,12 @@ from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
 from tessera.core.grouping import group_by
-from tessera.core.states import CANCELLED, DEAD, ENDED, FAILED
+from tessera.core.states import CANCELLED, DEAD, ENDED, FAILED, READY, WAITING
 from tessera.features.lineage.rows import Link
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import Lineages
+from tessera.features.queue.waits.rows import WaitsRow
 from tessera.storage.port import Transaction
 
 
@@ -167,6 +168,16 @@ def waiters_of(
         if link.prerequisite not in states or states[link.prerequisite] in FAILED
     )
     return group_by(failed, lambda link: lineages.origin(link.prerequisite))
+
+
+def takes_successor(waiter: TaskRow, waits: WaitsRow | None) -> bool:
+    """Return True if a task can be made to wait for the successor of a failed child or dependency.
+
+    A workspace's ready task cannot, because agents may already be bidding for it.
+    """
+    if waiter.state == READY:
+        return waiter.requirement is None and not (waits and (waits.is_suspended or waiter.attempts))
+    return waiter.state == WAITING and not (waits and waits.is_suspended)
 
 
 def has_dead_waiter(tx: Transaction, failed: TaskRow) -> bool:

@@ -20,10 +20,11 @@ from tessera.core.states import CANCELLED, DEAD, DONE, ENDED, FAILED, LEASED, RE
 from tessera.features.access.grants import Caller, may_start, require_task_access, sees_queue
 from tessera.features.lineage.cleanups import Cleanups
 from tessera.features.lineage.discards import Plan, plans_of, predates_plans
-from tessera.features.lineage.links import Links, Prerequisite, waiters_of
+from tessera.features.lineage.links import Links, Prerequisite, takes_successor, waiters_of
 from tessera.features.queue.creating import unique_tasks
 from tessera.features.queue.finishing.endings import PARENT_ENDED
 from tessera.features.queue.leasing import handover
+from tessera.features.queue.parking import blocked_tasks
 from tessera.features.queue.rows import TaskRow
 from tessera.features.queue.state import briefs, new_tasks, tasks, titles
 from tessera.features.queue.state.transitions import NewTask
@@ -292,6 +293,9 @@ class Selection:
             selected.new.task_id: (
                 f"The successor of {selected.task_id} runs without the result of {link.task.task_id}, "
                 f"which is {STATE_WORDS[link.task.state]}. If it needs that result, cancel it and retry both."
+                if link.is_child or not blocked_tasks.is_marked(selected.source)
+                else f"{selected.task_id} depends on {link.task.task_id}, which is "
+                f"{STATE_WORDS[link.task.state]}. If that task must succeed first, retry it too."
             )
             for selected in self.selected.values()
             for link in selected.prerequisites
@@ -304,9 +308,15 @@ class Selection:
         lineages = self.links.lineages
         waiters = waiters_of(self._tx, lineages, self.selected, READY, LEASED, DONE, DEAD)
         parents = {link.waiter for links in waiters.values() for link in links if link.is_child}
-        rows = tasks.numbered(self._tx, suspensions.of_tasks(self._tx, parents))
-        adopting = {serial for serial, row in rows.items() if row.state not in ENDED}
         missed = {link.waiter: self.selected[origin] for origin, links in waiters.items() for link in links}
+        waits = suspensions.of_tasks(self._tx, missed)
+        rows = tasks.numbered(self._tx, missed)
+        adopting = {
+            serial
+            for serial, row in rows.items()
+            if takes_successor(row, waits.get(serial))
+            or (serial in parents and serial in waits and row.state not in ENDED)
+        }
         lineages.load(missed)
         unresolved = [
             serial
@@ -315,7 +325,7 @@ class Selection:
         ]
         return {
             row.task_id: _warning(row, missed[row.serial].task_id)
-            for row in tasks.numbered(self._tx, unresolved).values()
+            for row in map(rows.__getitem__, unresolved)
             if sees_queue(self._caller, tasks.queue_of(self._tx, row).name) and not row.cancel_reason
         }
 

@@ -87,19 +87,6 @@ insert into task_deps (dependency, dependent, is_child)
 select p.serial, t.serial, :is_child
 from given_rows j cross join tasks p cross join tasks t where p.task_id = :prerequisite_id and t.task_id = :waiter_id;
 
--- name: unlink_dependencies
--- Delete replaced dependencies. `links` is a JSON array of [dependency, dependent].
-delete from task_deps where (dependency, dependent) in (select value ->> 0, value ->> 1 from json_each(:links));
-
--- name: count_links
--- Recount the relatives of the tasks in `task_ids` (a JSON array) after their links have changed.
-update tasks set revision = revision + 1,
-  children = (select count(*) from tasks c where c.parent = tasks.serial)
-    + (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 1),
-  dependencies = (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 0),
-  dependents = (select count(*) from task_deps d where d.dependency = tasks.serial)
-where task_id in texts(:task_ids);
-
 -- name: inherit_waits
 -- Record that successors use `update_waits` if their sources do. `rows` is a JSON array of [successor's id, source's serial].
 insert into task_waits (serial, needs_cleanup)

@@ -61,11 +61,6 @@ with changed as (
   returning 1)
 select 1 / (count(*) = cardinality(:waiter_id::text[]))::int as all_of_them from changed;
 
--- name: unlink_dependencies
--- Delete replaced dependencies. `links` is a JSON array of [dependency, dependent].
-delete from task_deps d using json_array_elements(cast(:links as json)) j (value)
-where d.dependency = (j.value ->> 0)::bigint and d.dependent = (j.value ->> 1)::bigint;
-
 -- name: inherit_questions
 -- Move the questions of `update_waits` to successors, which keeps their ids valid. `rows` is a JSON array of
 -- [successor's id, source's serial].

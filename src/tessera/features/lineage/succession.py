@@ -11,6 +11,7 @@ from collections import Counter
 from types import SimpleNamespace
 from typing import NamedTuple
 
+from msgspec import json
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
@@ -18,10 +19,12 @@ from tessera.core.limits import CHILDREN_PER_UPDATE_MAX
 from tessera.core.states import ENDED, FAILED, LEASED, READY, WAITING
 from tessera.features.lineage.cleanups import SUPERSEDED
 from tessera.features.lineage.discards import withdrawals
-from tessera.features.lineage.links import waiters_of
+from tessera.features.lineage.links import takes_successor, waiters_of
 from tessera.features.lineage.rows import SavedState
 from tessera.features.lineage.selection import Selected, Selection
 from tessera.features.queue.finishing.cancel import plan_cancellation, write_cancellation
+from tessera.features.queue.parking import blocked_tasks
+from tessera.features.queue.rows import DependencyQuestion
 from tessera.features.queue.state import tasks, transitions
 from tessera.features.queue.waits import suspensions
 from tessera.features.tables.declarations import TABLES
@@ -52,6 +55,8 @@ class Succession:
         self._pending: Counter[tuple[str, bool]] = Counter()  # added waits, by (waiter's id, is_child)
         self._waiters: set[int] = set()
         self._members: list[tuple[str, int, int, str]] = []  # the rows of `follow_members`
+        self._held_back: set[int] = set()  # the ready tasks among `_waiters` that must wait again
+        self._unblocked: dict[int, DependencyQuestion] = {}  # those that were parked because of a failure
         if self._selected:
             self._replace_in_waiting_tasks(tx)
         selected = self._selected.values()
@@ -105,11 +110,20 @@ class Succession:
         # Bumping the revision forces a concurrent removal of the source task to retry.
         changed = [transitions.revised(item.source) for item in selected]
         changed += [transitions.dismissed(row, SUPERSEDED) for row in self._failed_cleanups]
+        saved = {}
         for row in map(rows.__getitem__, sorted(self._waiters)):
             added = self._pending[row.task_id, True], self._pending[row.task_id, False]
-            changed.append(transitions.held_back(row, *added))
+            after = transitions.held_back(row, *added)
+            if asked := self._unblocked.get(row.serial):
+                after = blocked_tasks.resume(tx, row, after, asked)
+            elif row.serial in self._held_back:
+                after = transitions.waiting_again(after, tx.now)
+                tasks.move(tx, row, after, "held_back", key_id)
+            else:
+                changed.append(after)
+            saved[row.serial] = after
         tx.save_all("save_task", changed)
-        saved = {row.serial: row for row in changed}
+        saved |= {row.serial: row for row in changed}
         waiters = [
             replace(each, task=saved.get(each.task.serial, each.task)) for each in self._cancellation.waiters
         ]
@@ -145,8 +159,10 @@ class Succession:
                 waits = concurrent.get(waiter.serial)
                 if waits is not None and link.is_child:
                     self._members.append((waiter.task_id, waiter.serial, origin, new_id))
-                elif waiter.state != WAITING or (waits is not None and waits.is_suspended):
+                elif not takes_successor(waiter, waits):
                     continue
+                elif waiter.state == READY:
+                    self._held_back.add(waiter.serial)
                 self._waiters.add(waiter.serial)
                 if link.is_child:
                     self._depths[waiter.task_id] = waiter.depth
@@ -155,6 +171,10 @@ class Succession:
                     self._old_links.append((link.prerequisite, waiter.serial))
                     self._link(_NewLink(waiter.task_id, new_id, 0), is_pending=True)
         self._links.load_rows(dependency for dependency, _ in self._old_links)
+        replaced = {(rows[dependency].task_id, dependent) for dependency, dependent in self._old_links}
+        for asked in blocked_tasks.open_questions(tx, map(rows.__getitem__, self._waiters)):
+            if (json.decode(asked.subject or "{}").get("task"), asked.serial) in replaced:
+                self._unblocked[asked.serial] = asked
 
     def _inherit(self, selected: Selected) -> transitions.NewTask:
         new_id = selected.new.task_id

@@ -126,6 +126,10 @@ class AskBacklog(QueueRef, frozen=True):
     """Also count `needs_person` and `upcoming`, which show whether a worker should wait."""
     by_recipient: bool = False
     """Also report `recipients` and `only_addressed`."""
+    obstacles: bool = False
+    """Also count `blocked` and `python_tasks`."""
+    by_handler: bool = False
+    """Also report `unknown_kinds`."""
 
 
 class Backlog(Answer, frozen=True):
@@ -156,6 +160,12 @@ class Backlog(Answer, frozen=True):
     """Counts by recipient of the `ready` tasks that have one and are not delayed."""
     only_addressed: bool | UnsetType = UNSET
     """True if every unfinished task has a recipient, so that other workers have nothing to wait for."""
+    blocked: int | UnsetType = UNSET
+    """How many unfinished tasks need a failed task, directly or through others."""
+    python_tasks: int | UnsetType = UNSET
+    """How many `ready` tasks are left to a Python app, because one of their kind has recorded steps."""
+    unknown_kinds: dict[str, int] | UnsetType = UNSET
+    """Counts by kind of the `ready` tasks that none of the running workers has a handler for, up to 1,000."""
 
 
 class DefineLimit(Model, frozen=True):
@@ -382,6 +392,8 @@ class TaskSpec(Model, frozen=True):
     """The agent that waits for the result and does not claim the task. Shown as the label `tessera:from`."""
     recipient: LabelValue | UnsetType | None = UNSET
     """The only agent or program that may claim the task. Shown as the read-only label `tessera:to`."""
+    needs: Dependencies | UnsetType = UNSET
+    """The ids of tasks that must succeed before this one starts."""
 
 
 class TaskBatch(Model, frozen=True):
@@ -534,6 +546,9 @@ class _Claimant(Model, frozen=True, kw_only=True):
         UNSET
     )
     """The worker's names. It also gets tasks with such a `recipient`, but none with such a `sender`."""
+    runner: Literal["program", "swarm"] | UnsetType | None = UNSET
+    """Set by a worker that runs a command or an agent. It gets no Python task that has recorded steps.
+    A "swarm" also gets a task whose needed work is done but has not landed, and waits for that itself."""
 
 
 class Claim(_Claimant, frozen=True):
@@ -799,6 +814,8 @@ class AnnounceWorker(Model, frozen=True):
     """The number of tasks that the worker runs concurrently."""
     addresses: Annotated[list[LabelValue], Meta(max_length=ADDRESSES_PER_CLAIM_MAX)] | UnsetType = UNSET
     """The `addresses` that the worker uses in its claims."""
+    kinds: list[Name] | UnsetType = UNSET
+    """The kinds of task that the worker has handlers for. Default: all."""
 
 
 class Announced(Answer, frozen=True):

@@ -136,7 +136,8 @@ def _enqueue_reads(specs: Sequence[TaskSpec]) -> Iterator[Read]:
     for name, kind, effect in {(spec.queue, spec.kind, spec.effect_class) for spec in specs}:
         queue = Read("queue_named", (name,))
         yield from (queue, Read("lane_of", (ColumnOf(queue, "queue"), kind, EFFECT_RANK[effect])))
-    if ids := {id_ for spec in specs for id_ in (spec.task_id, *spec.depends_on) if id_ is not None}:
+    named = (id_ for spec in specs for id_ in (spec.task_id, *spec.depends_on, *(spec.needs or ())))
+    if ids := set(filter(None, named)):
         yield from (Read("tasks_named", (json_text(sorted(ids)),)), Read("removal_has_begun", ()))
 
 

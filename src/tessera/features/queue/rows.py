@@ -579,3 +579,29 @@ class SentRow(Row, frozen=True):
 
     serial: int
     sender: str
+
+
+class FailedLink(Row, frozen=True):
+    """The serials of a task and of its failing dependency, with the dependency's id."""
+
+    dependent: int
+    dependency: int
+    task_id: str
+
+
+class DependencyQuestion(Row, frozen=True):
+    """A question about a failed dependency, and the input that has ended its park, if any."""
+
+    question_id: str
+    serial: int
+    park: int
+    subject: str | None
+    input: str | None
+    resumed_at: int | None
+
+
+class KindCount(Row, frozen=True):
+    """The number of a queue's claimable tasks of one kind."""
+
+    kind: str
+    tasks: int

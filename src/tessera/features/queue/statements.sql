@@ -619,6 +619,8 @@ select min(value) as value from (
           where queue = :queue and cancel_at is not null and state in (0, 2) order by cancel_at limit 1)
   union all
   select (select due from limit_states where queue = :queue and due is not null order by due limit 1)
+  union all
+  select (select expires_at from held_locks where queue = :queue order by expires_at limit 1)
 ) d;
 
 -- name: overdue_queues
@@ -630,6 +632,7 @@ where exists (select 1 from leases h where h.queue = q.queue and h.expires_at <=
    or exists (select 1 from tasks t where t.queue = q.queue and t.cancel_at is not null and t.state in (0, 2)
               and t.cancel_at <= :now)
    or exists (select 1 from limit_states s where s.queue = q.queue and s.due is not null and s.due <= :now)
+   or exists (select 1 from held_locks k where k.queue = q.queue and k.expires_at <= :now)
 order by q.queue;
 
 -- name: awaiting
@@ -754,6 +757,69 @@ select t.task_id, l.kind, t.state, cast(r.output as blob) as output, cast(r.erro
 from task_deps d cross join tasks t on t.serial = d.dependency cross join lanes l on l.lane = t.lane
   left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1)
 where d.dependent = :serial and d.is_child = 0 order by t.serial;
+
+-- name: outcomes_named
+-- row: OutcomeRow
+-- Get the tasks in `task_ids` (a JSON array) with their latest successful output.
+select t.task_id, l.kind, t.state, cast(r.output as blob) as output, cast(r.error as blob) as error,
+  r.sha256, r.result, r.fencing_token, t.serial, t.requeued_from
+from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join lanes l on l.lane = t.lane
+  left join results r on r.result = (select max(result) from results where serial = t.serial and ok = 1);
+
+-- name: dependents_of
+-- row: FailedLink
+-- List the tasks that depend on those in `serials` (a JSON array), newest dependency first.
+select d.dependent, d.dependency, t.task_id
+from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint cross join task_deps d on d.dependency = t.serial
+where d.is_child = 0 order by d.dependency desc;
+
+-- name: dependency_questions
+-- row: DependencyQuestion
+-- List the parks of the tasks in `serials` (a JSON array) that were about a failed dependency.
+select q.question_id, q.serial, q.park, q.subject, i.input, i.resumed_at
+from json_each(:serials) j cross join questions q on q.serial = j.value::bigint
+  left join task_inputs i on i.serial = q.serial and i.park = q.park
+where q.purpose = 'dependency' and q.park is not null;
+
+-- name: with_python_history
+-- row: Scalar
+-- List the tasks in `serials` (a JSON array) whose steps a Python task function has recorded.
+select t.serial as value from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint
+where {has_python_history(t.serial)};
+
+-- name: ready_python_tasks
+-- row: Scalar
+-- Count a queue's ready tasks that have the kind of a ready task whose steps a Python task function has recorded.
+select count(*) as value from lanes l cross join tasks t on t.lane = l.lane and t.state = 0
+where l.queue = :queue and l.kind in (
+  select k.kind from lanes k cross join tasks p on p.lane = k.lane and p.state = 0
+  where k.queue = :queue and {has_python_history(p.serial)});
+
+-- name: blocked_in_queue
+-- row: Scalar
+-- Count a queue's tasks that the store has parked because of a failed dependency, or that wait for such a task at any
+-- distance and in any queue.
+with recursive blocked (serial, queue) as (
+  select t.serial, t.queue
+  from queues q cross join tasks t on t.queue = q.queue and t.state = 2 and t.wait_reason = 2
+    cross join questions a on a.serial = t.serial and a.park = t.parks
+  where a.purpose = 'dependency' and a.worker is null
+  union
+  select t.serial, t.queue from blocked x cross join task_deps d on d.dependency = x.serial
+    cross join tasks t on t.serial = d.dependent and t.state = 2
+)
+select count(*) as value from blocked where queue = :queue;
+
+-- name: ready_by_kind
+-- row: KindCount
+-- Count the ready tasks in each lane of a queue, up to `limit`.
+select l.kind, (select count(*) from (select 1 from tasks t where t.lane = l.lane and t.state = 0 limit :limit) u) as tasks
+from lanes l where l.queue = :queue;
+
+-- name: kinds_of_workers
+-- row: Text
+-- List the kinds that each worker of a queue has announced after a time. The text is empty if it claims all kinds.
+select coalesce(announced_kinds, '') as value from workers where queue = :queue and seen_at > :after;
 
 -- name: child_ids
 -- row: ListedTask
@@ -1016,3 +1082,16 @@ update sent_tasks set serial = t.serial from tasks t where t.task_id in texts(:t
 -- row: SentRow
 -- Get the tasks in `serials` (a JSON array) that are on a sender's list.
 select serial, sender from sent_tasks where serial in integers(:serials) order by serial;
+
+-- name: unlink_dependencies
+-- Delete replaced dependencies. `links` is a JSON array of [dependency, dependent].
+delete from task_deps where (dependency, dependent) in (select value ->> 0, value ->> 1 from json_each(:links));
+
+-- name: count_links
+-- Recount the relatives of the tasks in `task_ids` (a JSON array) after their links have changed.
+update tasks set revision = revision + 1,
+  children = (select count(*) from tasks c where c.parent = tasks.serial)
+    + (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 1),
+  dependencies = (select count(*) from task_deps d where d.dependent = tasks.serial and d.is_child = 0),
+  dependents = (select count(*) from task_deps d where d.dependency = tasks.serial)
+where task_id in texts(:task_ids);

@@ -549,3 +549,8 @@ order by f.serial;
 select s.key as value from tasks t join json_array_elements_text(cast(:keys as json)) j (value) on true
   join lateral (select key from steps where serial = t.serial and key = j.value collate "C" limit 1) s on true
 where t.task_id = :task_id;
+
+-- name: unlink_dependencies
+-- Delete replaced dependencies. `links` is a JSON array of [dependency, dependent].
+delete from task_deps d using json_array_elements(cast(:links as json)) j (value)
+where d.dependency = (j.value ->> 0)::bigint and d.dependent = (j.value ->> 1)::bigint;

@@ -94,8 +94,10 @@ def spec_of(task: str, task_id: str | None = None, depends_on: str | None = None
         spec = decode(task.encode(), TaskSpec)
     except InvalidRequest as error:
         raise InvalidRequest(f"task: {error.detail}") from error
-    if spec.task_id is not None or spec.depends_on:
-        raise InvalidRequest("task: a scheduled task cannot have `task_id` or `depends_on`: omit them")
+    if spec.task_id is not None or spec.depends_on or spec.needs:
+        raise InvalidRequest(
+            "task: a scheduled task cannot have `task_id`, `depends_on` or `needs`: omit them"
+        )
     if spec.sender is not UNSET or spec.recipient is not UNSET:
         raise InvalidRequest("task: a scheduled task cannot have a `sender` or `recipient`: omit them")
     return replace(spec, task_id=task_id, depends_on=[] if depends_on is None else [depends_on])

@@ -227,6 +227,13 @@ _RUNNING: Final = (
         retry="A task that has ended has no lease.",
     ),
     Table("inbox", Erasure.UNFINISHED, Rebuilt()),
+    Table(
+        "held_locks",
+        Erasure.UNFINISHED,
+        Rebuilt(),
+        with_queue=Counted("held_locks", _OF_QUEUE),
+        retry="The retry waits for these locks like any other task.",
+    ),
     Table("lock_requests", Erasure.UNFINISHED, Rebuilt()),
     Table("shared_turns", Erasure.UNFINISHED, Rebuilt()),
     Table("places", Erasure.UNFINISHED, Rebuilt(), retry="The retry's steps join the lines again."),

@@ -132,6 +132,7 @@ delete from alert_tasks where serial in integers(:serials);
 select column1 as name, column2 as number from (values
   ('unique_keys', (select count(*) from unique_keys where queue = :queue)),
   ('notes', (select count(*) from notes where queue = :queue and serial is null)),
+  ('held_locks', (select count(*) from held_locks where queue = :queue)),
   ('task_groups', (select count(*) from task_groups where queue = :queue)),
   ('limit_states', (select count(*) from limit_states where queue = :queue)),
   ('workers', (select count(*) from workers where queue = :queue)),
@@ -153,6 +154,11 @@ delete from unique_keys where (queue, unique_key) in (
 -- Delete a page of a queue's rows.
 delete from notes where (note) in (
   select note from notes where queue = :queue and serial is null limit :limit);
+
+-- name: clear_held_locks
+-- Delete a page of a queue's rows.
+delete from held_locks where (task_id) in (
+  select task_id from held_locks where queue = :queue limit :limit);
 
 -- name: clear_task_groups
 -- Delete a page of a queue's rows.

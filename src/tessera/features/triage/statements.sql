@@ -260,8 +260,9 @@ from json_each(:task_ids) j cross join tasks t on t.task_id = j.value cross join
 
 -- name: announce_worker
 -- Record that a worker serves a queue.
-insert into workers (worker, queue, slots, seen_at) values (:worker, :queue, :slots, :now)
-on conflict (worker, queue) do update set slots = excluded.slots, seen_at = excluded.seen_at;
+insert into workers (worker, queue, slots, announced_kinds, seen_at) values (:worker, :queue, :slots, :kinds, :now)
+on conflict (worker, queue) do update
+set slots = excluded.slots, announced_kinds = excluded.announced_kinds, seen_at = excluded.seen_at;
 
 -- name: forget_workers
 -- Delete old announcements.

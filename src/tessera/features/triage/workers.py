@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import UNSET
 
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import ANNOUNCE_SECONDS, PAGE_MAX, SECOND_US
+from tessera.core.limits import ANNOUNCE_SECONDS, PAGE_MAX, SECOND_US, WORKER_GONE_SECONDS
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
@@ -29,7 +29,6 @@ from tessera.features.triage.search import overview_rows, titles
 from tessera.storage.port import Transaction
 
 LEASES_SCANNED_MAX: Final = 5_000  # leases scanned for the list of workers
-WORKER_GONE_SECONDS: Final = 3 * ANNOUNCE_SECONDS
 WORKER_KEPT_SECONDS: Final = 86_400
 LAPSES_SHOWN_SECONDS: Final = 3_600
 LAPSES_SEARCHED_MAX: Final = 200_000  # event log entries scanned for expired leases
@@ -42,11 +41,19 @@ def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: 
     """
     queues = {tasks.accessible_queue(tx, caller, name).queue for name in request.queues}
     warning = key_expiry.warning_for(tx, caller)
+    kinds = json_text(request.kinds) if request.kinds else None
     runtime.reach("announce_worker.read")
 
     tx.save_any("forget_workers", [SimpleNamespace(before=tx.now - WORKER_KEPT_SECONDS * SECOND_US)])
     for queue in sorted(queues):
-        tx.write("announce_worker", worker=request.worker, queue=queue, slots=request.slots, now=tx.now)
+        tx.write(
+            "announce_worker",
+            worker=request.worker,
+            queue=queue,
+            slots=request.slots,
+            kinds=kinds,
+            now=tx.now,
+        )
     if request.addresses:
         gone = SimpleNamespace(before=tx.now - WORKER_GONE_SECONDS * SECOND_US)
         tx.save_any("forget_worker_addresses", [gone])

@@ -142,7 +142,8 @@ from (
     select t.queue, substr(j.value, 2) as resource, count(*) filter (where substr(j.value, 1, 1) = '+') as leased,
       count(*) filter (where substr(j.value, 1, 1) = '!') as alone,
       count(*) filter (where substr(j.value, 1, 1) in ('/', '~')) as inside
-    from tasks t cross join json_each(t.uses) j where t.state = 1 and t.uses is not null
+    from (select queue, uses from tasks where state = 1 and uses is not null union all select queue, uses from held_locks) t
+      cross join json_each(t.uses) j
     group by t.queue, substr(j.value, 2)) u on u.queue = s.queue and u.resource = s.resource
   where s.resource <> ''
 ) r where kept <> counted;

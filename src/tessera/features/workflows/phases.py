@@ -16,7 +16,7 @@ _BEGINS: Final = {
     "enqueued": "queued", "requeued": "queued", "claimed": "attempt", "retry_scheduled": "backoff",
     "released": "delay", "parked": "input", "split": "children", "parent_ready": "queued",
     "dependencies_met": "queued", "resumed": "queued", "park_expired": "queued", "submitted": "",
-    "dead_lettered": "", "cancelled": "",
+    "dead_lettered": "", "cancelled": "", "held_back": "queued",
 }  # fmt: skip
 # The phases that a task can be in for each state. A finished task is in none.
 _EXPECTED: Final = {

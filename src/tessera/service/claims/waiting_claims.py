@@ -27,8 +27,10 @@ ATTEMPTS_PER_WAITER_GROUP_MAX: Final = 24  # concurrent attempts within one grou
 WAITER_GROUPS_PER_TICK: Final = 64  # groups of identical waiting claims that are retried per tick
 
 AttemptClaim = Callable[[], Awaitable[Any]]
-# Queues, kinds, effect classes and addresses.
-Group = tuple[tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None, tuple[str, ...]]
+# Queues, kinds, effect classes, addresses and runner.
+Group = tuple[
+    tuple[str, ...], tuple[object, ...] | None, tuple[object, ...] | None, tuple[str, ...], str | None
+]
 
 
 class Waiter(Struct, eq=False):
@@ -207,7 +209,7 @@ def _queues(params: Claim) -> tuple[str, ...]:
 
 
 def _group_of(caller: Caller, params: Claim) -> Group:
-    """Return a claim's queues, task kinds, effect classes and addresses, as a dictionary key.
+    """Return a claim's queues, task kinds, effect classes, addresses and runner, as a dictionary key.
 
     Claims with equal keys accept the same tasks.
     """
@@ -217,4 +219,5 @@ def _group_of(caller: Caller, params: Claim) -> Group:
         None if kinds is None else tuple(kinds),
         None if effects is None else tuple(effects),
         similar_claims.addresses(params),
+        params.runner or None,
     )

@@ -165,8 +165,12 @@ def _parked(
     being requeued.
     """
     asked = (each for queue in queues or (None,) for each in blockers.all_open_questions(store, queue))
-    parked = (each for each in asked if each.purpose == "dependency" and not each.timed_out)
-    by_dependency = group_by(parked, lambda each: each.subject.get("task", ""))
+    parked = (
+        each
+        for each in asked
+        if each.purpose == "dependency" and "task" in each.subject and not each.timed_out
+    )
+    by_dependency = group_by(parked, lambda each: each.subject["task"])
     for task_id, questions in by_dependency.items():
         dependency = resolution.resolve(store, task_id) or resolution.Dependency(
             task_id, resolution.State.FAILED, failure="failed"

@@ -188,6 +188,8 @@ class _Changes:
         after = list(dict.fromkeys([*after, *self._overtaken]))[:DEPENDENCIES_PER_TASK_MAX]
         if "depends_on" in request:
             request["depends_on"] = after
+        if "needs" in request:
+            request["needs"] = after
         if task.is_join and is_held:
             self._holding.add(task.task_id)
             return

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from tessera.core import needs, text_tasks
+from tessera.core import text_tasks
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound
 from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES
@@ -70,18 +70,6 @@ def fields(store: Tessera, text: str, sender: str, origin: str, parent: Lease | 
         return own | text_tasks.fields(words, labels)
     scope = {"queue": parent.queue, "effect_class": parent.effect_class, "priority": parent.priority}
     return own | scope | text_tasks.fields(words, labels)
-
-
-def needs_mark(store: Tessera, needed: list[str]) -> dict[str, str]:
-    """Return the label of a step that starts only if these tasks succeed. A task and its retry are one."""
-    try:
-        current = {store.task(task_id, follow=True).task_id for task_id in needed}
-    except NotFound:
-        raise InvalidRequest(
-            "needs: a task does not exist, or retention has removed it",
-            next="Use ids that delegate returned.",
-        ) from None
-    return needs.mark(len(current))
 
 
 def require_room(store: Tessera, origin: str, *, is_task: bool) -> None:

@@ -112,7 +112,7 @@ class Sender:
             identity.append(started_tasks.identity(call))
             remarks = [*started_tasks.remarks(call), *filter(None, [session.starter.notice])]
         elif request.needs:
-            fields["labels"] |= new_tasks.needs_mark(session.store(), after)
+            fields["needs"] = fields.pop("depends_on")
             identity.append("needs")
         self.reporter.move_on()
         task_id = self._id_for(identity)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from tessera.core import needs, text_tasks
+from tessera.core import text_tasks
 from tessera.core.errors import InvalidState, StaleLease, TesseraError
 from tessera.core.runtime import Runtime
 from tessera.features.queue.models import Empty, Lease
@@ -88,15 +88,11 @@ class AgentSession:
     async def _startable(self, response: Any, tool: Tool, arguments: dict[str, Any]) -> Any:
         """Claim again for as long as a joined agent gets a task that must wait, so that it never sees one."""
         holder = self._holder
-        while (
-            isinstance(holder, JoinedSession)
-            and isinstance(response, Lease)
-            and (response.attempts > 1 or needs.count(response.labels))
-        ):
-            from tessera.worker import needed_tasks  # imported lazily: it would slow the server's start
+        while isinstance(holder, JoinedSession) and isinstance(response, Lease) and response.attempts > 1:
+            from tessera.worker import interruptions  # imported lazily: it would slow the server's start
 
-            if lease := await asyncio.to_thread(needed_tasks.unless_held, holder.store(), response):
-                return lease
+            if not await asyncio.to_thread(interruptions.hold_back, holder.store(), response):
+                break
             response = await self._execute(tool, {**arguments, "wait_seconds": 0})  # or the call may time out
         return response
 

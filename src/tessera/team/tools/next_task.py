@@ -119,7 +119,10 @@ class NextTasks:
         member = self._session.member
         addresses = task_wakes.addresses(member)
         try:
-            return any(self._session.store().claimable(each, addresses=addresses) for each in member.queues)
+            return any(
+                self._session.store().claimable(each, addresses=addresses, runner="program")
+                for each in member.queues
+            )
         except TesseraError:  # the task is leased, so the agent must get it
             return True
 

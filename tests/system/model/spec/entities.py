@@ -190,6 +190,7 @@ class Task:
     stream_key: str | None = None  # of the last append
     messages: list[Message] = field(default_factory=list)
     budget: Budget | None = None
+    stopping_until: int = 0  # a task that was cancelled while it ran keeps its locks until then
     suspended_in: int | None = None  # the last attempt that ended with a suspension
     suspended_for: set[str] = field(default_factory=set)  # mailboxes, or the budget
     park_reason: str | None = None

@@ -57,6 +57,7 @@ def submit(
         model.reach("a submit is replayed")
         model.reach("a submit of a removed task is replayed", task_id in model.removed)
         return receipt_view(first, replayed=True)
+    model.note_stop(task_id, fencing_token)
     task, lease = model.live_lease(task_id, fencing_token)
     model.log("submitted", task)
     if ok:
@@ -170,6 +171,7 @@ def park(
 def release(
     model: Model, task_id: str, fencing_token: int, delay_seconds: float = 0, pause_seconds: float = 0
 ) -> Fields:
+    model.note_stop(task_id, fencing_token)
     task, _ = model.live_lease(task_id, fencing_token)
     model.log("released", task)
     model.stop_jobs(task)

@@ -56,6 +56,8 @@ def scopes(task: Task, *, with_locks: bool = True) -> list[Scope]:
 def blocker(model: Model, task: Task, *, possible: bool) -> str | None:
     tasks = model.tasks_in(task.queue)
     leased = [other for other in tasks if other.lease]
+    # Shared resources are kept only if the queue has had a lock.
+    leased += [other for other in tasks if other.stopping_until > model.now and (possible or other.alone)]
     if any(_excludes(task, other) or _excludes(other, task) for other in leased):
         return "a lock"
     if _paused(model, task):
@@ -63,6 +65,7 @@ def blocker(model: Model, task: Task, *, possible: bool) -> str | None:
     for scope in scopes(task, with_locks=False):
         limit = _limit(model, scope)
         running = [other for other in leased if scope in scopes(other, with_locks=False)]
+        running = [other for other in running if other.lease or scope[2]]
         if limit and limit.at_once and len(running) >= limit.at_once:
             return "a concurrency limit"
     for scope in scopes(task):

@@ -87,7 +87,8 @@ def _requeue(model: Model, sources: list[Task], restarted: list[Task]) -> dict[T
     ids = {view["requeued_from"]: task_id for task_id, view in model.observed.tasks.items()}
     order = {task_id: index for index, task_id in enumerate(model.observed.tasks)}
     sources.sort(key=lambda source: order.get(ids.get(source.task_id), 0))
-    waiting = [task for task in model.tasks.values() if task.state == "waiting"]
+    ready = [task for task in model.tasks.values() if _may_wait_again(task)]
+    waiting = [task for task in model.tasks.values() if task.state == "waiting"] + ready
     successors = {
         source: _successor(model, source, ids.get(source.task_id, f"successor-of-{source.task_id}"))
         for source in sources
@@ -113,7 +114,15 @@ def _requeue(model: Model, sources: list[Task], restarted: list[Task]) -> dict[T
         model.reach("a task with steps is requeued from scratch", from_scratch and source.steps)
         model.reach("a parent is requeued from scratch", from_scratch and source.children)
         model.make_ready(task, task.not_before)
+    for task in ready:
+        if task.pending_children or task.pending_deps:
+            model.log("held_back", task)
+            model.make_ready(task, task.not_before)
     return successors
+
+
+def _may_wait_again(task: Task) -> bool:
+    return task.state == "ready" and not (task.suspended_in is not None and task.attempts)
 
 
 def _select(

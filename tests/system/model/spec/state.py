@@ -151,6 +151,11 @@ class Model:
             raise Refused("stale_lease")
         return task, task.lease
 
+    def note_stop(self, task_id: str, token: int) -> None:
+        """Free the locks of a cancelled task whose worker tries to end its lease."""
+        if (task := self.tasks.get(task_id)) and task.token == token:
+            task.stopping_until = 0
+
     # Transitions
 
     def log(self, event: str, task: Task) -> None:
@@ -238,6 +243,7 @@ class Model:
             self.stop_jobs(member)
             shown = self.observed.tasks.get(member.task_id, {}).get("cancel_reason")
             member.cancel_reason = reason or shown or "a reason from the store"
+            member.stopping_until = member.lease.expires_at if member.lease else 0
             self.end(member, "cancelled")
         return cancelled
 

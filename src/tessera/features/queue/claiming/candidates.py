@@ -13,7 +13,7 @@ from msgspec import Struct, field
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.features.access.grants import Caller
-from tessera.features.queue.claiming import retry_after, similar_claims
+from tessera.features.queue.claiming import pipelines, retry_after, similar_claims
 from tessera.features.queue.claiming.suspects import Suspects
 from tessera.features.queue.leasing import overdue
 from tessera.features.queue.limits import shared_usage
@@ -134,6 +134,15 @@ class CandidateTasks(Struct):
 
     def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
         """Return the queue's next ready tasks, except those already assigned in this transaction."""
+        found = self._first_admitted(queue, filters, caller, request)
+        while request.runner and (narrower := pipelines.narrowed(self.tx, queue, filters, found)):
+            filters = narrower
+            found = self._first_admitted(queue, filters, caller, request)
+        return found
+
+    def _first_admitted(
+        self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim
+    ) -> list[TaskRow]:
         depth = limit = similar_claims.limit(request)
         demand = self._demand(caller, request, limit)
         found = self._first(queue, filters, limit, demand)

@@ -23,7 +23,13 @@ from tessera.features.access.grants import (
     require_queue_access,
     sees_queue,
 )
-from tessera.features.queue.claiming import queue_shares, retry_after, similar_claims, spent_budgets
+from tessera.features.queue.claiming import (
+    needed_work,
+    queue_shares,
+    retry_after,
+    similar_claims,
+    spent_budgets,
+)
 from tessera.features.queue.claiming.candidates import CandidateTasks, LimitCapacity
 from tessera.features.queue.leasing import handover, leases, overdue
 from tessera.features.queue.limits import shared_usage
@@ -161,17 +167,17 @@ def preview(
         kinds=request.kinds,
         effect_classes=request.effect_classes,
         addresses=request.addresses,
+        runner=request.runner,
         limit=request.limit,
     )
     filters = _filters(caller, claim)
     candidates = CandidateTasks(tx, [(caller, claim)], LimitCapacity(tx))
     _require_current(tx, runtime, queues, schedules)
-    found = [
-        ClaimableTask(queue.name, task.task_id, task.attempts)
-        for queue in queues
-        if not queue.paused
-        for task in candidates.first(queue, filters, caller, claim)
-    ]
+    found: list[ClaimableTask] = []
+    for queue in queues:
+        first = [] if queue.paused else candidates.first(queue, filters, caller, claim)
+        needed_work.require_done(tx, first, has_landings=request.runner != "swarm")
+        found += (ClaimableTask(queue.name, task.task_id, task.attempts) for task in first)
     runtime.reach("claimable.read")
 
     candidates.capacity.write()  # keeps the queue's place in line for shared resources
@@ -214,6 +220,7 @@ def _decide(
         if existing:
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
+    needed_work.require_done(tx, (task for task, _ in chosen), has_landings=request.runner != "swarm")
     spent_budgets.require_none(tx, (task for task, _ in chosen))
     intact = group.candidates.intact_briefs
     assigned = [_assign(tx, caller, request, task, queue, intact.get(task.serial)) for task, queue in chosen]

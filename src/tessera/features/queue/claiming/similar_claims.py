@@ -35,6 +35,7 @@ def claim_of(request: SubmitAndClaim) -> ClaimBatch:
         handover=request.handover,
         limit=request.limit,
         addresses=request.addresses,
+        runner=request.runner,
     )
 
 

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from tessera.core import task_addresses
+from tessera.core import needs, task_addresses
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, TesseraError
-from tessera.core.limits import DETAIL_CHARS_MAX, SECOND_US
+from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX, DETAIL_CHARS_MAX, SECOND_US
 from tessera.core.names import EFFECT_RANK
 from tessera.core.network.trace_context import well_formed
 from tessera.core.runtime import Runtime
@@ -29,6 +30,7 @@ from tessera.features.queue.models import (
     TaskBatch,
     TaskSpec,
 )
+from tessera.features.queue.parking import blocked_tasks
 from tessera.features.queue.rows import KeyHolder, NamedTask, QueueRow
 from tessera.features.queue.state import briefs, new_tasks, removed_tasks, task_facts, tasks, titles
 from tessera.features.queue.state.transitions import NewTask
@@ -50,6 +52,7 @@ def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskSpec
 
     add(tx, caller, planned)
     runtime.reach("enqueue.written")
+    _park_blocked(tx, planned)
     (task_id,) = planned.task_ids
     if planned.other_briefs:
         return EnqueuedElsewise(task_id=task_id)
@@ -71,6 +74,7 @@ def enqueue_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: Ta
 
     add(tx, caller, planned)
     runtime.reach("enqueue.written")
+    _park_blocked(tx, planned)
     if planned.other_briefs:
         return EnqueuedBatchElsewise(task_ids=planned.task_ids, other_briefs=planned.other_briefs)
     return EnqueuedBatch(task_ids=planned.task_ids)
@@ -89,6 +93,7 @@ class NewTasks(Struct, frozen=True):
     unlimited: list[tuple[int, int]]  # see `task_groups.unlimited`
     event_data: dict[str, str]  # JSON event data by task id
     other_briefs: list[int]  # indexes of specs whose task already exists with a different brief
+    failed: dict[int, int] = {}  # the states, by serial, of the failed tasks that new ones may need
 
 
 class _BatchState:
@@ -100,8 +105,8 @@ class _BatchState:
         for spec in specs:
             if spec.task_id is not None:
                 named.add(spec.task_id)
-            if spec.depends_on:
-                named.update(spec.depends_on)
+            if spec.depends_on or spec.needs:
+                named.update(spec.depends_on, spec.needs or ())
             if spec.unique_key is not None:
                 unique.append(spec)
         self.tasks = tasks.named(tx, named) if named else {}
@@ -110,6 +115,8 @@ class _BatchState:
         # A dependency on a requeued task refers to its successor instead.
         failed = [task for task in self.tasks.values() if task.state in FAILED]
         self.replaced = tasks.replacements(tx, failed) if failed else {}
+        needed = (self.dependency(each) for spec in specs for each in spec.needs or ()) if failed else ()
+        self.failed = {task.serial: task.state for task in needed if task and task.state in FAILED}
         self.holders = unique_tasks.holders(tx, unique) if unique else {}
         self.added: dict[tuple[int, str], NewTask] = {}  # by queue and unique key
         # authorized queues by (name, kind, effect class)
@@ -187,8 +194,9 @@ def plan(
             known.tasks.setdefault(spec.task_id, task)
         task_ids.append(task.task_id)
     lanes = tasks.missing_lanes(tx, {(task.queue, task.kind, task.effect) for task in new})
+    unlimited = task_groups.unlimited(tx, new)
     return NewTasks(
-        task_ids, new, lanes, task_groups.unlimited(tx, new), event_data, _differing_briefs(tx, existing)
+        task_ids, new, lanes, unlimited, event_data, _differing_briefs(tx, existing), known.failed
     )
 
 
@@ -209,6 +217,13 @@ def add(tx: Transaction, caller: Caller, planned: NewTasks) -> None:
     tasks.add_lanes(tx, planned.lanes)
     task_groups.limit(tx, planned.unlimited)
     tasks.add_all(tx, planned.tasks, "enqueued", caller.key_id, planned.event_data)
+
+
+def _park_blocked(tx: Transaction, planned: NewTasks) -> None:
+    """Park the new tasks that need a failed one. If the engine cannot do that now, the next claim will."""
+    if planned.failed and planned.tasks:
+        task_ids = [task.task_id for task in planned.tasks]
+        tx.follow_up(partial(blocked_tasks.park_new, tx, task_ids, planned.failed), exclusive=False)
 
 
 def queue_for(tx: Transaction, caller: Caller, spec: TaskSpec) -> QueueRow:
@@ -273,9 +288,11 @@ def _planned(
         holder = known.holders.get((queue.queue, spec.unique_key))
         if holder is not None and unique_tasks.holds_key(holder, tx.now):
             return NamedTask(holder.serial, holder.task_id, queue.queue, holder.state, queue.name, None)
-    depends_on, pending_deps = _dependencies(caller, spec, known) if spec.depends_on else ((), 0)
+    has_dependencies = spec.depends_on or spec.needs
+    depends_on, pending_deps, mark = _dependencies(caller, spec, known) if has_dependencies else ((), 0, None)
     uses = resources.encode(spec.uses, spec.alone) if spec.uses or spec.alone else None
-    labels = label_text.encode(labels_of(spec)) if spec.labels or spec.sender or spec.recipient else None
+    has_labels = spec.labels or spec.sender or spec.recipient or mark
+    labels = label_text.encode(labels_of(spec) | (mark or {})) if has_labels else None
     task_id = spec.task_id or runtime.new_id("t_")
     effect = EFFECT_RANK[spec.effect_class]
     facts = task_facts.stored(spec)
@@ -298,12 +315,27 @@ def _planned(
     )
 
 
-def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[tuple[str, ...], int]:
-    """Return the ids of a new task's dependencies, and how many of them are unfinished.
+def _dependencies(
+    caller: Caller, spec: TaskSpec, known: _BatchState
+) -> tuple[tuple[str, ...], int, dict[str, str]]:
+    """Return the ids of a new task's dependencies, how many are unfinished, and its label if it needs any."""
+    needed = _states(caller, "needs", spec.needs or (), known)
+    states = _states(caller, "depends_on", spec.depends_on, known) | needed
+    others = sorted(states.keys() - needed.keys())
+    if needed and (len(others) > needs.OTHERS_MAX or len(states) > DEPENDENCIES_PER_TASK_MAX):
+        raise InvalidRequest(
+            f"needs: a task can have {DEPENDENCIES_PER_TASK_MAX} dependencies. If some must succeed, at most "
+            f"{needs.OTHERS_MAX} may only have to end: add a task that waits for those, and depend on it"
+        )
+    pending = sum(state not in ENDED for state in states.values())
+    return tuple(states), pending, needs.mark(len(states), others) if needed else {}
 
-    Each dependency must exist in a queue that the API key can access.
+
+def _states(caller: Caller, field: str, named: Sequence[str], known: _BatchState) -> dict[str, int]:
+    """Return the states of the tasks that `field` names, or of their replacements, by id.
+
+    Each must exist in a queue that the API key can access.
     """
-    named = spec.depends_on
     # A task in a tenant's private queue is reported as missing, so that its output cannot leak.
     found = {
         task_id: task
@@ -315,12 +347,11 @@ def _dependencies(caller: Caller, spec: TaskSpec, known: _BatchState) -> tuple[t
     for index, task_id in enumerate(named):
         if task_id in known.removed:
             raise NotFound(
-                f"depends_on[{index}]: the task finished and was removed by retention: omit this dependency"
+                f"{field}[{index}]: the task finished and was removed by retention: omit this dependency"
             )
         if task_id not in found:
-            raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")
-    waited_for = {task.task_id: task.state for task in found.values()}
-    return tuple(waited_for), sum(state not in ENDED for state in waited_for.values())
+            raise NotFound(f"{field}[{index}]: the task does not exist: enqueue it first")
+    return {task.task_id: task.state for task in found.values()}
 
 
 def _cancel_at(now: int, spec: TaskSpec) -> int:

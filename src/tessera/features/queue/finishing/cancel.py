@@ -21,7 +21,8 @@ from tessera.core.text import label_text, text_sizes
 from tessera.features.access.grants import Caller, require_effect_class
 from tessera.features.queue.finishing import dependencies, target_moves
 from tessera.features.queue.jobs import cancelled_jobs
-from tessera.features.queue.limits import budget_questions, reservations, task_groups
+from tessera.features.queue.limits import budget_questions, held_locks, reservations, task_groups
+from tessera.features.queue.limits.rows import HeldLocks
 from tessera.features.queue.models import Cancel, TaskView
 from tessera.features.queue.rows import Descendant, TaskRow
 from tessera.features.queue.state import label_index, tasks, transitions
@@ -45,14 +46,16 @@ class Cancellation(Struct, frozen=True):
     running: dict[int, int] = {}  # number of running model jobs by task serial
     cleanups: dict[int, cleanup.Cleanup] = {}  # by the cancelled task's serial
     reasons: dict[str, str] = {}  # by id, for roots that have their own; their descendants share it
+    locks: dict[int, HeldLocks] = {}  # by the serial of the running task that keeps them
 
 
 def cancel(tx: Transaction, runtime: Runtime, caller: Caller, request: Cancel) -> TaskView:
     """Cancel an unfinished task and its unfinished descendants in one transaction.
 
     The unfinished parts that agents have delegated for any of these tasks are cancelled too. Tasks that
-    depend on a cancelled task treat it as finished. Running model jobs (LLM calls) are asked to stop. A
-    cancelled durable task gets a clean-up task, which runs its `finally` blocks.
+    depend on a cancelled task treat it as finished, unless they need it. Running model jobs (LLM calls) are
+    asked to stop. A running task keeps its locks until its worker has stopped. A cancelled durable task gets
+    a clean-up task, which runs its `finally` blocks.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
     task = tasks.writable_task(tx, caller, request.task_id)
@@ -93,13 +96,14 @@ def plan_cancellation(tx: Transaction, rows: Sequence[TaskRow]) -> Cancellation:
     if waiters and any(row.pending_deps for row in roots):
         waiters = dependencies.keeping_turns(tx, waiters, named)
     return Cancellation(
-        waiters,
+        dependencies.with_blockers(tx, waiters, dict.fromkeys(awaited, CANCELLED)),
         roots,
         under,
         branches,
         family,
         cancelled_jobs.running(tx, ever_leased),
         cleanup.plan(tx, family),
+        locks=held_locks.plan(tx, family.values()),
     )
 
 
@@ -145,11 +149,14 @@ def write_cancellation(
     reasons: dict[int, str] = {}  # by serial
     for row in planned.roots:
         own_reason = reasons[row.serial] = planned.reasons.get(row.task_id, reason)
-        tasks.move(tx, row, transitions.cancelled(row, tx.now, own_reason), "cancelled", key_id, **data)
+        before = structs.replace(row, uses=None) if row.serial in planned.locks else row  # frees nothing
+        tasks.move(tx, before, transitions.cancelled(row, tx.now, own_reason), "cancelled", key_id, **data)
         if planned.under[row.serial]:
-            reasons |= _cancel_all(tx, key_id, {(row.task_id, own_reason): planned.under[row.serial]}, {})
+            descendants = {(row.task_id, own_reason): planned.under[row.serial]}
+            reasons |= _cancel_all(tx, key_id, descendants, {}, planned.locks)
     if planned.branches:
-        reasons |= _cancel_all(tx, key_id, planned.branches, data)
+        reasons |= _cancel_all(tx, key_id, planned.branches, data, planned.locks)
+    held_locks.keep(tx, planned.locks.values())
     cleanups = [planned.cleanups[serial] for serial in reasons if serial in planned.cleanups]
     cleanup.write(tx, cleanups, reasons, key_id)
     cancelled_jobs.request_stop(tx, planned.running, planned.family, key_id)
@@ -158,7 +165,11 @@ def write_cancellation(
 
 
 def _cancel_all(
-    tx: Transaction, key_id: str | None, branches: dict[Cause, list[Descendant]], data: dict[str, object]
+    tx: Transaction,
+    key_id: str | None,
+    branches: dict[Cause, list[Descendant]],
+    data: dict[str, object],
+    keeping_locks: Collection[int],
 ) -> dict[int, str]:
     """Cancel descendants or parts with bulk statements, and return their reasons by serial.
 
@@ -179,7 +190,7 @@ def _cancel_all(
     label_index.save(tx, under, CANCELLED)
     if leased := [task for task in under if task.state == LEASED]:
         tx.write("end_leases", serials=json_text([task.serial for task in leased]))
-        task_groups.freed(tx, leased)
+        task_groups.freed(tx, [task for task in leased if task.serial not in keeping_locks])
     reservations.withdraw(tx, [task for task in under if task.state == READY and task.uses])
     for (queue, state), number in Counter((task.queue, task.state) for task in under).items():
         tx.count(queue, state, CANCELLED, number)

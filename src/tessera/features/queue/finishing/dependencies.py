@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.states import DEPENDENCIES
+from tessera.features.queue.parking import blocked_tasks
 from tessera.features.queue.rows import HeldBack, TaskRow
 from tessera.features.queue.state import tasks, transitions
 from tessera.storage.port import Transaction
@@ -27,6 +28,7 @@ class Waiter(Struct, frozen=True):
     wakes: bool | None = None  # for a suspended task: whether the groups that it waits for have ended
     ended: str | None = None  # for a suspended task: the serials of all finishing tasks, as JSON
     inherits: tuple[str, ...] = ()  # the ids of the dependencies that it takes over from cancelled tasks
+    blocker: blocked_tasks.Blocker | None = None  # set if it needs one of them, which has failed
 
 
 def awaiting(tx: Transaction, serials: list[int]) -> list[Waiter]:
@@ -46,6 +48,14 @@ def awaiting(tx: Transaction, serials: list[int]) -> list[Waiter]:
     ]
 
 
+def with_blockers(tx: Transaction, waiters: list[Waiter], failed: dict[int, int]) -> list[Waiter]:
+    """Note which of `waiters` need a failing task. `failed` has the new states of those tasks by serial."""
+    blockers = blocked_tasks.blocked_by(tx, (each.task for each in waiters), failed) if failed else {}
+    return (
+        [replace(each, blocker=blockers.get(each.task.serial)) for each in waiters] if blockers else waiters
+    )
+
+
 def keeping_turns(tx: Transaction, waiters: list[Waiter], cancelled: list[int]) -> list[Waiter]:
     """Let the scheduled tasks among `waiters` take over the unfinished dependencies of cancelled tasks.
 
@@ -62,7 +72,7 @@ def keeping_turns(tx: Transaction, waiters: list[Waiter], cancelled: list[int]) 
 def release(tx: Transaction, waiters: list[Waiter]) -> None:
     """Decrease the number of unfinished children and dependencies of each task in `waiters`.
 
-    A task that has nothing left to wait for becomes ready.
+    A task that has nothing left to wait for becomes ready. One that needs a failed task is parked.
     """
     ended = None
     for waiter in waiters:
@@ -70,7 +80,9 @@ def release(tx: Transaction, waiters: list[Waiter]) -> None:
         ended = ended or waiter.ended
         fewer = waiter.dependencies - len(waiter.inherits)
         after = transitions.resolved(task, tx.now, waiter.children, fewer, waiter.wakes)
-        if after.state == task.state:
+        if waiter.blocker:
+            blocked_tasks.park(tx, task, after, waiter.blocker)
+        elif after.state == task.state:
             tasks.save(tx, after)
         else:
             event = "dependencies_met" if task.wait_reason == DEPENDENCIES else "parent_ready"

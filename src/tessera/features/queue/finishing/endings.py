@@ -11,10 +11,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core.states import ENDED
+from tessera.core.states import CANCELLED, ENDED, FAILED
 from tessera.features.queue.finishing import dependencies
 from tessera.features.queue.finishing.cancel import Cancellation, add_branches, write_cancellation
 from tessera.features.queue.jobs import cancelled_jobs
+from tessera.features.queue.limits import held_locks
 from tessera.features.queue.rows import Descendant, TaskRow
 from tessera.features.queue.waits import cleanup
 from tessera.storage.port import Transaction
@@ -51,13 +52,21 @@ def plan(tx: Transaction, changed: Sequence[TaskRow], *, stops_jobs: bool = Fals
         task = rows.get(waiter.task.serial, waiter.task)
         if task.state not in ENDED and task.serial not in orphans:
             waiters.append(replace(waiter, task=task))
+    if waiters:
+        failed = {row.serial: row.state for row in ended if row.state in FAILED}
+        waiters = dependencies.with_blockers(tx, waiters, failed | dict.fromkeys(orphans, CANCELLED))
     if not orphans:
         return Cancellation(waiters)
     running = cancelled_jobs.running(
         tx, [serial for serial in orphans if not (stops_jobs and serial in rows)]
     )
     return Cancellation(
-        waiters, branches=branches, family=orphans, running=running, cleanups=cleanup.plan(tx, orphans)
+        waiters,
+        branches=branches,
+        family=orphans,
+        running=running,
+        cleanups=cleanup.plan(tx, orphans),
+        locks=held_locks.plan(tx, orphans.values()),
     )
 
 

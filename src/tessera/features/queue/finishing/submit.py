@@ -20,6 +20,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller, require_task_access, sees_workspace
 from tessera.features.queue.finishing import endings, failures
 from tessera.features.queue.leasing import leases
+from tessera.features.queue.limits import held_locks
 from tessera.features.queue.models import Receipt, Submit, SubmitBatch, Submitted
 from tessera.features.queue.rows import ResultRow, TaskRow
 from tessera.features.queue.state import event_log, removed_tasks, tasks, transitions
@@ -150,6 +151,7 @@ def _decide(
         raise IdempotencyConflict(_KEY_CONFLICT)
     if task.serial in group.submitted:
         raise StaleLease
+    held_locks.note_stop(tx, caller, task, request.fencing_token)
     leases.require_live(tx, caller, task, request.fencing_token)
     failure = None if request.ok else failures.plan(tx, runtime, task, request.error, retry=request.retry)
     after = transitions.done(task, tx.now) if failure is None else failure.after

@@ -17,6 +17,7 @@ from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller, owns_lease, require_task_access
 from tessera.features.queue.leasing import overdue
 from tessera.features.queue.models import Handover, Input, Lease, Outcome
+from tessera.features.queue.parking import blocked_tasks
 from tessera.features.queue.rows import OutcomeRow, QueueRow, TaskRow
 from tessera.features.queue.state import briefs, lineages, removed_tasks, stored_results, tasks
 from tessera.storage.port import Overdue, Transaction
@@ -134,9 +135,15 @@ def contents(tx: Transaction, task: TaskRow, brief: briefs.Brief) -> Contents:
         rows = tx.all("dependencies_of", serial=lineage.with_dependencies(task))
         dependencies, room = _outcomes(lineages.in_place(tx, rows, children=False), room)
     if task.parks:
+        # The answers to the store's questions about dependencies are not for the task's own code.
+        asked = blocked_tasks.questions(
+            tx, lineages.history(tx, task) if blocked_tasks.is_marked(task) else []
+        )
+        hidden = {(each.park, each.resumed_at) for each in asked}
         inputs = [
             Input(park=row.park, input=Raw(row.input.encode()), resumed_at=rfc3339(row.resumed_at))
             for row in tx.all("inputs_of", serial=task.serial)
+            if (row.park, row.resumed_at) not in hidden
         ]
     return Contents(brief, tasks.id_of(tx, task.parent), children, dependencies, inputs)
 

@@ -18,7 +18,7 @@ from tessera.core.states import INPUT, LEASED, READY, WAITING
 from tessera.features.queue.finishing import cancel, endings, failures
 from tessera.features.queue.jobs import cancelled_jobs
 from tessera.features.queue.leasing import lapses
-from tessera.features.queue.limits import queue_limits, task_groups
+from tessera.features.queue.limits import held_locks, queue_limits, task_groups
 from tessera.features.queue.rows import QueueRow, TaskRow
 from tessera.features.queue.state import event_log, tasks, transitions
 from tessera.features.queue.waits import cleanup, suspensions
@@ -55,6 +55,10 @@ def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
     due = tx.all("due_in_queue", queue=queue, now=tx.now, limit=room) if room else []
     # Limits get a batch of their own: reading them locks usage rows, and tasks lock their groups first.
     opened = [] if lapsed or due else tx.all("limits_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    if not (lapsed or due or opened) and (
+        held := tx.all("held_locks_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    ):
+        return held_locks.free(tx, runtime, held)
     settled = _settle(tx, runtime, lapsed + due) + len(opened)
     queue_limits.settle(tx, queue, opened)
     if not settled:

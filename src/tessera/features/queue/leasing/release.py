@@ -6,7 +6,7 @@ from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
 from tessera.features.queue.jobs import cancelled_jobs
 from tessera.features.queue.leasing import leases
-from tessera.features.queue.limits import queue_limits
+from tessera.features.queue.limits import held_locks, queue_limits
 from tessera.features.queue.models import Release, TaskView
 from tessera.features.queue.state import tasks, transitions
 from tessera.storage.port import Transaction
@@ -20,9 +20,14 @@ def release(tx: Transaction, runtime: Runtime, caller: Caller, request: Release)
     After hitting a provider's rate limit, set `pause_seconds` to also pause other tasks that use the same
     resources. If this task uses no resources, tasks of the same `kind` are paused. A longer pause that is
     already in effect is kept.
+
+    If the task was cancelled, the request is rejected, but shows that the worker has stopped, which frees the
+    task's locks.
     """
     queue_limits.check_pause_length(caller, request.pause_seconds)
-    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+    row = tx.one("task_named", task_id=request.task_id)
+    held_locks.note_stop(tx, caller, row, request.fencing_token)
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token, row)
     released = transitions.released(task, tx.now, request.delay_seconds)
     view = tasks.view(tx, caller, released)
     running = cancelled_jobs.running(tx, [task.serial])

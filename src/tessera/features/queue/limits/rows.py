@@ -269,3 +269,14 @@ class RecipientCount(Row, frozen=True):
 
     key: str
     tasks: int
+
+
+class HeldLocks(Row, frozen=True):
+    """The resources that a cancelled task keeps until its worker has stopped, or `expires_at` has passed."""
+
+    serial: int
+    task_id: str
+    queue: int
+    uses: str | None
+    key_id: str | None
+    expires_at: int

@@ -965,3 +965,29 @@ where queue = :queue and state = 0 and due is null and {has_recipient(uses)} gro
 select 1 as value from lanes l where l.queue = :queue and (
   select 1 from tasks t where t.lane = l.lane and t.state < 3 and {has_no_recipient(coalesce(t.uses, ''))} limit 1) = 1
 limit 1;
+
+-- name: locks_of_leases
+-- row: HeldLocks
+-- Get the resources of the leased tasks in `serials` (a JSON array).
+select t.serial, t.task_id, t.queue, t.uses, h.key_id, h.expires_at
+from json_each(:serials) j cross join tasks t on t.serial = j.value::bigint cross join leases h on h.serial = t.serial;
+
+-- name: insert_held_locks
+-- Keep the resources of a cancelled task.
+insert into held_locks (task_id, serial, queue, uses, key_id, expires_at)
+values (:task_id, :serial, :queue, :uses, :key_id, :expires_at);
+
+-- name: held_locks_of
+-- row: HeldLocks
+-- Get the resources that a cancelled task still holds.
+select serial, task_id, queue, uses, key_id, expires_at from held_locks where task_id = :task_id;
+
+-- name: held_locks_due
+-- row: HeldLocks
+-- List a queue's cancelled tasks that hold resources, although their leases would have expired.
+select serial, task_id, queue, uses, key_id, expires_at from held_locks
+where queue = :queue and expires_at <= :now order by expires_at limit :limit;
+
+-- name: delete_held_locks
+-- Forget the resources of a cancelled task.
+delete from held_locks where task_id = :task_id;

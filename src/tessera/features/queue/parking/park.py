@@ -60,7 +60,7 @@ def _open_question(tx: Transaction, caller: Caller, task: TaskRow, request: Park
     """
     serials = json_text([task.serial])
     newest = tx.all("question_numbers_of_task", serials=serials, limit=QUESTIONS_WITH_LEASE_MAX)
-    meaning = old_markers.meaning(request.purpose, json_text(request.subject), request.reason, schema)
+    meaning = (request.purpose, request.subject) if request.purpose else ("general", {})
     for row in handover.question_rows(tx, [number.value for number in newest]):
         if (
             (row.text, row.key_id, row.park, row.answered_at) == (request.reason, caller.key_id, None, None)

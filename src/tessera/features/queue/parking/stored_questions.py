@@ -59,8 +59,10 @@ def question_values(
 ) -> dict[str, object]:
     """Return the parameters of the `insert_question` statement for a question about a task.
 
-    `key_id` is the API key that asked the question. Without a `purpose`, an older worker may have asked it.
+    `key_id` is the API key that asked the question.
     """
+    if purpose is None and old_markers.meaning(None, None, text, schema)[0] != "general":
+        purpose = "general"  # declared, or an export would lose it and an import would read the wording
     return dict(
         serial=task.serial,
         queue=task.queue,
@@ -70,7 +72,7 @@ def question_values(
         key_id=key_id,
         text=text,
         answer_schema=schema,
-        purpose=purpose or old_markers.meaning(None, None, text, schema)[0],
+        purpose=purpose or "general",
         subject=purpose and json_text(subject or {}),
     )
 
@@ -115,6 +117,7 @@ def write_resumption(
     tx.write("insert_input", input=resumed.document, **answer)
     if not resumed.has_stored_question:
         parked = question_values(task, task.parked_by, task.park_reason or "", None, task.parks)
+        parked |= {"purpose": old_markers.question_in(task.park_reason or "", None)[0], "subject": None}
         tx.write("insert_question", question_id=resumed.question_id, now=task.updated_at, **parked)
     write_answer(tx, caller, resumed.question_id, None, worker, withdraws)
     tasks.move(tx, task, resumed.after, "resumed", caller.key_id, park=task.parks)

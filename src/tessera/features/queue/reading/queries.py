@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from msgspec import UNSET, Raw, to_builtins
+from msgspec import UNSET, Raw, json, to_builtins
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound
-from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.limits import PAGE_MAX, SECOND_US, WORKER_GONE_SECONDS
 from tessera.core.models import NULL, ListNames, Nothing, raw
 from tessera.core.names import EVENT_TYPES, VERSION
 from tessera.core.operations.paging import page_of
@@ -188,6 +188,14 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
     if request.by_recipient:
         only_addressed = tx.one("any_unaddressed", queue=queue.queue) is None
         counts = replace(counts, recipients=recipients.ready_counts(tx, queue), only_addressed=only_addressed)
+    if request.obstacles:
+        counts = replace(
+            counts,
+            blocked=tx.one("blocked_in_queue", queue=queue.queue).value if row.waiting else 0,
+            python_tasks=tx.one("ready_python_tasks", queue=queue.queue).value if row.ready else 0,
+        )
+    if request.by_handler:
+        counts = replace(counts, unknown_kinds=_unknown_kinds(tx, queue) if row.ready else {})
     if not request.outlook:
         return counts
     if queue.paused:
@@ -199,6 +207,20 @@ def backlog(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBackl
         if lane.upcoming and has_kind and (caller.effects is None or lane.effect in caller.effects):
             upcoming[lane.kind] = upcoming.get(lane.kind, 0) + lane.upcoming
     return replace(counts, needs_person=sum(lane.blocked for lane in lanes), upcoming=upcoming)
+
+
+def _unknown_kinds(tx: Transaction, queue: QueueRow) -> dict[str, int]:
+    """Count the ready tasks that no running worker claims. The result is empty if none is running."""
+    after = tx.now - WORKER_GONE_SECONDS * SECOND_US
+    announced = [row.value for row in tx.all("kinds_of_workers", queue=queue.queue, after=after)]
+    if not (announced and all(announced)):
+        return {}
+    known = {kind for kinds in announced for kind in json.decode(kinds)}
+    unknown: dict[str, int] = {}
+    for row in tx.all("ready_by_kind", queue=queue.queue, limit=PARKED_COUNTED_MAX):
+        if row.tasks and row.kind not in known:
+            unknown[row.kind] = unknown.get(row.kind, 0) + row.tasks
+    return unknown
 
 
 def health(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Health:

@@ -271,6 +271,11 @@ def resolved(task: TaskRow, now: int, children: int, dependencies: int, wakes: b
     return started(updated, now)
 
 
+def waiting_again(task: TaskRow, now: int) -> TaskRow:
+    """Make a ready task wait, once `held_back` has counted what it waits for."""
+    return replace(task, updated_at=now, state=WAITING, due=None, wait_reason=_wait_reason(task))
+
+
 def held_back(task: TaskRow, children: int, dependencies: int) -> TaskRow:
     """Add `children` and `dependencies` to the counts of tasks that `task` is still waiting for.
 

@@ -15,7 +15,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core import task_addresses
+from tessera.core import needs, task_addresses
 from tessera.core.canonical_json import json_text, step_hash
 from tessera.core.limits import SECOND_US, STEP_OVERHEAD_BYTES, TITLE_CHARS_MAX
 from tessera.core.names import CLEANUP_PREFIX
@@ -77,7 +77,7 @@ def _new_task(tx: Transaction, task_id: str, row: TaskRow, brief: briefs.Brief, 
 
     # A running worker learns of the cancellation from its next heartbeat.
     stopped_at = tx.now + tasks.queue_of(tx, row).heartbeat_seconds * SECOND_US
-    labels = label_text.decode(row.labels)
+    labels = needs.without_mark(label_text.decode(row.labels))
     labels.pop(task_addresses.SENDER, None)  # the sender does not wait for a clean-up
     return replace(
         new_tasks.copy_of(tx, row, task_id, brief, f"Clean up: {title}"[:TITLE_CHARS_MAX]),

@@ -8,7 +8,6 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any, Final
 
-from tessera.core import needs
 from tessera.core.errors import Forbidden, NotFound, RateLimited, ScopeDenied, Unavailable
 from tessera.core.limits import DAY_SECONDS, SECOND_US
 from tessera.core.purposes import FOR_SENDER
@@ -221,7 +220,7 @@ class Gate:
                 return Release()
         own_id = failed.task_id if failed.landing else landing_tasks.original_id(failed.retry_id or "")
         command = f"retry {own_id}" if failed.retry_id else f"retry {failed.task_id} -m COMMENT"
-        has_sender = call_in(lease.brief).has_lead or needs.count(lease.labels)
+        has_sender = call_in(lease.brief).has_lead
         fix = f" Its id is {failed.task_id}." if has_sender else f" To continue: tessera {command}"
         failed_id = failed.retry_id or failed.task_id
         if failed_id not in self._reported:
