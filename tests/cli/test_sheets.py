@@ -10,20 +10,16 @@ import pytest
 
 from tessera.core import text_tasks
 from tests.cli.hints import suggested
+from tests.cli.sheet_helpers import finish, work
 
 pytestmark = pytest.mark.costly
 
 SHEET = "n,prompt,expected\n1,one,SECRET\n2,two,SECRET\n3,three,SECRET\n"
-UPPER = ("tr", "a-z", "A-Z")
 
 
 def add(cli, text=SHEET, *flags, words="prompt", name="in.csv", code=0):
     Path(name).write_bytes(text if isinstance(text, bytes) else text.encode())
     return cli("enqueue", "q", "--file", name, "--column", words, *flags, code=code)
-
-
-def work(cli, *command):
-    cli("work", "q", "--drain", "--", *(command or UPPER))
 
 
 def parsed(text, separator=","):
@@ -37,12 +33,6 @@ def exported(cli, *flags, name="in.csv", separator=","):
 
 def answers(cli, *flags, **options):
     return [row[-4] for row in exported(cli, *flags, **options)[1:]]
-
-
-def finish(store, output=None, *, error=None):
-    lease = store.claim("q", worker="w")
-    store.submit(lease.task_id, lease.fencing_token, output, lease.task_id, ok=not error, error=error)
-    return lease.task_id
 
 
 def test_the_hints_lead_to_the_finished_sheet(cli, fake_claude):
@@ -195,7 +185,7 @@ def test_an_edited_task_keeps_its_row_when_the_sheet_is_edited(cli):
     first = add(cli).stdout.split()[0]
     cli("tasks", "edit", first, "--words", "uno")
     work(cli)
-    Path("in.csv").write_text(SHEET.replace("expected", "wanted"))
+    assert "warning" not in add(cli, SHEET.replace("expected", "wanted")).stderr
     assert answers(cli) == ["UNO", "TWO", "THREE"]
 
 

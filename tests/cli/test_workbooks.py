@@ -12,7 +12,7 @@ import pytest
 
 from tessera.cli.tasks import worksheets
 from tests.cli.hints import suggested
-from tests.cli.test_sheets import finish, work
+from tests.cli.sheet_helpers import finish, work
 
 pytestmark = pytest.mark.costly
 

@@ -15,7 +15,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import zip_longest
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from tessera.cli.tasks.sheet_columns import Template, normal_name
 from tessera.cli.tasks.task_files import FileTask
@@ -44,6 +44,7 @@ class StoredRow(NamedTuple):
 
     task_id: str
     state: str
+    brief: Any
     key: str
     content: str
     columns: str
@@ -79,7 +80,7 @@ def stored_in(store: Tessera, queue: str) -> Stored:
             continue
         if label not in by_label:
             content = content or _digest(sorted((task.brief or {}).items()))
-            by_label[label] = StoredRow(task.task_id, task.state, key, content, columns)
+            by_label[label] = StoredRow(task.task_id, task.state, task.brief, key, content, columns)
         elif task.requeued_from and task.state != "cancelled":  # a cancelled retry replaces nothing
             by_label[label] = by_label[label]._replace(state=task.state)
     stored = defaultdict(list)
@@ -141,12 +142,12 @@ class Import:
                 found[row.number] = by_key[row.key]
             else:
                 changed.append(row)
-        taken = set(found.values())
+        taken = {task.task_id for task in found.values()}
         spare = defaultdict(list)
         for task in sorted(self.stored, key=lambda task: task.state == "cancelled")[
             ::-1
         ]:  # `pop` takes the last
-            if task not in taken:
+            if task.task_id not in taken:
                 spare[task.content].append(task)
         for row in changed if spare and self.used else ():
             if tasks := spare.get(_digest(self._input(row))) or spare.get(self._content(row)):
@@ -174,8 +175,8 @@ class Import:
                 task |= text_tasks.fields(self._template.filled(row.cells), task.get("labels"))
             label = f"{self.sources[0]}:{row.key}:{self._content(row)}:{columns}"
             task["labels"] = {**task.get("labels", {}), text_tasks.ROW_LABEL: label}
-            if row.number in found:
-                task.setdefault("task_id", found[row.number].task_id)
+            if (own := found.get(row.number)) and task.setdefault("task_id", own.task_id) == own.task_id:
+                task["brief"] = own.brief or task["brief"]  # an edit of the task is no conflict with its row
             yield FileTask(f"row {row.number}", task)
 
     def _input(self, row: Row) -> list[tuple[str, str]] | None:

@@ -6,7 +6,6 @@ import re
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from datetime import datetime, time
 from decimal import Decimal
 from typing import Any, BinaryIO, Final, NamedTuple
 
@@ -203,10 +202,8 @@ def _shown(value: Any, number_format: str) -> str:
     """Write a value in the same way for every locale. Of its format, only zeros and percent signs count."""
     if isinstance(value, bool):
         return str(value).upper()
-    if isinstance(value, datetime) and value.time() == time():
-        return value.date().isoformat()
     if not isinstance(value, int | float):
-        return str(value)
+        return str(value).removesuffix(" 00:00:00")  # a date has no time
     number = Decimal(value if isinstance(value, int) else f"{value:.15g}")  # the digits that Excel shows
     pattern = re.sub(r'[\\"]', "", number_format)
     if _DIGIT_GROUPS.fullmatch(pattern) and number >= 0 and number == int(number):

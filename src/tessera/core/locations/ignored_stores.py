@@ -9,7 +9,7 @@ from pathlib import Path
 
 def add(checkout: Path, git_dir: Path, store: Path) -> None:
     """Make git ignore a store if it is in the checkout. `git_dir` is the one that all worktrees share."""
-    if not store.is_relative_to(checkout):
+    if not store.is_relative_to(checkout) or store.is_relative_to(git_dir):
         return
     rule = _rule(checkout, store)
     exclude = git_dir / "info" / "exclude"
