@@ -327,13 +327,11 @@ def test_an_oversized_answer_is_not_paid_for_again(cli, store, monkeypatch, text
     assert outcomes(store) == [("dead", 1)]
 
 
-@pytest.mark.parametrize("options", [(), ("--keep-going",)])
-def test_an_answer_that_is_not_json_is_kept(cli, store, enqueue, options) -> None:
+def test_an_oversized_answer_is_logged_without_secrets(cli, store, enqueue) -> None:
     task_id = enqueue()
+    secret = "ghp_" + "a1B2" * 9
 
-    cli.env["API_TOKEN"] = secret = "ghp_" + "a1B2" * 9
-
-    cli(*WORK, *options, "--drain", "--", "echo", f"A costly answer {secret}", code=0 if options else 1)
+    cli(*WORK, "--drain", "--", "sh", "-c", f"echo A costly answer {secret}; seq 300000")
 
     assert "A costly answer" in cli("logs", task_id).stdout
     assert secret not in str(store.transcript(task_id))
