@@ -111,11 +111,9 @@ def test_work_command_runs_against_a_service(run, service, key, tmp_path: Path) 
     assert json.loads(run("tasks", "show", task_id, "--json").stdout)["park_reason"] == "why"
 
 
-def test_service_warns_of_an_existing_id_with_a_different_brief(run) -> None:
-    """The warning matches a local store's, because a response header carries it."""
+def test_service_reports_an_existing_id_with_a_different_brief(run) -> None:
+    """The error matches a local store's, because a response header carries it."""
     run("queues", "define", "far")
     run("enqueue", "far", "k", '{"n": 1}', "--task-id", "kept")
 
-    assert (
-        "warning: kept already exists" in run("enqueue", "far", "k", '{"n": 2}', "--task-id", "kept").stderr
-    )
+    assert "a different input" in run("enqueue", "far", "k", '{"n": 2}', "--task-id", "kept", code=1).stderr

@@ -23,12 +23,13 @@ def test_a_size_is_its_bytes(text: str, size: int) -> None:
         check_text_size(text or "x", "field", max(size - 1, 0))
 
 
-# The diagram of the specification, and two more rows: a ready task whose brief is damaged dies, and a
-# resumed task keeps waiting for a requeued child or dependency.
+# The diagram of the specification, and three more rows: a ready task whose brief is damaged dies, a resumed
+# task keeps waiting for a requeued child or dependency, and a ready one waits for that again.
 DIAGRAM = {
     (None, "ready"), (None, "waiting"), ("ready", "leased"), ("leased", "done"), ("leased", "ready"),
     ("leased", "dead"), ("leased", "waiting"), ("waiting", "ready"), ("ready", "cancelled"),
     ("leased", "cancelled"), ("waiting", "cancelled"), ("ready", "dead"), ("waiting", "waiting"),
+    ("ready", "waiting"),
 }  # fmt: skip
 
 

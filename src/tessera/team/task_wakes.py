@@ -11,7 +11,7 @@ from tessera.bridge.ready_work import ReadyWork
 from tessera.bridge.recipients import Endpoint
 from tessera.bridge.rules import queue_rule
 from tessera.bridge.sent_wakes import RESPONSE_MS, Task
-from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.features.queue.models import ClaimableTask
 from tessera.features.triage import agent_list
 from tessera.library import Tessera
@@ -30,11 +30,6 @@ _TEAM_TEXT: Final = (
 def addresses(member: Member) -> list[str]:
     """Return the recipients whose tasks a session gets."""
     return agent_list.addresses(member.name, member.program)
-
-
-def lacks_addresses(error: InvalidRequest) -> bool:
-    """Return True if an error is from a service of version 0.6, which has no addressed tasks."""
-    return "addresses" in error.detail
 
 
 class _SessionWork(ReadyWork):
@@ -73,14 +68,7 @@ class _SessionWork(ReadyWork):
 
     def _own_claimable(self, limit: int, kinds: list[str] | None) -> list[ClaimableTask]:
         own = addresses(self.situation.own)
-        try:
-            return self._store.claimable(
-                self._rule.queue, kinds, limit=limit, addresses=own, runner="program"
-            )
-        except InvalidRequest as error:
-            if not lacks_addresses(error):
-                raise
-        return super()._claimable(limit)
+        return self._store.claimable(self._rule.queue, kinds, limit=limit, addresses=own, runner="program")
 
     def _may_wake(self, agent: str, task: Task) -> bool:
         """Let others go before the agents that have returned a task, whichever of them was woken for it."""

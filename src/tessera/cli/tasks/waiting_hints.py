@@ -65,7 +65,8 @@ def hint_at_kind(store: Tessera, queue: str, kind: str) -> bool:
 def hint_at_task(store: Tessera, task: TaskView) -> None:
     """Report what a queued or blocked task needs in order to start."""
     if asked := blocking_question(store, task):
-        options.hint(describe_blockage(asked))
+        reason = describe_blockage(asked)
+        options.hint(reason.splitlines()[-1] if asked.task_id == task.task_id else reason)  # it shows its own
     elif task.state == "ready" and not (task.wait_reason or recipient_of(task.labels) or task.kind == LITE):
         with suppress(TesseraError):  # the caller may be allowed to read only this task
             if needs.count(task.labels) and not task.parks:

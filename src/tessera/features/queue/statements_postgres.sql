@@ -554,3 +554,30 @@ where t.task_id = :task_id;
 -- Delete replaced dependencies. `links` is a JSON array of [dependency, dependent].
 delete from task_deps d using json_array_elements(cast(:links as json)) j (value)
 where d.dependency = (j.value ->> 0)::bigint and d.dependent = (j.value ->> 1)::bigint;
+
+-- name: blocked_in_queue
+-- row: Scalar
+-- Count a queue's tasks that the store has parked because of a failed dependency, or that wait for such a task at any
+-- distance and in any queue.
+with recursive blocked (serial, queue) as (
+  select t.serial, t.queue from queues q
+    join lateral (
+      select serial, queue, parks from tasks where queue = q.queue and state = 2 and wait_reason = 2 offset 0) t on true
+    join lateral (select park, purpose, worker from questions where serial = t.serial offset 0) a on a.park = t.parks
+  where a.purpose = 'dependency' and a.worker is null
+  union
+  select t.serial, t.queue from blocked x
+    join lateral (select dependent from task_deps where dependency = x.serial offset 0) d on true
+    join lateral (select serial, queue, state from tasks where serial = d.dependent limit 1) t on t.state = 2
+)
+select count(*) as value from blocked where queue = :queue;
+
+-- name: dependency_questions
+-- row: DependencyQuestion
+-- List the parks of the tasks in `serials` (a JSON array) that were about a failed dependency.
+select q.question_id, q.serial, q.park, q.subject, i.input, i.resumed_at
+from json_array_elements_text(cast(:serials as json)) j (value)
+  join lateral (
+    select question_id, serial, park, subject, purpose from questions where serial = j.value::bigint offset 0) q on true
+  left join lateral (select input, resumed_at from task_inputs where serial = q.serial and park = q.park limit 1) i on true
+where q.purpose = 'dependency' and q.park is not null;

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Final
 
-from tessera.core.errors import InvalidRequest
 from tessera.features.queue.models import Empty
 from tessera.mcp.tool_catalog import Execute, Tool
 from tessera.team import program_pauses, task_wakes
@@ -37,19 +36,10 @@ async def execute(run: Execute, session: JoinedSession, tool: Tool, arguments: d
     if not requests:
         await asyncio.sleep(arguments.get("wait_seconds") or 0)
     for request in requests:
-        response = await _claim(run, session, tool, request)
+        response = await run(tool, {**request, "addresses": task_wakes.addresses(session.member)})
         if not isinstance(response, Empty):
             break
     return response
-
-
-async def _claim(run: Execute, session: JoinedSession, tool: Tool, arguments: dict[str, Any]) -> Any:
-    try:
-        return await run(tool, {**arguments, "addresses": task_wakes.addresses(session.member)})
-    except InvalidRequest as error:
-        if not task_wakes.lacks_addresses(error):
-            raise
-    return await run(tool, arguments)
 
 
 def _unpaused_claims(session: JoinedSession, arguments: dict[str, Any]) -> list[dict[str, Any]]:

@@ -9,6 +9,7 @@ from hashlib import sha256
 
 import pytest
 
+from tessera.core.errors import StaleLease
 from tests.features.queue.limits.scene import Scene, on_every_engine
 
 
@@ -285,6 +286,8 @@ class RandomRun:
                 self.ready[task.name] = task
             case 1:
                 store.cancel(lease.task_id, "enough")
+                with pytest.raises(StaleLease):  # its worker has stopped
+                    store.release(lease.task_id, lease.fencing_token)
             case 2:
                 store.park(lease.task_id, lease.fencing_token, "why?")
             case _:

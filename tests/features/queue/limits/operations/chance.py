@@ -121,6 +121,8 @@ class Chance:
                 self.store.release(task_id, token, self.random.choice([0, 2]))
             case 1:
                 self.store.cancel(task_id, "enough")
+                with suppress(StaleLease):  # its worker has stopped
+                    self.store.release(task_id, token)
             case 2:
                 self.store.submit(task_id, token, None, f"{task_id}:{token}", ok=False)
             case 3:
