@@ -8,6 +8,7 @@ import pytest
 
 from tessera import App, Tessera
 from tessera.errors import NotFound
+from tests.support.doubts import doubted_task
 
 pytestmark = pytest.mark.costly
 
@@ -21,14 +22,7 @@ def follow(cli, text, start):
 
 
 def test_status_leads_to_doubts_and_their_dismissal(any_cli, store):
-    app = App(store, queue="q")
-
-    @app.task
-    def flow(context):
-        context.step("take", next, iter("ab"))
-
-    ids = [flow.enqueue().task_id for _ in range(3)]
-    work(app)
+    ids = [doubted_task(store, "q") for _ in range(3)]
 
     status = any_cli("status").stdout
     assert "3 tasks of flow: step 'take' changed argument 1" in status
@@ -36,6 +30,8 @@ def test_status_leads_to_doubts_and_their_dismissal(any_cli, store):
     assert (as_json["attention"], as_json["doubts"][0]["count"]) == ([], 3)
     listed = follow(any_cli, status, "tasks doubts")
     assert all(each in listed.stdout for each in ids)
+    for command in ("logs", "steps", "tasks show"):
+        assert any_cli(*command.split(), ids[0]).stdout.count("step 'take' changed") == 1, command
     assert json.loads(any_cli("tasks", "doubts", ids[0], "--dismiss", "--json").stdout)["task_id"] == ids[0]
     assert "2 tasks" in follow(any_cli, listed.stderr, "tasks doubts").stdout
     assert any_cli.json("status")["doubts"] == []

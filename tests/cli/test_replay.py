@@ -72,36 +72,35 @@ def test_an_option_that_allows_changes_is_explained(cli, store, module, option, 
 
 
 @pytest.mark.costly
-def test_a_doubt_is_predicted_and_then_shown(any_cli, store, module) -> None:
+@pytest.mark.parametrize(("option", "result"), [("--reuse-changed", "KIND"), ("--rerun-changed", "RUDE")])
+def test_a_stop_is_predicted_and_its_remedy_works(any_cli, store, module, option, result) -> None:
     @module.app.task
-    async def post(context: TaskContext) -> None:
+    async def post(context: TaskContext) -> str:
         text = texts[-1]
-        await context.step("moderate", lambda: len(text))
-        await context.approval("ok?")
-        await context.options(retries=0).step("publish", int, "fails")
+        shouted = await context.step("shout", lambda: text.upper())
+        await context.receive()
+        return shouted
 
     def work():
         with module.app.using(store):
             list(iter(module.app.worker().run_once, None))
 
     texts = ["kind"]
-    doubt = "step 'moderate' keeps its recorded result, although the captured variable `text` differs"
     with module.app.using(store):
-        post.enqueue(task_id="p")
-    work()
+        handle = post.enqueue(task_id="p")
+        work()
+        handle.send("go")
     texts.append("rude")
 
-    predicted = any_cli("replay", "deployed:app").stdout
-    assert doubt in predicted
-    assert predicted.endswith("0 of 1 unfinished tasks would break. 1 would continue with doubts.\n")
-    assert store.doubts("p").doubts == []
-
-    store.resume("p", True)
+    predicted = any_cli("replay", "deployed:app", code=1).stdout
+    assert "(the captured variable `text` differs). text was 'kind' and is now 'rude'" in predicted
+    assert option in predicted
     work()
-    store.requeue("p")
-    texts.append("kind")  # only the stored doubt is left
-    for command in ("logs p", "steps p", "steps p --json", "tasks show p", "replay deployed:app --json"):
-        assert any_cli(*command.split()).stdout.count(doubt) == 1, command
+    retried = any_cli("retry", "p", option)
+    assert ("repeat their effects" in retried.stderr) == (result == "RUDE")
+    assert any_cli("replay", "deployed:app").stdout == "0 of 1 unfinished tasks would break.\n"
+    work()
+    assert store.result("p", timeout=0) == result
 
 
 @pytest.mark.costly

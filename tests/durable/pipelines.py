@@ -57,6 +57,15 @@ class Pipeline:
         assert any(self.run(60).state in ("done", "dead") for _ in range(50))
         return self.task
 
+    def retry(self, on_change=None):
+        self.handle.retry(on_change=on_change)
+        return self.run()
+
+    def run_past_stops(self, seconds):
+        """Run a task that must stop, and keep its recorded results."""
+        assert self.run(seconds).state == "dead"
+        assert any(self.retry("reuse").state != "dead" for _ in range(5)), self.task.last_error
+
     def stop_worker_at(self, effect):
         """Run a worker until an effect has begun, and then stop it in the middle of its steps."""
 

@@ -183,33 +183,6 @@ def test_a_loop_that_gives_up_is_suspended(pipeline):
     assert pipeline.result is True
 
 
-@pytest.mark.parametrize("style", ["async", "sync"])
-def test_a_lock_that_a_suspension_left_locked_is_reported(cluster, pipeline, serve, caplog, style):
-    lock = asyncio.Lock() if style == "async" else threading.Semaphore()
-
-    async def on_loop(context):
-        await lock.acquire()
-        try:
-            await context.sleep(1)
-        finally:
-            await context.step("audit", pipeline.effect, "audit")
-            lock.release()
-
-    def in_thread(context):
-        lock.acquire()
-        try:
-            context.sleep(1)
-        finally:
-            context.step("audit", pipeline.effect, "audit")
-            lock.release()
-
-    serve(on_loop if style == "async" else in_thread)
-    cluster.until(lambda: "has stalled" in caplog.text, 20)
-
-    assert "lock.acquire()" in named_line(caplog.text)
-    assert '"audit"' in named_line("is" + caplog.text.partition("left its clean-up")[2])
-
-
 def test_a_cancelled_task_that_hangs_frees_its_slot(cluster, pipeline, serve, caplog):
     def hang():
         pipeline.effect("hang")

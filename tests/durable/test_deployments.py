@@ -1,8 +1,6 @@
 """What happens to unfinished tasks when their code changes."""
 
 import asyncio
-import tempfile
-import time
 from uuid import UUID, uuid4
 
 import pytest
@@ -33,7 +31,7 @@ def publishing(request, pipeline):
 def test_an_edited_prompt_fails_until_the_recorded_results_are_reused(pipeline, publishing):
     pipeline.start(publishing("old"))
     pipeline.deploy(publishing("new", "Publish it?"))
-    assert "reuse_changed=True" in pipeline.answer("Publish?").last_error
+    assert "--reuse-changed" in pipeline.answer("Publish?").last_error
 
     pipeline.deploy(publishing("new", "Publish it?"), reuse_changed=True)
     pipeline.store.requeue(pipeline.task.task_id)
@@ -62,7 +60,7 @@ def test_a_rollback_does_not_move_an_approval_to_the_earlier_draft(pipeline, pub
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize(("first_key", "prompt"), [("draft", "new"), (None, "old")])
+@pytest.mark.parametrize(("first_key", "prompt"), [("draft", "old"), (None, "old")])
 def test_a_key_identifies_a_step(pipeline, publishing, first_key, prompt):
     pipeline.start(publishing("old", key=first_key))
     pipeline.deploy(publishing(prompt, key="draft"))
@@ -207,24 +205,6 @@ def test_an_interrupted_step_does_not_pass_its_idempotency_key_to_another_item(p
 
     assert (pipeline.run().state, pipeline.effects) == ("done", list("aab"))
     assert keys[0] == keys[1] != keys[2]
-
-
-def test_a_step_may_capture_the_time_a_new_id_or_a_temporary_directory(pipeline):
-    async def flow(context):
-        started = time.monotonic()
-        trace = uuid4().hex
-        attempt = context.lease.attempts
-        with tempfile.TemporaryDirectory() as directory:
-            text = await context.step(
-                "ask", lambda: (started, trace, attempt, directory) and pipeline.effect("a")
-            )
-        await context.sleep(1)
-        return text
-
-    pipeline.start(flow)
-    pipeline.run(1)
-
-    assert pipeline.result == "a1"
 
 
 def test_a_timeout_is_replayed_after_an_earlier_step_was_removed(pipeline):

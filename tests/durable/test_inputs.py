@@ -205,7 +205,7 @@ def test_long_lived_state_is_neither_compared_nor_overwritten(app: App) -> None:
     async def use(context: TaskContext) -> list[int]:
         alias, account, api_key = calls, accounts[999], str(uuid4())
         await context.step("append", calls.append, 1)
-        await context.step("alias", lambda: alias.append(len(api_key)))
+        await context.step("alias", lambda: alias.append(1))
         await context.step("account", lambda: account.update(uses=1))
         with openai.OpenAI(api_key=api_key, base_url="http://127.0.0.1") as client:
             for function in (service.call, shared().call, mock, lambda: ignore(context, client)):
@@ -292,7 +292,7 @@ def test_concurrent_steps_change_shared_data(app: App) -> None:
     assert replayed(app, collect) == seen[0]
 
 
-def test_iterators_cycles_and_large_graphs(app: App, caplog: pytest.LogCaptureFixture) -> None:
+def test_cycles_and_large_graphs(app: App) -> None:
     async def walk(context: TaskContext) -> list[int]:
         cycle: list[Any] = []
         cycle += [cycle, cycle]
@@ -300,12 +300,10 @@ def test_iterators_cycles_and_large_graphs(app: App, caplog: pytest.LogCaptureFi
         await context.step("cycle", ignore, cycle)
         for _ in range(2):
             await context.step("grow", lambda: services.append(Service()))
-        total = await context.step("sum", sum, iter([1, 2]))
         await context.approval("ok?")
-        return [total, len(services)]
+        return [len(services)]
 
-    assert replayed(app, walk) == [3, 6_002]
-    assert "`services` (list), which is too large to check" in caplog.text
+    assert replayed(app, walk) == [6_002]
 
 
 def test_long_lived_objects_that_count_their_calls(app: App) -> None:
@@ -335,8 +333,10 @@ def test_long_lived_objects_that_differ_only_in_a_number(app: App) -> None:
 
 
 def test_a_step_sees_the_changes_of_one_that_is_still_running(app: App) -> None:
+    started, read = asyncio.Event(), asyncio.Event()
+
     async def overlap(context: TaskContext) -> list[int]:
-        active, known, started, read = 0, [], asyncio.Event(), asyncio.Event()
+        active, known = 0, []
 
         async def slow() -> None:
             nonlocal active

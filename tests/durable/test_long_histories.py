@@ -162,31 +162,31 @@ def assign(message, name, value):
 @pytest.mark.parametrize("form", [dict, Model, Slotted, Packed])
 @pytest.mark.parametrize(("old", "new"), [(1, True), (1, 1.0), (0.0, -0.0), ("a", "b"), ([1], [True])])
 def test_a_change_to_an_earlier_message_is_noticed(form, old, new):
-    reader, messages = InputReader(collect, None), [form(text="a", score=old) for _ in range(20)]
-    recorded = reader.of_step("reply", call := partial(len, messages)).exact
-    assert reader.of_step("reply", call, recorded).watched["argument 1"].is_skimmed
+    reader, messages = InputReader(collect), [form(text="a", score=old) for _ in range(20)]
+    recorded = reader.of_step(call := partial(len, messages)).exact
+    assert reader.of_step(call, recorded).watched["argument 1"].is_skimmed
     assign(messages[3], "score", new)
 
-    assert recorded != reader.of_step("reply", call, recorded).exact == reader.of_step("reply", call).exact
+    assert recorded != reader.of_step(call, recorded).exact == reader.of_step(call).exact
 
 
 @pytest.mark.parametrize("item", [UserString("a"), "\ud800", 2**63, {1: "a"}, {"a"}, float("nan"), len])
 def test_unusual_items_keep_their_hashes(item):
-    reader = InputReader(collect, None)
+    reader = InputReader(collect)
     for messages in (["a"] * 20, ["a"] * 19 + [item], ["a"] * 20 + [item], ["a"] * 20 + [item, Packed("")]):
-        recorded = reader.of_step("reply", call := partial(len, messages)).exact
-        assert reader.of_step("reply", call, recorded).exact == recorded
+        recorded = reader.of_step(call := partial(len, messages)).exact
+        assert reader.of_step(call, recorded).exact == recorded
 
 
 @pytest.mark.parametrize("form", [dict, Model])
 def test_a_captured_list_becomes_too_large_at_the_same_step(monkeypatch, form):
     for module in (snapshot, growing_lists):
         monkeypatch.setattr(module, "READ_VALUES_MAX", 100)
-    first, second, messages = InputReader(collect, None), InputReader(collect, None), []
+    first, second, messages = InputReader(collect), InputReader(collect), []
     for _ in range(15):
         messages += [form(text="x" * 500) for _ in range(8)]
-        recorded = first.of_step("reply", call := partial(messages.copy)).exact
-        assert second.of_step("reply", call, recorded).exact == recorded
+        recorded = first.of_step(call := partial(messages.copy)).exact
+        assert second.of_step(call, recorded).exact == recorded
     assert first.run.lifetimes.oversized
 
 

@@ -1,15 +1,10 @@
 """Programs that share state between steps and other code, and must still replay correctly."""
 
 import asyncio
-import sqlite3
-import tempfile
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
-from pathlib import Path
+from dataclasses import dataclass
 from types import SimpleNamespace
-from uuid import uuid4
 
 import pytest
 
@@ -18,16 +13,12 @@ import pytest
 class Job:
     calls: int = 0
     total: int = 0
-    timings: list[float] = field(default_factory=list)
 
     async def ask(self, number):
         while self.total < number:
             await asyncio.sleep(0.001)
         self.calls += 1
         return 1
-
-    def echo(self, number):
-        return number
 
 
 def test_a_step_is_not_credited_with_the_changes_of_another_branch(pipeline):
@@ -43,7 +34,7 @@ def test_a_step_is_not_credited_with_the_changes_of_another_branch(pipeline):
         return [job.calls, job.total]
 
     pipeline.start(flow)
-    pipeline.run(1)
+    pipeline.run_past_stops(1)
 
     assert pipeline.result == [4, 4]
 
@@ -64,33 +55,9 @@ def test_the_last_change_by_steps_in_threads_wins(pipeline):
 
     pipeline.start(flow)
     numbers.reverse()
-    pipeline.run(1)
+    pipeline.run_past_stops(1)
 
     assert pipeline.result == {"sum": 6}
-
-
-def test_a_step_may_capture_measurements_and_values_derived_from_chance(pipeline):
-    def flow(context):
-        def ask():
-            cache["connection"] = sqlite3.connect(":memory:")
-            cache["connection"].close()
-            return (left, headers, path) and pipeline.effect("a")
-
-        end = time.monotonic() + 60
-        left = end - time.monotonic()
-        request_id = str(uuid4())
-        headers = {"X-Request-Id": request_id}
-        cache = {}
-        with tempfile.TemporaryDirectory() as directory:
-            path = Path(directory) / "a.txt"
-            results = [context.step("ask", ask), context.step("echo", Job(timings=[left]).echo, 2)]
-        context.sleep(1)
-        return results
-
-    pipeline.start(flow)
-    pipeline.run(1)
-
-    assert pipeline.result == ["a1", 2]
 
 
 def test_a_failure_that_a_loop_raises_at_its_end_is_retried(pipeline):

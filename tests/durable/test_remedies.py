@@ -4,7 +4,6 @@ import asyncio
 import os
 import threading
 from dataclasses import make_dataclass
-from uuid import uuid4
 
 import httpx
 import pytest
@@ -42,9 +41,8 @@ def test_read_pending_items_in_a_step(pipeline, pending, remedy):
     is_fixed = True
     follow(pipeline, "read it in a step", flow, **remedy)
 
-    assert (pipeline.effects, pipeline.doubts) == (["a", "b", "c"], [])
-    assert error.index("in a step") < error.index("rerun_changed") < error.index("reuse_changed")
-    assert "can give an item the result of another" in error
+    assert pipeline.effects == ["a", "b", "c"]
+    assert error.index("in a step") < error.index("If the recorded result is still right")
 
 
 def test_give_each_call_a_key(pipeline, pending):
@@ -58,7 +56,7 @@ def test_give_each_call_a_key(pipeline, pending):
     pipeline.start(flow)
     pipeline.finish()
     is_fixed = True
-    follow(pipeline, "give each call its own key", flow, rerun_changed=True)
+    follow(pipeline, "`row` differs", flow, rerun_changed=True)
     assert pipeline.effects == ["a", "b", "c"]
 
     pipeline.effects.clear()
@@ -83,40 +81,13 @@ def test_give_the_step_after_a_keyed_loop_a_key(pipeline, pending):
 
 
 @pytest.mark.costly
-@pytest.mark.parametrize("is_passed", [False, True])
-@pytest.mark.parametrize("advice", ["get it inside the step's function", "reuse_changed=True"])
-def test_a_new_id_or_token_in_an_agent_loop(pipeline, advice, is_passed):
-    def before(context, messages, token):
-        token = token or uuid4().hex
-        return context.step("ask", lambda: token and pipeline.effect(messages[0]))
-
-    def after(context, messages, token):
-        return context.step("ask", lambda: uuid4().hex and pipeline.effect(messages[0]))
-
-    def flow(context):
-        messages = ["a"]
-        while len(messages) < 4:
-            messages.append(ask(context, messages, is_passed and uuid4().hex))
-            context.sleep(1)
-        return messages
-
-    ask = before
-    pipeline.start(flow)
-    pipeline.finish()
-    reuses = "reuse" in advice
-    ask = before if reuses else after
-
-    assert follow(pipeline, advice, flow, reuse_changed=reuses) == ["a", "a1", "a2", "a3"]
-
-
-@pytest.mark.costly
 @pytest.mark.parametrize(
     ("advice", "prompt", "remedy", "result"),
     [
         ("restore the earlier code", "old", {}, ["pay1", "old1"]),
-        ("rerun_changed=True", "new", {"rerun_changed": True}, ["pay1", "new1"]),
-        ("reuse_changed=True", "new", {"reuse_changed": True}, ["pay1", "old1"]),
-        ("--from-scratch", "new", {"from_scratch": True}, ["pay2", "new1"]),
+        ("--rerun-changed", "new", {"rerun_changed": True}, ["pay1", "new1"]),
+        ("--reuse-changed", "new", {"reuse_changed": True}, ["pay1", "old1"]),
+        ("has changed", "new", {"from_scratch": True}, ["pay2", "new1"]),
     ],
 )
 def test_an_edited_prompt(pipeline, advice, prompt, remedy, result):
@@ -148,7 +119,7 @@ def test_a_result_that_no_longer_fits_its_type(pipeline, from_scratch):
     pipeline.deploy(version("new"))
     field = "new" if from_scratch else "old"
 
-    assert "_changed=True" not in pipeline.finish().last_error  # neither declaration would help
+    assert "-changed" not in pipeline.finish().last_error  # neither declaration would help
     assert follow(pipeline, "restore the earlier", version(field), from_scratch=from_scratch) == {field: 1}
 
 
@@ -178,7 +149,9 @@ def test_a_change_to_a_renamed_variable(pipeline, from_scratch):
 
     pipeline.start(before)
     pipeline.deploy(renamed)
-    advice, fixed = ("return the data from the step", returning) if from_scratch else ("restore it", before)
+    advice, fixed = (
+        ("Return the data from the step", returning) if from_scratch else ("no longer uses", before)
+    )
 
     assert follow(pipeline, advice, fixed, from_scratch=from_scratch) == [1]
 

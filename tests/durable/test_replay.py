@@ -484,10 +484,10 @@ def test_equal_steps_in_concurrent_branches_keep_their_results(task):
 
 
 def test_a_replay_sees_concurrent_outcomes_in_their_first_order(task):
-    orders = []
+    orders, gates = [], [asyncio.Event() for _ in range(4)]
 
     async def flow(context):
-        order, gates = [], [asyncio.Event() for _ in range(4)]
+        order = []
         gates[3].set()
 
         async def ask(number):

@@ -3,7 +3,6 @@
 import asyncio
 import os
 from dataclasses import dataclass
-from uuid import uuid4
 
 import pytest
 
@@ -37,11 +36,6 @@ class Client:
 
 async def captured(context, key, text):
     return await context.step("fetch", lambda: fetch(text, key))
-
-
-async def with_a_request_id(context, key, text):
-    request = uuid4().hex
-    return await context.step("fetch", lambda: fetch(text, key, request))
 
 
 async def in_settings(context, key, text):
@@ -82,7 +76,6 @@ def start(pipeline, repeat, helper, texts, **options):
 
 HELPERS = captured, in_settings, in_a_client, as_argument
 PROGRAMS = [(repeat, helper) for repeat in (in_for, in_while, in_branches) for helper in HELPERS]
-PROGRAMS += [(in_for, with_a_request_id), (in_branches, with_a_request_id)]
 
 
 @pytest.mark.costly
@@ -91,11 +84,10 @@ def test_each_item_keeps_its_own_result(pipeline, monkeypatch, repeat, helper):
     texts = ["a", "b"]
     start(pipeline, repeat, helper, texts)
     monkeypatch.setenv("SERVICE_API_KEY", "new-and-longer-sesame-0123456789")
-    texts.sort(reverse=helper is not with_a_request_id)
+    texts.reverse()
 
     assert pipeline.run(1).state == "done", pipeline.task.last_error
     assert (pipeline.result, sorted(CALLS)) == ([text.upper() for text in texts], ["a", "b"])
-    assert "Only a credential from the environment has changed" in str(pipeline.doubts)
     assert "sesame" not in repr(pipeline.store.steps(pipeline.task.task_id))
 
 
@@ -142,7 +134,7 @@ def test_the_credential_of_another_account_is_a_change(pipeline, monkeypatch, is
     pipeline.start(flow)
     account = "OTHER_KEY"
 
-    assert "might get the result of another call" in pipeline.run(1).last_error
+    assert "`key` differs" in pipeline.run(1).last_error
 
 
 def test_a_credential_in_a_very_deep_input_does_not_fail_its_step(pipeline):
@@ -156,14 +148,12 @@ def test_a_credential_in_a_very_deep_input_does_not_fail_its_step(pipeline):
 @pytest.mark.parametrize(
     ("helper", "reruns", "outcome"),
     [
-        (as_argument, False, ("dead", 1, 0)),
-        (captured, True, ("done", 2, 0)),
-        (captured, False, ("done", 1, 1)),
+        (as_argument, False, ("dead", 1)),
+        (captured, True, ("done", 2)),
+        (captured, False, ("dead", 1)),
     ],
 )
-def test_a_key_that_may_be_data_may_differ_only_where_other_data_may(
-    pipeline, monkeypatch, helper, reruns, outcome
-):
+def test_a_key_that_may_be_data_must_match(pipeline, monkeypatch, helper, reruns, outcome):
     async def flow(context):
         await helper(context, os.environ["OBJECT_KEY"], "a")
         await context.sleep(1)
@@ -172,5 +162,4 @@ def test_a_key_that_may_be_data_may_differ_only_where_other_data_may(
     pipeline.start(flow, rerun_changed=reruns)
     monkeypatch.setenv("OBJECT_KEY", "reports/december.csv")
 
-    assert (pipeline.run(1).state, len(CALLS), len(pipeline.doubts)) == outcome
-    assert "credential" not in str(pipeline.doubts)
+    assert (pipeline.run(1).state, len(CALLS)) == outcome

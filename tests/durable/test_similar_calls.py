@@ -4,13 +4,9 @@ import asyncio
 import io
 import json
 import sqlite3
-import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from functools import cache
-from tempfile import TemporaryDirectory
 from uuid import uuid4
 
 import msgspec
@@ -20,12 +16,12 @@ from sqlalchemy.orm import Session
 
 from tests.durable.orm_models import Base, Ticket
 
-ASKS_FOR_KEY = "context.options(key="
+STOPS = "now has other inputs"
 
 
 class Agent:
     def __init__(self, text=""):
-        self.text, self.id = text, uuid4().hex
+        self.text = text
 
     def shout(self, suffix=""):
         return self.text.upper() + suffix
@@ -33,7 +29,7 @@ class Agent:
 
 class Device:
     def __init__(self, token):
-        self.access_token, self.seen = token, datetime.now(UTC)
+        self.access_token = token
 
     def owner(self):
         return self.access_token.upper()
@@ -43,9 +39,9 @@ def test_results_follow_items_that_are_named_like_credentials(pipeline):
     devices = ["sesame-a", "sesame-b", "sesame-c"]
 
     def flow(context):
-        began, trace, owners = time.time(), uuid4().hex, []
+        owners = []
         for device_token in devices:
-            owners.append(context.step("owner", lambda: began and trace and device_token.upper()))  # noqa: B023
+            owners.append(context.step("owner", lambda: device_token.upper()))  # noqa: B023
         owners += [context.step("device", device.owner) for device in map(Device, devices)]
         context.sleep(1)
         return owners
@@ -128,7 +124,7 @@ def test_a_new_item_stops_the_task(pipeline, repeat, recorded):
     pipeline.start(flow)
     texts[:] = "xy"[: len(recorded)]
 
-    assert ASKS_FOR_KEY in pipeline.run(1).last_error
+    assert STOPS in pipeline.run(1).last_error
 
 
 def test_a_call_that_is_inserted_before_a_similar_one_stops_the_task(pipeline):
@@ -140,7 +136,7 @@ def test_a_call_that_is_inserted_before_a_similar_one_stops_the_task(pipeline):
     pipeline.start(flow)
     inserted = True
 
-    assert ASKS_FOR_KEY in pipeline.run(1).last_error
+    assert STOPS in pipeline.run(1).last_error
 
 
 def test_a_key_tells_calls_apart(pipeline):
@@ -180,36 +176,7 @@ def test_a_value_that_another_item_had_stops_the_task(pipeline):
     pipeline.start(flow)
     texts = "ba"
 
-    assert ASKS_FOR_KEY in pipeline.run(1).last_error
-
-
-def test_a_credential_may_rotate_between_any_two_runs(pipeline):
-    def flow(context):
-        secret = current
-        for _ in range(3):
-            context.step("ask", lambda: secret and pipeline.effect("a"))
-            context.sleep(1)
-
-    current = "old"
-    pipeline.start(flow)
-    current = "new"
-
-    assert (pipeline.finish().state, len(pipeline.effects)) == ("done", 3)
-
-
-def test_an_inner_step_with_a_new_request_id_is_not_repeated(pipeline):
-    def flow(context):
-        def outer():
-            trace = uuid4().hex
-            context.step("pay", lambda: trace and pipeline.effect("pay"))
-            pipeline.effect("a")
-
-        context.step("outer", outer)
-
-    pipeline.failures["a"] = 1
-    pipeline.start(flow)
-
-    assert (pipeline.finish().state, pipeline.effects) == ("done", ["pay", "a", "a"])
+    assert STOPS in pipeline.run(1).last_error
 
 
 def test_objects_of_a_library_get_their_own_results(pipeline):
@@ -224,34 +191,6 @@ def test_objects_of_a_library_get_their_own_results(pipeline):
     assert pipeline.result[0] == ["b", "a"]
 
 
-def test_a_harmless_difference_causes_a_warning(pipeline, caplog):
-    async def flow(context):
-        async def branch(number):
-            started = time.monotonic()
-            await context.step("branch", lambda: (trace, started) and pipeline.effect(number))
-
-        trace, agent = uuid4().hex, Agent()
-        with TemporaryDirectory() as directory:
-            await context.step("once", lambda: directory and pipeline.effect("once"))
-        for text in "ab":
-            await context.step("own agent", Agent(text).shout)
-        for number in range(2):
-            await context.step("same agent", agent.shout)
-            await context.step("own arguments", Agent().shout, str(number))
-            await branch(number)
-            await context.step("numbered", lambda number=number, trace=uuid4().hex: number)  # noqa: B008
-        await asyncio.gather(branch(2), branch(3))
-        await context.sleep(1)
-
-    task = pipeline.start(flow)
-    assert not caplog.text
-
-    assert pipeline.run(1).state == "done", pipeline.task.last_error
-    assert len(pipeline.effects) == 5
-    assert f"{task.task_id} (flow): step 'once' keeps its recorded result, although" in caplog.text
-    assert caplog.text.count("`directory` differs") == caplog.text.count("`trace` differs") == 1
-
-
 def test_rerun_changed_runs_a_step_with_other_captured_data_again_but_not_forever(pipeline):
     def flow(context):
         trace = uuid4().hex
@@ -261,27 +200,8 @@ def test_rerun_changed_runs_a_step_with_other_captured_data_again_but_not_foreve
 
     pipeline.start(flow, rerun_changed=True)
 
-    assert (pipeline.finish().state, pipeline.effects) == ("done", ["a", "a"])
-
-
-def test_what_threads_collect_in_a_shared_object_does_not_identify_a_call(pipeline):
-    def flow(context):
-        def work(text):
-            agent.replies.append(context.step("ask", agent.shout, text))
-
-        agent = Agent()
-        agent.replies = []
-        with ThreadPoolExecutor(1) as pool:
-            list(pool.map(work, texts))
-        context.sleep(1)
-        return agent.replies
-
-    texts = "abc"
-    pipeline.start(flow)
-    texts = "acb"
-    pipeline.run(1)
-
-    assert pipeline.result == ["a", "c", "b"]
+    assert "`trace` differs" in pipeline.finish().last_error
+    assert pipeline.effects == ["a", "a"]
 
 
 @pytest.mark.parametrize("uses_orm", [False, True])
@@ -400,19 +320,3 @@ def test_as_completed_behind_a_semaphore_keeps_its_order(pipeline, collect, item
     pipeline.run(1)
 
     assert orders[0] == orders[1]
-
-
-def test_the_last_possible_time_can_be_captured_east_of_greenwich(pipeline, monkeypatch):
-    def flow(context):
-        def year_of(deadline):
-            return context.step("year", lambda: deadline.year)
-
-        return [year_of(datetime(2000, 1, 1)), year_of(datetime(9999, 12, 31, 23, 59))]
-
-    try:
-        with monkeypatch.context() as patch:
-            patch.setenv("TZ", "JST-9")
-            time.tzset()
-            assert pipeline.start(flow).state == "done"
-    finally:
-        time.tzset()

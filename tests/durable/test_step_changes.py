@@ -1,4 +1,4 @@
-"""A replay repeats a step's changes to plain data. Other changes cause a warning or an error."""
+"""A replay repeats a step's changes to plain data. Other changes stop it."""
 
 import asyncio
 import heapq
@@ -18,8 +18,6 @@ import pytest
 
 from tessera.testing import run_task
 from tests.durable.orm_models import Ticket
-
-UNCERTAIN = "a replay may not repeat"
 
 
 class Pager:
@@ -82,28 +80,30 @@ def test_a_secret_from_the_environment_is_repeated_but_not_stored(pipeline, monk
         (lambda: map(str, [1, 2]), next),
     ],
 )
-def test_a_change_that_is_not_repeated_causes_a_warning(pipeline, caplog, create, change):
+def test_a_change_that_is_not_repeated_stops_the_replay(pipeline, create, change):
     def flow(context):
         context.step("edit", change, create())
 
-    run_task(pipeline.deploy(flow), check_replay=False)
+    task = pipeline.deploy(flow)
+    run_task(task, check_replay=False)
 
-    kind = type(create()).__name__
-    assert f"(flow): step 'edit' changed argument 1 ({kind}), and a replay will not repeat" in caplog.text
+    with pytest.raises(AssertionError, match="not deterministic") as raised:
+        run_task(task)
+    assert f"step 'edit' changed argument 1 ({type(create()).__name__})" in str(raised.value.__cause__)
 
 
-def test_a_change_that_cannot_be_stored_is_announced_before_the_replay_fails(pipeline, caplog):
+def test_a_change_that_cannot_be_stored_stops_the_replay(pipeline):
     def flow(context):
         context.step("add", lambda items: items.append(Pager()), [])
         context.sleep(1)
 
     pipeline.start(flow)
 
-    assert "into argument 1 (list), so a replay will fail" in caplog.text
     assert "Pager cannot be stored" in pipeline.run(1).last_error
+    assert pipeline.retry("rerun").state == "done"
 
 
-def test_the_bookkeeping_of_a_client_causes_no_warning(pipeline, caplog):
+def test_the_bookkeeping_of_a_client_is_no_change(pipeline, caplog):
     def flow(context):
         def fetch():
             with lock:
@@ -156,7 +156,7 @@ def test_a_change_to_a_renamed_variable_is_an_error(pipeline):
 
 @pytest.mark.costly
 @pytest.mark.parametrize("in_threads", [False, True])
-def test_a_library_call_in_concurrent_steps_is_repeated(pipeline, in_threads):
+def test_a_library_call_in_unordered_steps_is_repeated_on_request(pipeline, in_threads):
     def pooled(context):
         def push(number):
             together.wait()
@@ -183,7 +183,8 @@ def test_a_library_call_in_concurrent_steps_is_repeated(pipeline, in_threads):
 
     together = threading.Barrier(3)
     pipeline.start(pooled if in_threads else gathered)
-    pipeline.run(1)
+    assert "changed the captured variable `best`" in pipeline.run(1).last_error
+    pipeline.retry("reuse")
 
     assert pipeline.result == [1, 2, 3]
 
@@ -219,7 +220,7 @@ def test_what_other_threads_do_between_steps_counts_once(pipeline):
     turns[0].set()
     pipeline.start(flow)
     order.reverse()
-    pipeline.run(1)
+    pipeline.run_past_stops(1)
 
     assert pipeline.result == [3, 3]
 
@@ -257,7 +258,7 @@ def test_what_another_branch_does_after_outside_io_counts_once(pipeline):
 
 
 @pytest.mark.parametrize("in_step", [False, True])
-def test_overlapping_steps_that_change_shared_data_cause_a_warning(pipeline, caplog, in_step):
+def test_overlapping_steps_that_change_shared_data_are_repeated(pipeline, in_step):
     async def flow(context):
         async def spend(number):
             budget["left"] -= in_step
@@ -274,7 +275,6 @@ def test_overlapping_steps_that_change_shared_data_cause_a_warning(pipeline, cap
     together = asyncio.Barrier(3)
 
     assert run_task(pipeline.deploy(flow)).result == 7
-    assert (f"`budget` (dict), and {UNCERTAIN}" in caplog.text) == in_step
 
 
 @dataclass
@@ -287,7 +287,7 @@ def test_a_change_is_repeated_in_an_object_that_the_task_has_published(pipeline)
     published = []
 
     def flow(context):
-        trace, notes = os.urandom(4), Notes()
+        trace, notes = "abcd", Notes()
         published.append(notes)
         context.step("note", lambda: notes.lines.append(len(trace)))
         return notes.lines

@@ -3,6 +3,7 @@
 import asyncio
 import traceback
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import chdir
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import Mock
@@ -92,9 +93,9 @@ def test_a_traceback_in_an_argument_is_found(app, check, steps_between):
 def test_files_that_a_crash_would_lose_are_lost(app):
     @app.task
     def convert(context) -> bool:
-        with TemporaryDirectory() as directory:
-            context.step("write", lambda: Path(directory, "page").touch())
-            return context.step("find", lambda: Path(directory, "page").exists())
+        with TemporaryDirectory() as directory, chdir(directory):
+            context.step("write", lambda: Path("page").touch())
+            return context.step("find", lambda: Path("page").exists())
 
     assert run_task(convert).result is True
     assert asyncio.run(run_task_async(convert, check_replay="every_step")).result is False
@@ -134,10 +135,10 @@ def test_a_correct_task_reports_the_same_run(app):
 
 
 def test_a_step_can_wait_for_a_later_one(app):
+    ready = asyncio.Event()
+
     @app.task
     async def overlap(context):
-        ready = asyncio.Event()
-
         async def signal():
             ready.set()
 

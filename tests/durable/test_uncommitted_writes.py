@@ -1,15 +1,12 @@
-"""A step that leaves a database write uncommitted gets a doubt, and a proven loss stops the replay."""
+"""A step that leaves a database write uncommitted fails."""
 
 import asyncio
-import re
-import shlex
 import sqlite3
 from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
 from functools import partial
 from types import SimpleNamespace
 
 import asyncpg
-import click
 import psycopg
 import psycopg2
 import pytest
@@ -20,16 +17,15 @@ from psycopg.rows import dict_row
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
-from tessera.cli.tasks.handled_failures import announce
-from tessera.durable.transactions.tracker import Transactions
-from tessera.library.steps import step_key
 from tessera.testing import capture_tasks, run_task
+from tessera.worker import Failed
 from tests.durable import django_project
 
 pytestmark = [pytest.mark.external, pytest.mark.empty_database]
 INSERT = "insert into orders values (1)"
 FUNCTION = f"create function save() returns void as $$ {INSERT} $$ language sql"
 READ = "select id from orders"
+FAILS = "step 'save' left a database write uncommitted"
 
 
 class Base(DeclarativeBase):
@@ -138,7 +134,9 @@ def db(request, dsn, tmp_path):
         db = SimpleNamespace(dsn=dsn, url="postgresql+psycopg://", connect=partial(psycopg.connect, dsn))
         settings = django_project.postgres_settings(dsn)
     else:
-        db = SimpleNamespace(url="sqlite://", connect=partial(sqlite3.connect, tmp_path / "db"))
+        db = SimpleNamespace(
+            url="sqlite://", connect=partial(sqlite3.connect, tmp_path / "db", check_same_thread=False)
+        )
         settings = django_project.sqlite_settings(tmp_path / "db")
     db.begin = partial(begin, db)
     db.is_async = request.param in ASYNC
@@ -156,7 +154,7 @@ def saved(db):
         return connection.execute(f"{READ} where id = 1").fetchall() == [(1,)]
 
 
-def flow_of(db, sql=INSERT, *, first=None, sleeps=False, then=str):
+def flow_of(db, sql=INSERT, *, first=None, sleeps=False):
     def flow(context):
         with db.begin() as held:
             if first:
@@ -165,7 +163,6 @@ def flow_of(db, sql=INSERT, *, first=None, sleeps=False, then=str):
             context.step("read", execute, held, READ)
             if sleeps:
                 context.sleep(1)
-        then()
 
     async def async_flow(context):
         async with db.begin() as held:
@@ -175,23 +172,89 @@ def flow_of(db, sql=INSERT, *, first=None, sleeps=False, then=str):
             await context.step("read", execute_async, held, READ)
             if sleeps:
                 await context.sleep(1)
-        then()
 
     return async_flow if db.is_async else flow
 
 
-@on(*BARE, PSYCOPG2)
-@pytest.mark.parametrize("sql", [INSERT, "select save()"])
-def test_a_bare_driver_gets_only_the_doubt(pipeline, db, sql):
-    pipeline.start(flow_of(db, sql, first=FUNCTION, sleeps=True))
+@on(*SYNC, *ASYNC, PSYCOPG2)
+@pytest.mark.parametrize("sleeps", [False, True])
+def test_the_step_fails_on_its_first_run_and_runs_again_after_a_fix(pipeline, db, sleeps):
+    def save():
+        with driver(db) as connection:
+            connection.execute(INSERT)
 
-    assert pipeline.finish().state == "done"
-    assert any(re.match("step 'save' .*uncommitted", each) for each in pipeline.doubts)
+    task = pipeline.start(flow_of(db, sleeps=sleeps))
+
+    assert (task.state, task.attempts, saved(db)) == ("dead", 1, False)
+    assert task.last_error.startswith(FAILS)
+    assert pipeline.retry("reuse").last_error.startswith(FAILS)
+    pipeline.deploy(lambda context: context.step("save", save))
+    assert (pipeline.retry().state, saved(db)) == ("done", True)
 
 
-@on(PSYCOPG2)
-def test_a_suspicion_does_not_fail_every_step(pipeline, db):
-    assert run_task(pipeline.deploy(flow_of(db, READ)), check_replay="every_step").doubts
+@on(("sqlite", driver))
+def test_a_handler_cannot_continue_past_it(pipeline, db):
+    def flow(context):
+        with suppress(Exception), db.begin() as held:
+            context.step("save", execute, held, INSERT)
+        context.step("send", pipeline.effect, "send")
+
+    assert (pipeline.start(flow).last_error[: len(FAILS)], pipeline.effects) == (FAILS, [])
+
+
+@on(("postgres", driver), ("postgres", async_psycopg), PSYCOPG2)
+@pytest.mark.parametrize(
+    ("sql", "state"), [("select save()", "dead"), ("select look()", "done"), (READ, "done")]
+)
+def test_the_server_decides_about_an_unknown_function(pipeline, db, sql, state):
+    with driver(db) as connection:
+        connection.execute(f"{FUNCTION}; create function look() returns int as $$ {READ} $$ language sql")
+
+    assert pipeline.start(flow_of(db, sql)).state == state
+
+
+@on(("sqlite", driver))
+def test_overlapping_steps_all_run_again(pipeline, db):
+    async def flow(context):
+        async def save(number):
+            held.execute(INSERT)
+            if commits:
+                held.commit()
+            await together.wait()
+            await asyncio.sleep(number / 50)
+
+        with db.begin() as held:
+            await asyncio.gather(*(context.step("save", save, number) for number in range(3)))
+
+    commits, together = False, asyncio.Barrier(3)
+    assert pipeline.start(flow).last_error.startswith(FAILS)
+    commits, together = True, asyncio.Barrier(3)
+
+    assert pipeline.retry().state == "done"
+    with driver(db) as connection:
+        assert connection.execute("select sum(id) from orders").fetchone() == (3,)
+
+
+@on(("postgres", core), ("postgres", driver), ("sqlite", driver))
+def test_a_test_may_wrap_everything_in_its_own_transaction(pipeline, db):
+    def save(held):
+        if isinstance(held, Session):
+            held.add(Order(id=1))
+            held.commit()
+        else:
+            for sql in ("savepoint step", INSERT, "release step"):
+                execute(held, sql)
+        execute(held, READ)
+
+    def flow(context):
+        if not isinstance(wrapped, sqlalchemy.Connection):
+            return context.step("save", save, wrapped)
+        with Session(wrapped, join_transaction_mode="create_savepoint") as joined:
+            return context.step("save", save, joined)
+
+    with db.begin() as wrapped:
+        execute(wrapped, "delete from orders")
+        assert run_task(pipeline.deploy(flow)).step_names == ["save"]
 
 
 @on(("postgres", atomic), ("postgres", async_session))
@@ -209,7 +272,6 @@ def test_changed_rows_decide_rather_than_the_text(pipeline, db, first, sql, stat
     pipeline.start(flow_of(db, sql, first=first, sleeps=True))
 
     assert pipeline.finish().state == state
-    assert bool(pipeline.doubts) == (state == "dead")
 
 
 @on(("postgres", atomic))
@@ -225,7 +287,7 @@ def test_a_savepoint_undoes_only_its_own_write(pipeline, db, first):
         with db.begin():
             context.step("save", save)
 
-    assert bool(run_task(pipeline.deploy(flow)).doubts) == (first == INSERT)
+    assert pipeline.start(flow).state == ("dead" if first == INSERT else "done")
 
 
 @on(("postgres", atomic), ("postgres", driver))
@@ -238,77 +300,7 @@ def test_a_copy_is_a_write(pipeline, db):
         with db.begin() as held:
             context.step("save", save, held)
 
-    assert run_task(pipeline.deploy(flow)).doubts
-
-
-@on(("postgres", atomic), ("postgres", async_session))
-def test_a_retry_warns_that_it_cannot_restore_the_write(pipeline, db, capsys):
-    pipeline.start(flow_of(db, sleeps=True))
-    task = pipeline.finish()
-    capsys.readouterr()
-
-    with click.Context(click.Command("retry")):
-        announce(pipeline.store, [task.task_id], downstream=False, from_failure=False, asks=False)
-
-    *_, task_id, option, step = shlex.split(capsys.readouterr().err.splitlines()[-1])
-    assert option == "--from-step"
-    pipeline.deploy(flow_of(db))
-    pipeline.store.rerun(task_id, from_step=step_key(pipeline.store, task_id, step))
-    pipeline.run()
-    assert saved(db)
-
-
-@on(*(each for each in SYNC + ASYNC if each not in BARE + SQLITE))
-def test_a_replay_stops_after_the_rollback(pipeline, db):
-    pipeline.start(flow_of(db, sleeps=True))
-    task = pipeline.finish()
-
-    assert "step 'save' is recorded as finished, but its database write was rolled back" in task.last_error
-    pipeline.store.requeue(task.task_id)
-    advice = re.search(r"`tessera retry (\S+) --from-step (\S+)`", pipeline.finish().last_error)
-    pipeline.deploy(flow_of(db))
-    pipeline.store.rerun(advice[1], from_step=step_key(pipeline.store, *advice.groups()))
-    pipeline.run()
-    assert saved(db)
-
-
-@on(*SYNC, *ASYNC)
-def test_a_commit_before_the_interruption_leaves_only_the_doubt(pipeline, db):
-    pipeline.failures["after"] = 1
-    pipeline.start(flow_of(db, then=partial(pipeline.effect, "after")))
-
-    assert pipeline.finish().state == "done"
-    assert saved(db)
-    (doubt,) = pipeline.doubts
-    assert re.fullmatch("step 'save' left a database write uncommitted.* commit inside the step", doubt)
-
-
-@on(*SQLITE)
-@pytest.mark.parametrize("journal", ["wal", "delete"])
-def test_a_commit_that_changes_nothing_is_not_taken_for_a_rollback(pipeline, db, journal):
-    with driver(db) as connection:
-        connection.execute(f"pragma journal_mode = {journal}")
-    pipeline.failures["after"] = 1
-    pipeline.start(flow_of(db, "update orders set id = 0", then=partial(pipeline.effect, "after")))
-
-    assert pipeline.finish().state == "done"
-
-
-@on(*SQLITE)
-def test_a_rollback_on_sqlite_leaves_only_the_doubt(pipeline, db):
-    pipeline.start(flow_of(db, sleeps=True))
-
-    assert pipeline.finish().state == "done"
-    assert "commit inside the step" in pipeline.doubts[0]
-
-
-@on(*SYNC, *ASYNC)
-def test_only_every_step_fails_an_uninterrupted_task(pipeline, db):
-    task = pipeline.deploy(flow_of(db))
-
-    assert [each.step for each in run_task(task).doubts] == ["save"]
-    with pytest.raises(AssertionError, match="commit inside the step"):
-        run_task(task, check_replay="every_step")
+    assert pipeline.start(flow).last_error.startswith(FAILS)
 
 
 @on(*SYNC, *ASYNC)
@@ -317,7 +309,7 @@ def test_steps_that_only_read_are_left_alone(pipeline, db, first):
     sql = READ if db.url == "sqlite://" else f"{READ} for update"
     task = pipeline.deploy(flow_of(db, sql, first=first, sleeps=True))
 
-    assert run_task(task, check_replay="every_step").doubts == []
+    assert run_task(task, check_replay="every_step").step_names == ["save", "read"]
 
 
 @on(*BARE, PSYCOPG2, ("postgres", atomic), ("postgres", session), ("postgres", async_session))
@@ -348,8 +340,10 @@ def test_nothing_is_sent_outside_the_applications_calls(pipeline, db):
         with db.begin() as held:
             execute(held, READ)
             look()
-            context.step("save", save, held)
-            look()
+            try:
+                context.step("save", save, held)
+            finally:
+                look()
 
     async def save_async(held):
         look()
@@ -360,25 +354,14 @@ def test_nothing_is_sent_outside_the_applications_calls(pipeline, db):
         async with db.begin() as held:
             await execute_async(held, READ)
             look()
-            await context.step("save", save_async, held)
-            look()
+            try:
+                await context.step("save", save_async, held)
+            finally:
+                look()
 
-    run_task(pipeline.deploy(async_flow if db.is_async else flow), check_replay=False)
+    pipeline.start(async_flow if db.is_async else flow)
 
     assert seen[0] == seen[1] != seen[2] == seen[3]
-
-
-@on(*SYNC)
-def test_an_intended_rollback_is_replayed(pipeline, db):
-    def flow(context):
-        with suppress(LookupError), db.begin() as held:
-            context.step("try", execute, held, INSERT)
-            raise LookupError
-        context.sleep(1)
-
-    pipeline.start(flow)
-
-    assert pipeline.finish().state == "done"
 
 
 @on(("postgres", driver), ("sqlite", driver))
@@ -393,7 +376,7 @@ def test_a_commit_inside_the_step_is_safe(pipeline, db):
             context.step("save", save, connection)
             context.sleep(1)
 
-    assert run_task(pipeline.deploy(flow), check_replay="every_step").doubts == []
+    assert run_task(pipeline.deploy(flow), check_replay="every_step").step_names == ["save"]
 
 
 @on(("postgres", atomic), ("sqlite", atomic))
@@ -404,8 +387,8 @@ def test_the_transaction_of_a_test_case_is_not_the_tasks(pipeline, db):
 
     task = pipeline.deploy(flow)
     with transaction.atomic(), capture_tasks(task.app):
-        assert run_task(task, check_replay="every_step").doubts == []
-        with pytest.raises(AssertionError, match="commit inside the step"):
+        assert run_task(task, check_replay="every_step").step_names == ["save"]
+        with pytest.raises(Failed, match=FAILS):
             run_task(pipeline.deploy(flow_of(db)), check_replay="every_step")
 
 
@@ -417,7 +400,7 @@ class Orders:
         execute(self.held, INSERT)
 
 
-@on(("postgres", session))
+@on(("postgres", session), ("sqlite", session))
 @pytest.mark.parametrize(
     "call",
     [
@@ -427,66 +410,12 @@ class Orders:
         lambda context, held: context.step("save", lambda given: execute(given["db"], INSERT), {"db": held}),
     ],
 )
-def test_a_retry_stops_however_the_step_got_its_session(pipeline, db, call):
+def test_the_step_fails_however_the_step_got_its_session(pipeline, db, call):
     def flow(context):
         with db.begin() as held:
             call(context, held)
-            context.step("send", pipeline.effect, "send")
 
-    pipeline.failures["send"] = 1
-    pipeline.start(flow)
-
-    assert "rolled back" in pipeline.finish().last_error
-
-
-@on(("sqlite", session))
-def test_objects_that_were_never_flushed_are_certainly_lost(pipeline, db):
-    def flow(context):
-        with db.begin() as held:
-            context.step("save", lambda: held.add(Order(id=1)))
-            context.sleep(1)
-
-    pipeline.start(flow)
-
-    assert "rolled back" in pipeline.finish().last_error
-
-
-@on(("postgres", session), ("sqlite", session))
-def test_an_engine_that_commits_each_statement_loses_nothing(pipeline, db):
-    def flow(context):
-        with db.begin(isolation_level="AUTOCOMMIT") as held:
-            context.step("save", lambda: held.add(Order(id=1)))
-            held.flush()
-            context.sleep(1)
-
-    pipeline.start(flow)
-
-    assert pipeline.finish().state == "done"
-    assert saved(db)
-
-
-@on(("postgres", session))
-def test_flushing_the_functions_own_objects_is_no_failure(pipeline, db):
-    def flow(context):
-        with db.begin() as held:
-            held.add(Order(id=1))
-            return context.step("count", lambda: held.query(Order).count())
-
-    assert run_task(pipeline.deploy(flow), check_replay="every_step").result == 2
-
-
-@on(("postgres", async_session))
-def test_the_server_knows_of_a_rollback_that_the_worker_did_not_see(pipeline, db, monkeypatch):
-    async def flow(context):
-        async with db.begin() as held:
-            await context.step("save", execute_async, held, INSERT)
-            await context.step("send", pipeline.hang, "send")
-
-    monkeypatch.setattr(Transactions, "close", lambda self, has_returned: None)
-    pipeline.enqueue(flow)
-    pipeline.stop_worker_at("send")
-
-    assert "rolled back" in pipeline.finish().last_error
+    assert pipeline.start(flow).last_error.startswith(FAILS)
 
 
 @on(("postgres", asyncpg_driver))
@@ -500,5 +429,4 @@ def test_steps_that_take_turns_on_a_connection_are_not_disturbed(pipeline, db):
         async with db.begin() as held:
             await asyncio.gather(*(context.step(f"save {n}", save, held, lock) for n in range(5)))
 
-    assert pipeline.start(flow).state == "done"
-    assert "uncommitted" in pipeline.doubts[0]
+    assert "uncommitted" in pipeline.start(flow).last_error

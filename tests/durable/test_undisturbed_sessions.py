@@ -13,6 +13,7 @@ from sqlalchemy.orm import Session
 import tessera
 from tessera.durable.transactions import postgres
 from tessera.testing import run_task
+from tessera.worker import Failed
 from tests.durable.django_project import postgres_settings, project, query, sqlite_settings
 
 pytestmark = [pytest.mark.external, pytest.mark.empty_database]
@@ -103,14 +104,9 @@ def test_a_step_takes_the_snapshot(db):
     def flow(context):
         with transaction.atomic():
             query(ISOLATE)
-            found = context.step("count", count)
-            context.step("save", query, INSERT)
-        return found
+            return context.step("count", count)
 
-    done = run(flow)
-
-    assert done.result == 1
-    assert [each.step for each in done.doubts] == ["save"]
+    assert run(flow).result == 1
 
 
 def test_run_task_alone_stays_outside_the_tests_transaction(db):
@@ -171,8 +167,8 @@ def test_rows_need_no_truth_value(db):
         with transaction.atomic():
             context.step("insert", insert)
 
-    run(flow)
-    assert db.execute(COUNT).fetchone() == (2,)
+    with pytest.raises(Failed, match="uncommitted"):
+        run(flow)
 
 
 def test_a_transaction_that_a_failed_count_has_aborted_cannot_seem_to_commit(db, dsn, monkeypatch):

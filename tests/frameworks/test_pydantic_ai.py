@@ -234,20 +234,26 @@ def test_concurrent_runs_keep_their_results_in_any_order(task):
     assert set(task.calls.values()) == {2}
 
 
-@pytest.mark.parametrize("edited", ["Be brief.", "Be kind."])
-@pytest.mark.parametrize("is_dynamic", [False, True])
-def test_edited_instructions_leave_a_doubt(task, is_dynamic, edited):
-    agent = support_agent(task.log, instructions=(lambda: text) if is_dynamic else None)
+@pytest.mark.parametrize("remedy", [None, "reuse", "rerun"])
+def test_edited_instructions_stop_the_task_unless_they_are_dynamic(task, remedy):
+    agent = support_agent(task.log, instructions=None if remedy else lambda: text)
 
     async def flow():
-        await agent.run("help", instructions=None if is_dynamic else text)
+        await agent.run("help", instructions=text if remedy else None)
 
     text = "Be brief."
     task.start(flow)
-    text = edited
-    doubts = task.store.doubts(task.answer().task_id).doubts
+    text = "Be kind."
+    view = task.answer()
+    if remedy:
+        assert "step 'support: model' now has other instructions" in view.last_error
+        task.task_id = task.store.requeue(view.task_id, on_change=remedy)
+        task.run()
+        for _ in task.store.questions(open=True).questions:
+            task.answer()
 
-    assert [each.step for each in doubts] == ["support: model"] * (edited == "Be kind.")
+    assert task.store.task(view.task_id, follow=True).state == "done"
+    assert (max(task.calls.values()) > 1) == (remedy == "rerun")
 
 
 def test_concurrent_runs_that_differ_only_in_instructions_are_not_swapped(task):
@@ -259,7 +265,7 @@ def test_concurrent_runs_that_differ_only_in_instructions_are_not_swapped(task):
     runs = [lambda: agent.run("help", instructions=["Be brief."]), lambda: agent.run("help")]
     task.start(flow)
 
-    assert "must differ in their prompt or deps" in task.answer().last_error
+    assert "now has other instructions" in task.answer().last_error
 
 
 def test_tools_run_in_parallel_and_a_retry_repeats_only_the_failed_request(task):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, BinaryIO, Unpack
+from typing import Any, BinaryIO, Literal, Unpack
 
 from msgspec import UNSET, UnsetType, structs
 from msgspec.structs import asdict, replace
@@ -444,6 +444,7 @@ class AsyncVerbs:
         downstream: bool = False,
         from_scratch: bool = False,
         from_failure: bool = False,
+        on_change: Literal["reuse", "rerun"] | None = None,
     ) -> str:
         """Run a failed task again. This is another name for `requeue`, which has the details.
 
@@ -452,6 +453,7 @@ class AsyncVerbs:
             downstream: Also retry the parent and dependent tasks that failed because of this task.
             from_scratch: Discard all saved progress.
             from_failure: Discard the steps that a durable task ran after the failure.
+            on_change: How a durable task gets past `CodeChanged`.
 
         Returns:
             The id of the new task, which takes the failed one's place.
@@ -460,7 +462,9 @@ class AsyncVerbs:
             NotFound: The task does not exist.
             InvalidState: The task has not failed, or cannot run again.
         """
-        options = _only_set(downstream=downstream, from_scratch=from_scratch, from_failure=from_failure)
+        options = _only_set(
+            downstream=downstream, from_scratch=from_scratch, from_failure=from_failure, on_change=on_change
+        )
         return await self.requeue(task_id, **options)
 
     async def requeue(
@@ -470,6 +474,7 @@ class AsyncVerbs:
         downstream: bool = False,
         from_scratch: bool = False,
         from_failure: bool = False,
+        on_change: Literal["reuse", "rerun"] | None = None,
     ) -> str:
         """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
@@ -485,6 +490,8 @@ class AsyncVerbs:
                 inputs that the task was resumed with.
             from_failure: Discard the steps that a durable task's `except`, `finally` and `with` blocks ran
                 after the failure, also in its failed children. `preview_requeue` lists them.
+            on_change: For a durable task that has stopped with `CodeChanged`, "reuse" continues with the
+                recorded result. "rerun" runs the step again, which repeats its effects.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -494,7 +501,9 @@ class AsyncVerbs:
             InvalidState: The task is not dead, another task holds its unique key, or data that the task needs
                 was deleted after its retention period.
         """
-        options = _only_set(downstream=downstream, from_scratch=from_scratch, from_failure=from_failure)
+        options = _only_set(
+            downstream=downstream, from_scratch=from_scratch, from_failure=from_failure, on_change=on_change
+        )
         successor = await self._call("requeue", task_id=task_id, **options)
         for warning in (successor.warnings or {}).values():
             logger("tessera").warning(warning)
@@ -3781,6 +3790,7 @@ class AsyncVerbs:
         downstream: bool = False,
         from_scratch: bool = False,
         from_failure: bool = False,
+        on_change: Literal["reuse", "rerun"] | None = None,
         progress: Callable[[int], object] | None = None,
     ) -> models.Requeued:
         """Retry any number of dead or cancelled tasks, by creating a successor (a new task) for each.
@@ -3795,6 +3805,8 @@ class AsyncVerbs:
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
             from_failure: Discard the steps that a durable task's `except`, `finally` and `with` blocks ran
                 after the failure, also in its failed children. `preview_requeue` lists them.
+            on_change: For a durable task that has stopped with `CodeChanged`, "reuse" continues with the
+                recorded result. "rerun" runs the step again, which repeats its effects.
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
@@ -3810,6 +3822,7 @@ class AsyncVerbs:
             downstream=downstream,
             from_scratch=from_scratch,
             from_failure=from_failure,
+            on_change=on_change,
         )
         while (request := bulk.next_request()) is not None:
             bulk.record(await self._call("requeue_tasks", **request))

@@ -28,7 +28,10 @@ SHA256_PATTERN: Final = r"^[0-9a-f]{64}$(?!\n)"
 STREAM_ID_PATTERN: Final = r"^[A-Za-z0-9._-]{1,40}$(?!\n)"
 # Other strings lose U+0000 and U+FDD0 in a request. In a step's key, that could merge two different steps.
 SUSPECT_PREFIX: Final = "suspect:"  # starts the key of a failure whose output is the step to run again
-LOST_WRITE_PREFIX: Final = "lostwrite:"  # of a row that names the step whose lost write has stopped a replay
+STOP_MARK: Final = (
+    "Tessera stopped the task: "  # starts the error of a task that has failed with `CodeChanged`
+)
+DECISION_PREFIX: Final = "decided:"  # starts the key of the row that holds a requeue's `on_change`
 DOUBT_PREFIX: Final = "doubt:"  # starts the key of an internal step whose output describes a doubt
 STEP_KEY_PATTERN: Final = r"^[^\x00\uFDD0]{1,200}$(?!\n)"
 MEDIA_TYPE_PATTERN: Final = r"^[A-Za-z0-9][\x21\x23-\x2e\x30-\x39\x41-\x7e]{0,99}/[\x20-\x7e]{1,150}$(?!\n)"

@@ -3,34 +3,47 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Any
+from typing import Any, Final
 
+from tessera.core.names import STOP_MARK
 from tessera.worker.outcomes import Failed
+
+_RESTORE: Final = (
+    "If the function reads changing data, such as the time or a list of pending items, read it in a step. To "
+    "continue, restore the earlier code and data, and run `tessera retry {}`"
+)
+_REMEDIES: Final = {
+    "reuse": "If the recorded result is still right, run `tessera retry {} --reuse-changed`.",
+    "rerun": "To run the step again, which repeats its effects, run `tessera retry {} --rerun-changed`.",
+    "accept": "To continue anyway, run `tessera retry {} --reuse-changed`.",
+    "restart": "To repeat every step, run `tessera retry {} --from-scratch`.",
+}
 
 
 class CodeChanged(Failed):
-    """A replayed task function's steps do not match those recorded by an earlier attempt.
+    """A replay has stopped, because it cannot be sure to continue as an uninterrupted run would.
 
-    The task fails without a retry.
+    The task fails without a retry, and keeps its recorded steps. `except Exception` lets this pass.
     """
 
-    def __init__(self, task_id: str, difference: str, remedies: Collection[str] = ()) -> None:
-        """`remedies` has "rerun" and "reuse" if the declarations of those names allow the difference."""
-        text = (
-            f"{difference}. If the function reads changing data, such as the time or a list of pending "
-            "items, read it in a step. To let this task continue, restore the earlier code and data"
-        )
-        if "rerun" in remedies:
-            text += ", or declare rerun_changed=True, which runs the changed steps again"
-        text += f". Then run `tessera retry {task_id}`. To run every step again instead, add --from-scratch."
-        if "reuse" in remedies:
-            text += (
-                " Declare reuse_changed=True only if the recorded results are still right: in a loop, it can "
-                "give an item the result of another."
-            )
-        super().__init__(text, retry=False)
+    def __init__(
+        self,
+        task_id: str,
+        difference: str,
+        remedies: Collection[str] = (),
+        advice: str = "",
+        causes: Collection[str] = (),
+    ) -> None:
+        """`remedies` has the decisions that get past the stop, and `causes` what they would apply to."""
+        self.task_id = task_id
         self.difference = difference
         self.remedies = remedies
+        self.advice = advice
+        self.causes = causes
+        options = " ".join(_REMEDIES[each].format(task_id) for each in remedies or ["restart"])
+        super().__init__(
+            f"{STOP_MARK}{difference}. {advice or _RESTORE.format(task_id)}. {options}", retry=False
+        )
 
 
 class ApprovalTimeout(TimeoutError):

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Generator
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, Literal, TypeVar
 
 import msgspec
 
@@ -325,7 +325,9 @@ class Handle(Generic[R]):
         """
         return self._app.store.workflow_cost(self._task_id)
 
-    def retry(self, *, from_failure: bool = False) -> None:
+    def retry(
+        self, *, from_failure: bool = False, on_change: Literal["reuse", "rerun"] | None = None
+    ) -> None:
         """Continue a failed or cancelled task, which this handle then follows. This needs admin permission.
 
         Nothing happens if the task is unfinished, so repeating the call is safe.
@@ -333,6 +335,8 @@ class Handle(Generic[R]):
         Args:
             from_failure: Discard the steps that `except`, `finally` and `with` blocks ran after the failure.
                 Their effects are not undone. `Tessera.preview_requeue` lists them.
+            on_change: For a task that has stopped with `CodeChanged`, "reuse" continues with the
+                recorded result. "rerun" runs the step again, which repeats its effects.
 
         Raises:
             InvalidState: The task has succeeded, or cannot continue. The message says why.
@@ -342,19 +346,22 @@ class Handle(Generic[R]):
         store = self._app.store
         view = self._view()
         if view.state == "dead":
-            store.requeue(view.task_id, from_failure=from_failure)
+            store.requeue(view.task_id, from_failure=from_failure, on_change=on_change)
         elif view.state in ENDED_STATES:
             result = store.requeue_tasks([view.task_id], from_failure=from_failure)
             if reason := result.passed_over.get(view.task_id):
                 raise InvalidState(reason)
 
-    async def retry_async(self, *, from_failure: bool = False) -> None:
+    async def retry_async(
+        self, *, from_failure: bool = False, on_change: Literal["reuse", "rerun"] | None = None
+    ) -> None:
         """Continue a failed or cancelled task as `retry` does, without blocking the event loop.
 
         Args:
             from_failure: Discard the steps that `except`, `finally` and `with` blocks ran after the failure.
+            on_change: How the task gets past `CodeChanged`.
         """
-        await asyncio.to_thread(self.retry, from_failure=from_failure)
+        await asyncio.to_thread(self.retry, from_failure=from_failure, on_change=on_change)
 
     def rerun(self, from_step: str | None = None) -> Handle[R]:
         """Run the task again as a new task, in whatever state it is. This needs admin permission.

@@ -8,7 +8,7 @@ inputs and outputs) decoded to Python values.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, BinaryIO, NoReturn, Protocol, Unpack
+from typing import Any, BinaryIO, Literal, NoReturn, Protocol, Unpack
 
 from msgspec.structs import asdict
 
@@ -563,6 +563,7 @@ class Tessera(
         downstream: bool = False,
         from_scratch: bool = False,
         from_failure: bool = False,
+        on_change: Literal["reuse", "rerun"] | None = None,
     ) -> str:
         """Run a failed task again. This is another name for `requeue`, which has the details.
 
@@ -571,6 +572,7 @@ class Tessera(
             downstream: Also retry the parent and dependent tasks that failed because of this task.
             from_scratch: Discard all saved progress.
             from_failure: Discard the steps that a durable task ran after the failure.
+            on_change: How a durable task gets past `CodeChanged`.
 
         Returns:
             The id of the new task, which takes the failed one's place.
@@ -579,7 +581,9 @@ class Tessera(
             NotFound: The task does not exist.
             InvalidState: The task has not failed, or cannot run again.
         """
-        options = _only_set(downstream=downstream, from_scratch=from_scratch, from_failure=from_failure)
+        options = _only_set(
+            downstream=downstream, from_scratch=from_scratch, from_failure=from_failure, on_change=on_change
+        )
         return self.requeue(task_id, **options)
 
     def requeue(
@@ -589,6 +593,7 @@ class Tessera(
         downstream: bool = False,
         from_scratch: bool = False,
         from_failure: bool = False,
+        on_change: Literal["reuse", "rerun"] | None = None,
     ) -> str:
         """Retry a dead task. This creates a successor: a new task that takes the dead one's place.
 
@@ -604,6 +609,8 @@ class Tessera(
                 inputs that the task was resumed with.
             from_failure: Discard the steps that a durable task's `except`, `finally` and `with` blocks ran
                 after the failure, also in its failed children. `preview_requeue` lists them.
+            on_change: For a durable task that has stopped with `CodeChanged`, "reuse" continues with the
+                recorded result. "rerun" runs the step again, which repeats its effects.
 
         Returns:
             The successor's id. While the successor is unfinished, another call returns the same id.
@@ -613,7 +620,9 @@ class Tessera(
             InvalidState: The task is not dead, another task holds its unique key, or data that the task needs
                 was deleted after its retention period.
         """
-        options = _only_set(downstream=downstream, from_scratch=from_scratch, from_failure=from_failure)
+        options = _only_set(
+            downstream=downstream, from_scratch=from_scratch, from_failure=from_failure, on_change=on_change
+        )
         successor = self._call("requeue", task_id=task_id, **options)
         for warning in (successor.warnings or {}).values():
             logger("tessera").warning(warning)

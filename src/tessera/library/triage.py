@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Unpack
+from typing import Any, Literal, Unpack
 
 from tessera import models
 from tessera.core.errors import InvalidRequest
@@ -120,6 +120,7 @@ class TriageMethods:
         downstream: bool = False,
         from_scratch: bool = False,
         from_failure: bool = False,
+        on_change: Literal["reuse", "rerun"] | None = None,
         progress: Callable[[int], object] | None = None,
     ) -> models.Requeued:
         """Retry any number of dead or cancelled tasks, by creating a successor (a new task) for each.
@@ -134,6 +135,8 @@ class TriageMethods:
                 checkpoints, their steps, their children, or the inputs that they were resumed with.
             from_failure: Discard the steps that a durable task's `except`, `finally` and `with` blocks ran
                 after the failure, also in its failed children. `preview_requeue` lists them.
+            on_change: For a durable task that has stopped with `CodeChanged`, "reuse" continues with the
+                recorded result. "rerun" runs the step again, which repeats its effects.
             progress: Called after each transaction with the number of tasks handled so far.
 
         Returns:
@@ -149,6 +152,7 @@ class TriageMethods:
             downstream=downstream,
             from_scratch=from_scratch,
             from_failure=from_failure,
+            on_change=on_change,
         )
         while (request := bulk.next_request()) is not None:
             bulk.record(self._call("requeue_tasks", **request))

@@ -71,7 +71,7 @@ class Functions:
         self._task_names[task.name] = self.error = None
         if self._checks_replay == "every_step":
             self._runs[context.lease.task_id] += 1
-            restart = Restart(context._execution, self._runs[context.lease.task_id], self._fail)
+            restart = Restart(context._execution, self._runs[context.lease.task_id])
             context._execution.attach_probe(restart)
         if task.name in self._tasks:
             call = task.parameters.signature.bind_partial()
@@ -204,9 +204,6 @@ class Functions:
             self._differs(lease.kind, "a replay began a new wait")
         elif replayed != output:
             self._differs(lease.kind, f"it returned {output!r}, but a replay returned {replayed!r}")
-
-    def _fail(self, problem: str) -> None:
-        self.violation = self.violation or AssertionError(problem)
 
     def _differs(self, kind: str, difference: str, cause: BaseException | None = None) -> AssertionError:
         if self.violation is None:

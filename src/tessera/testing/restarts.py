@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 
 from tessera.durable.costs.usage import running_step
@@ -18,8 +17,7 @@ class Restart:
     finish first, so that no step runs twice and none waits for a step that cannot start.
     """
 
-    def __init__(self, execution: Execution, run_number: int, fail: Callable[[str], None]) -> None:
-        self._fail = fail
+    def __init__(self, execution: Execution, run_number: int) -> None:
         self._execution = execution
         self._run_number = run_number
         self._steps: list[Call] = []
@@ -32,10 +30,6 @@ class Restart:
             self._execution.interrupt(Rerun())
         if call.kind == "step":
             self._steps.append(call)
-
-    def after_uncommitted_write(self, problem: str) -> None:
-        """Fail the test, because a crash at this point would lose the write."""
-        self._fail(problem)
 
     def before_raise(self, error: BaseException) -> None:
         """Add a frame to the traceback of a step's exception in every second run.

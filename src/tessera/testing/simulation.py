@@ -47,8 +47,7 @@ class TaskRun(Generic[R]):
         prompts: The prompts that coding agents got, in order.
         landed: The titles of the agents' work that has landed, in order.
         unpriced_calls: The number of model calls that `cost_usd` leaves out, because their cost is unknown.
-        doubts: The steps of all tasks that kept a result despite a difference, or whose changes or costs may
-            be lost. Each has its `step` and a `text`.
+        doubts: Always empty, because a replay now stops where version 0.8 recorded a doubt.
     """
 
     result: R
@@ -139,7 +138,6 @@ class Simulation:
             result=result,
             enqueued=enqueued,
             steps=self._steps,
-            doubts=[doubt for each in self._cursors for doubt in self._store.doubts(each).doubts],
             questions=self._answers.questions,
             errors=self._errors,
             cost_usd=costs.total_usd - earlier_costs.total_usd,

@@ -1,9 +1,9 @@
 """Counting, listing and dismissing the doubts of all tasks."""
 
 import pytest
+from tessera.durable.history.doubts import DoubtRecorder
 
 import tessera
-from tessera.durable.history.doubts import DoubtRecorder
 from tessera.features.steps import open_doubts
 from tessera.library.doubts import all_doubted
 from tests.features.lite.workspace_helpers import agents_key, put, set_up_workspace, won

@@ -1,7 +1,10 @@
 """Step inputs, reruns, budgets, streams and token limits in the web UI."""
 
+import pytest
+
 import tessera
 from tests.service.pages.page_parts import links
+from tests.support.doubts import doubted_task
 
 
 def test_a_step_shows_its_input_and_runs_again(service, queue, ui_client):
@@ -34,16 +37,35 @@ def test_a_step_shows_its_input_and_runs_again(service, queue, ui_client):
 
 
 def test_a_task_shows_its_doubts(service, queue, ui_client):
-    def flow(context):
-        context.step("<i>take</i>", next, iter("ab"))
-
     with tessera.open(str(service.store)) as store:
-        app = tessera.App(store, queue=queue)
-        task_id = app.task(flow).enqueue().task_id
-        app.worker().run_once()
+        task_id = doubted_task(store, queue, "<i>take</i>")
 
     text = ui_client(service.key(queues=[queue])).get(f"/admin/tasks/{task_id}").text
     assert "step '<i>take</i>' changed argument 1" in text
+
+
+@pytest.mark.parametrize(("start", "result"), [("reuse", 100), ("rerun", 900)])
+def test_a_stopped_task_offers_its_remedies(service, queue, ui_client, start, result):
+    def flow(context):
+        price = prices[-1]
+        quoted = context.step("quote", lambda: price)
+        context.receive()
+        return quoted
+
+    prices = [100]
+    with tessera.open(str(service.store)) as store:
+        app = tessera.App(store, queue=queue)
+        handle = app.task(flow).enqueue()
+        app.worker().run_once()
+        prices.append(900)
+        handle.send("go")
+        app.worker().run_once()
+        ui, path = ui_client(service.key(queues=[queue], scopes=["admin"])), f"/admin/tasks/{handle.task_id}"
+        assert "Continue with the recorded result" in ui.get(path).text
+        ui.post(f"{path}/requeue", ui.get(path).form(f"{path}/rerun") | {"start": start}, 303)
+        app.worker().run_once()
+
+        assert handle.result(0) == result
 
 
 def test_a_task_shows_that_it_waits_for_its_budget(service, queue, ui_client):

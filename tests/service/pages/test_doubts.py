@@ -4,19 +4,15 @@ import pytest
 
 import tessera
 from tests.service.pages.page_parts import links
+from tests.support.doubts import doubted_task
 
 pytestmark = pytest.mark.costly
 
 
 def test_the_overview_leads_to_doubts_and_dismisses_those_that_it_showed(service, queue, ui_client):
-    def flow(context):
-        context.step("<i>take</i>", next, iter("ab"))
-
     def run():
         with tessera.open(str(service.store)) as store:
-            app = tessera.App(store, queue=queue)
-            task_id = app.task(flow).enqueue().task_id
-            app.worker().run_once()
+            task_id = doubted_task(store, queue, "<i>take</i>")
         return f"/admin/tasks/{task_id}"
 
     first = run()

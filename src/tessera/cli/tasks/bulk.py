@@ -57,6 +57,18 @@ requeue_options = options.combined(
         is_flag=True,
         help="Discard the steps that `except`, `finally` and `with` blocks ran after the failure.",
     ),
+    click.option(
+        "--reuse-changed",
+        "on_change",
+        flag_value="reuse",
+        help="Continue a stopped pipeline with the step's recorded result.",
+    ),
+    click.option(
+        "--rerun-changed",
+        "on_change",
+        flag_value="rerun",
+        help="Run a stopped pipeline's step again, which repeats its effects.",
+    ),
 )
 
 
@@ -124,8 +136,11 @@ def requeue_many(
     downstream = selection.pop("downstream")
     from_scratch = selection.pop("from_scratch")
     from_failure = selection.pop("from_failure")
-    if from_scratch and from_failure:
-        raise click.UsageError("specify --from-failure or --from-scratch, not both")
+    on_change = selection.pop("on_change")
+    if from_scratch + from_failure + bool(on_change) > 1:
+        raise click.UsageError(
+            "specify only one of --from-failure, --from-scratch, --reuse-changed and --rerun-changed"
+        )
     if selection["state"] not in (None, "dead", "cancelled"):
         raise click.UsageError("only failed and cancelled tasks can be retried")
 
@@ -143,6 +158,7 @@ def requeue_many(
             downstream=downstream,
             from_scratch=from_scratch,
             from_failure=from_failure,
+            on_change=on_change,
             progress=partial(_report_progress, len(task_ids)),
         )
         is_for_people = click.get_current_context().info_name == "retry" and not options.wants_json()
@@ -152,6 +168,8 @@ def requeue_many(
                 del result.passed_over[task_id]
             result = _apply("retry", requeue, list(parts.values()), result)
         result.passed_over.update(replaced)
+        if on_change == "rerun" and result.requeued:
+            options.hint("The changed steps will run again, and repeat their effects and costs.")
         return_to_leads(store, {*result.requeued.values()})
         if result.requeued and store.questions(open=True, limit=1).questions:
             from tessera.swarm.dependencies import blocked

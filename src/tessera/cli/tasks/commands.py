@@ -355,7 +355,13 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
 @options.prints
 @options.takes_store
 def requeue(
-    store: Tessera, emit: Any, task_id: str, downstream: bool, from_scratch: bool, from_failure: bool
+    store: Tessera,
+    emit: Any,
+    task_id: str,
+    downstream: bool,
+    from_scratch: bool,
+    from_failure: bool,
+    on_change: Any,
 ) -> None:
     """Run one failed task again, and print the new task's id.
 
@@ -375,7 +381,11 @@ def requeue(
             store, [task_id], downstream=downstream, from_failure=from_failure, asks=False
         )
     new_id = store.requeue(
-        task_id, downstream=downstream, from_scratch=from_scratch, from_failure=from_failure
+        task_id,
+        downstream=downstream,
+        from_scratch=from_scratch,
+        from_failure=from_failure,
+        on_change=on_change,
     )
     emit(models.Enqueued(new_id))
 

@@ -11,7 +11,7 @@ import click
 
 from tessera.cli.common.command_lines import command
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied, TesseraError
-from tessera.core.names import LOST_WRITE_PREFIX, SUSPECT_PREFIX
+from tessera.core.names import SUSPECT_PREFIX
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
@@ -54,21 +54,16 @@ def announce(
 
 def _warn_of_replay(store: Tessera, task_id: str) -> None:
     """Warn if the task has failed on recorded results, which the retry would get again."""
-    if step := _blamed_step(store, task_id, SUSPECT_PREFIX):
+    if step := _blamed_step(store, task_id):
         _say(f"{task_id} failed outside its steps, and a retry only replays their recorded results.")
         _say("  If one of those is the cause, such as a model's invalid answer, it will fail again.")
         _say(f"  To get a new result: {command('retry', task_id, '--from-step', step)}")
-    elif step := _blamed_step(store, task_id, LOST_WRITE_PREFIX):
-        _say(
-            f"{task_id} lost a step's database write. A retry only replays that step, so it will fail again."
-        )
-        _say(f"  Commit inside the step, then run: {command('retry', task_id, '--from-step', step)}")
 
 
-def _blamed_step(store: Tessera, task_id: str, prefix: str) -> str | None:
-    """Return the step that a failed task's last attempt has named in a row with this prefix."""
-    rows = store.steps(task_id, limit=1, from_last=prefix).steps
-    if not rows or not rows[0].key.startswith(prefix) or rows[0].inherited:
+def _blamed_step(store: Tessera, task_id: str) -> str | None:
+    """Return the step that a failed task's last attempt has named as the likely cause."""
+    rows = store.steps(task_id, limit=1, from_last=SUSPECT_PREFIX).steps
+    if not rows or not rows[0].key.startswith(SUSPECT_PREFIX) or rows[0].inherited:
         return None
     task = store.task(task_id)
     return str(rows[0].output) if task.state == "dead" and task.attempts == rows[0].attempt else None

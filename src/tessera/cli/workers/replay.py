@@ -54,8 +54,8 @@ def replay(
     Run this before a deployment. No step runs and nothing is written to the store, but the code between the
     recorded steps does run. For a task without recorded steps, only its name and input are checked.
 
-    Uses the app's own store unless you pass --store. Exits with 1 if a task would break or could not be
-    checked. Doubts, such as a result that would be kept despite a difference, are listed too.
+    Uses the app's own store unless you pass --store. Exits with 1 if a task would stop, break, or could not
+    be checked. Before you upgrade Tessera, run the new version's command on a restored backup.
 
     \b
     Example:

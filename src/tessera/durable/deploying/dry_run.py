@@ -24,7 +24,6 @@ from tessera.core.operations.paging import all_items
 from tessera.durable.app import App
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.errors import CodeChanged, Suspended
-from tessera.durable.history.entries import Row
 from tessera.durable.running.handler import TaskHandler
 from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.running.threads import in_thread
@@ -71,7 +70,7 @@ class Problem(Struct, frozen=True):
 
 
 class Doubted(Struct, frozen=True):
-    """A doubt that a task has, or would get from this code."""
+    """A doubt that an earlier version has stored about a task."""
 
     task_id: str
     title: str
@@ -126,7 +125,6 @@ class DryRun:
         self._seconds = timeout_seconds
         self._runtime = app._connection.runtime
         self._timeouts: Counter[str] = Counter()
-        self._new_doubts: dict[str, list[Row]] = {}  # by the id of each replayed task
         self._start_loop()
 
     def check(self, task: models.FoundTask) -> Problem | None:
@@ -139,13 +137,9 @@ class DryRun:
         return None
 
     def doubts(self, task: models.FoundTask) -> list[Doubted]:
-        """Return the stored doubts of a task that `check` has replayed, and those that the replay raised."""
-        rows = self._new_doubts.pop(task.task_id, None)
-        if rows is None:
-            return []
-        texts = [each.text for each in visible_doubts(self._store, task.task_id).doubts]
-        texts += [row["output"] for row in rows]
-        return [Doubted(task.task_id, task.title, task.kind, text) for text in dict.fromkeys(texts)]
+        """Return the stored doubts of a task."""
+        texts = dict.fromkeys(each.text for each in visible_doubts(self._store, task.task_id).doubts)
+        return [Doubted(task.task_id, task.title, task.kind, text) for text in texts]
 
     def close(self) -> None:
         """Stop the event loop, once no task function blocks it."""
@@ -191,8 +185,7 @@ class DryRun:
         link = Link(self._async_store, batcher, batcher, self._runtime, clock, SharedTimer())
         context = Context(self._store, HeldLease(link, lease))
         handler = TaskHandler(task, (), {}, {}, self._runtime, self._app._signature(task))
-        rows = self._new_doubts.setdefault(lease.task_id, [])
-        policy = replace(handler.policy(lease), is_dry_run=True, save_doubt=rows.append)
+        policy = replace(handler.policy(lease), is_dry_run=True)
         try:
             if task.parameters.is_async:
                 await run_async(handler.call, context, policy)
@@ -225,9 +218,11 @@ class DryRun:
 
 def _explain(error: BaseException | None, view: models.TaskView) -> _Finding | None:
     if isinstance(error, CodeChanged):
-        return _Finding(
-            "code_changed", error.difference, " ".join(_REMEDIES[each] for each in error.remedies)
-        )
+        remedies = " ".join(text for each, text in _REMEDIES.items() if each in error.remedies)
+        options = " or ".join(f"--{each}-changed" for each in error.remedies)
+        later = f"Once it has stopped, `tessera retry` can continue it with {options}." if options else ""
+        next_step = f"{error.advice}." if error.advice else remedies
+        return _Finding("code_changed", error.difference, f"{next_step} {later}".strip())
     if isinstance(error, WriteRefused):
         return _Finding("not_checked", str(error))
     if str(error).startswith(f"invalid arguments for {view.kind}: "):

@@ -6,12 +6,10 @@ from contextvars import ContextVar
 
 from tessera.core.limits import STEP_NAME_CHARS_MAX
 from tessera.durable.history.branches import Branch
-from tessera.durable.history.doubts import BY_ROTATION, REUSED, UNCHECKED
 from tessera.durable.history.entries import Entry, Identity, Kind, digest
 from tessera.durable.history.log import History, Record
 from tessera.durable.inputs import Inputs
-from tessera.durable.inputs.environment import Concealed
-from tessera.durable.inputs.run_state import RunState, phrase
+from tessera.durable.inputs.run_state import RunState
 
 # The key of the step that opened the current group of calls, and the labels for new calls. See `groups.py`.
 group_key: ContextVar[str] = ContextVar("tessera_group_key", default="")
@@ -30,6 +28,7 @@ class Call:
         handling: The exception whose handler makes the call, or has started its branch.
         set_aside: The set of failures after which a loop has only moved on to its next items.
         passing: The exception that the caller is cleaning up after, and will raise again.
+        abandons: The caller's line, if ending the run there would skip the rest of a `finally` block.
         cancellation: What cancelled the call while it waited for its recorded outcome.
         cancellations: How often the asyncio task of a step had been cancelled when the step started.
         after: The position of the entry that was delivered last before the call.
@@ -39,7 +38,7 @@ class Call:
 
     branch: Branch
     run_state: RunState
-    ordinal = explicit = item = legacy_key = ""
+    ordinal = explicit = item = legacy_key = abandons = ""
     is_cleanup = False
     handling: BaseException | None = None
     passing: BaseException | None = None
@@ -47,7 +46,7 @@ class Call:
     after = -1
     seen = set_aside = cancellations = 0
     record: Record | None = None
-    _concealed: dict[str, Concealed] | None = None
+    _concealed: dict[str, str] | None = None
 
     def __init__(self, kind: Kind, name: str, inputs: Inputs) -> None:
         self.kind = kind
@@ -73,7 +72,7 @@ class Call:
         return self.item and self.run_state.salted(self.item)
 
     @property
-    def concealed(self) -> dict[str, Concealed]:
+    def concealed(self) -> dict[str, str]:
         """See `Identity`. Only steps use credentials."""
         if self._concealed is None:
             self._concealed = self.run_state.concealed(self.inputs.outlines) if self.kind == "step" else {}
@@ -103,42 +102,17 @@ class Call:
         )
         if self.item or self.concealed:
             identity.item = self.stored_item
-            identity.concealed = {label: each.value for label, each in self.concealed.items()} or None
+            identity.concealed = self.concealed or None
             identity.salt = self.run_state.salt
         return identity
 
-    def rotated(self, recorded: Identity, *, only_certain: bool = False) -> set[str]:
-        """Return the labels of the inputs that match a record except for the environment's secrets."""
-        if not recorded.concealed:
-            return set()
+    def rotated(self, recorded: Identity) -> set[str]:
+        """Return the labels of the inputs that match a record except for the environment's credentials."""
         return {
             label
-            for label, (hashed, is_certain) in self.concealed.items()
-            if recorded.concealed.get(label) == hashed and (is_certain or not only_certain)
+            for label, hashed in (recorded.concealed or {}).items()
+            if self.concealed.get(label) == hashed
         }
-
-    def note_differences(self, record: Record, reason: str) -> None:
-        """Store a doubt for each input that differs from a record whose outcome the call will get."""
-        recorded = record.identity
-        surroundings = self.inputs.surroundings
-        is_decided = record.end if self.kind == "step" else record.first
-        if not is_decided or self.kind in ("sleep", "timer") or not (recorded.exact or reason):
-            return
-        doubts = self.run_state.doubts
-        argument = self.inputs.difference(recorded.exact, recorded.check, self.run_state.former_ids)
-        if argument or not recorded.exact:  # the first format has no hashes
-            doubts.add(self.name, REUSED.format(argument or "an input", reason or BY_ROTATION))
-        if surroundings and recorded.check:
-            labels = surroundings.differences(recorded.check)
-            rotated = self.rotated(recorded, only_certain=True)
-            # One doubt for each input, and not for each of its traits.
-            found = {
-                (label.partition(".")[0], label in rotated): label
-                for label in reversed(labels + surroundings.changed_objects(recorded.check, labels))
-            }
-            for label in found.values():
-                remark = BY_ROTATION if label in rotated else reason or UNCHECKED
-                doubts.add(self.name, REUSED.format(phrase(label), remark))
 
     def describe_inputs(self) -> str | None:
         """Return the inputs as JSON for people to read, if this kind of call stores them."""

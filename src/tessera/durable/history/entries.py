@@ -81,12 +81,21 @@ class Started(CallEvent):
 class Outcome(CallEvent, kw_only=True):
     """The end of one try of a call.
 
-    `responses` identifies the model responses that a step was charged for, each with whether it may recur.
-    `transaction` identifies the application's transaction, if a step has left a write uncommitted.
+    Attributes:
+        responses: The model responses that a step was charged for, each with whether it may recur.
+        transaction: Set by version 0.8 if a step had left a write to the application's database uncommitted.
+        lost: The inputs with a change that a replay cannot repeat, and the states that show it, if any do.
+        origins: See `ObjectStates`.
+        is_overlapped: The step's changes may include those of a step that was still running.
+        secrets: The environment variables that are named in the output, each with a hash of its fixed part.
     """
 
     responses: dict[str, bool] | None = None
     transaction: str = ""
+    lost: dict[str, list[str]] | None = None
+    origins: dict[str, str] | None = None
+    is_overlapped: bool = False
+    secrets: dict[str, str] | None = None
 
 
 class Retried(Outcome):
@@ -160,6 +169,7 @@ class Amended(Event):
 
     key: str
     changes: list[Any] | str | None
+    lost: dict[str, list[str]] | None = None
 
 
 class Relied(Event):
@@ -187,7 +197,7 @@ class AttemptFailed(Event):
 
 
 class Diverged(Event):
-    """`rerun_changed` let the function leave the recorded path."""
+    """`rerun_changed` or an operator let the function leave the recorded path."""
 
 
 class Patched(Event):

@@ -60,6 +60,7 @@ class Journal:
             until the history exists, and a requeue that keeps the steps also keeps it.
         is_legacy: True if the task began in the first journal format.
         stored: The keys of the rows that were loaded.
+        notes: The loaded rows that have no event.
         unsent: The queued rows by key, with their outputs as JSON.
         barrier: The key of the last row that must be durable before an effect starts.
     """
@@ -74,6 +75,7 @@ class Journal:
         self.scope = self.barrier = ""
         self.is_legacy = self._is_inherited = False
         self.stored: set[str] = set()
+        self.notes: list[models.Step] = []
         self.unsent: dict[str, tuple[Row, bytes]] = {}
         self._held = held
         self._store = held.link.store
@@ -105,7 +107,7 @@ class Journal:
         key = weakref.ref(store), self._task_id
         copy = await self._updated(histories.get(key) or Copy())
         histories.put(key, copy, len(copy.last_row) + len(copy.entries) + len(copy.other_rows))
-        rows = [models.Step(**fields) for fields in _ROWS.decode_lines(copy.other_rows)]
+        rows = self.notes = [models.Step(**fields) for fields in _ROWS.decode_lines(copy.other_rows)]
         loaded = _ENTRIES.decode_lines(copy.entries)
         self.stored = {row.key for row in rows} | {entry.key for entry in loaded}
         self._is_inherited = copy.is_inherited

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from tessera.durable.history import entries as events
+from tessera.durable.history.decisions import Decisions
 from tessera.durable.history.entries import Entry, Event, Identity
 
 _DISCARDED: Final = "discarded"  # in place of a call's group and inputs, so that no call matches its record
@@ -48,6 +49,7 @@ class History:
     Attributes:
         lock: Guards the history and its replays, because steps can run in threads.
         former_ids: The task's id, paired with each id that it had before a retry.
+        decisions: What an operator has decided about earlier stops.
         results: The outcomes of steps and children.
         retryable_failures: The failures that no effect relies on.
         all_failures: The failures, including the permanent and the withdrawn ones.
@@ -66,6 +68,7 @@ class History:
         self.entries: list[Entry] = []
         self.records: dict[str, Record] = {}
         self.former_ids: list[tuple[str, str]] = []
+        self.decisions = Decisions()
         self.results = self.retryable_failures = self.all_failures = 0
         self.generation = self.fruitless_attempts = 0
         self.has_progressed = False
@@ -173,8 +176,9 @@ class History:
                 self.streamed[key] = step, entry.name
             case events.Forked():
                 self._fork(entry)
-            case events.Amended(key, changes) if isinstance(end := self._by_key[key].event, events.End):
+            case events.Amended(key, changes, lost) if isinstance(end := self._by_key[key].event, events.End):
                 end.changes = changes
+                end.lost = lost
             case events.Relied(keys):
                 self.retryable_failures &= ~self.bits(keys)
             case events.Withdrawn(keys, discarded):

@@ -14,19 +14,13 @@ from collections.abc import Callable, Container, Iterable
 from typing import Final, Literal
 
 from tessera.durable.history.calls import Call
-from tessera.durable.history.doubts import BY_DECLARATION, BY_KEY
 from tessera.durable.history.entries import Diverged
 from tessera.durable.history.log import History, Record
-from tessera.durable.inputs.comparison import ARGUMENTS
-from tessera.durable.inputs.run_state import phrase
+from tessera.durable.inputs.comparison import ARGUMENTS, FUNCTION
+from tessera.durable.inputs.run_state import cause_of, phrase
 
-MIX_UP: Final = (
-    "might get the result of another call, because {} differs. If that is a new id or a credential, get it "
-    "inside the step's function. In a `for` loop whose items change, give each call its own key, as in "
-    "context.options(key=item.id).step(...)"
-)
 _AFTER_KEYS: Final = ". If it follows a loop whose calls have keys, give it a key too"
-_ARGUMENTS: Final = "now has a different function or different arguments ({})"
+NAMED_DIFFERENCES_MAX: Final = 5
 OnChange = Literal["fail", "rerun", "reuse"]
 Excuse = Callable[[Record], bool]  # True if the record's branch is delayed, and may still make the call
 
@@ -61,12 +55,6 @@ class Replay:
         self._index: defaultdict[tuple[str, ...], dict[Record, None]] = defaultdict(dict)
         # Only a search needs the index, and a replay in the original order makes none.
         self._unindexed = dict.fromkeys([*self._missing, *records])
-        self._seen: defaultdict[str, set[tuple[str, str]]] = defaultdict(set)
-        self._distinguishing: defaultdict[str, set[str]] = defaultdict(set)
-        for record in records:
-            if check := record.identity.check:
-                self._distinguishing[_base(record)].update(check.get("telling", ()))
-                self._seen[_run(record)].update(check.get("around", {}).items())
 
     def expected(self) -> Record | None:
         """Return the first recorded call that this run has neither made nor skipped."""
@@ -96,7 +84,7 @@ class Replay:
             is_same = (record.identity.explicit, record.identity.exact) == (call.explicit, call.inputs.exact)
             if is_same and self._claim_first(call, [record]):
                 return True
-        if self._claim_first(call, self._find("key", call.kind, call.group, call.explicit), BY_KEY):
+        if self._claim_first(call, (each for each in self.keyed(call) if self._fits_key(call, each))):
             return True
         placed = self._at_place(call)
         if self._claim_first(call, (each for each in placed if each.identity.exact == call.inputs.exact)):
@@ -122,10 +110,9 @@ class Replay:
         """Give a call a record from another place that has the same name and inputs."""
         if not (self._index or self._unindexed):
             return False
-        item = call.inputs.surroundings.item if call.inputs.surroundings else call.inputs.exact
         others = self._find("keyless" if call.explicit else "name", call.kind, call.name, call.group)
-        for records in (self._named(call, call.inputs.exact), self._named(call, item), others):
-            found = (each for each in records if self.difference(call, each) is None and not is_excused(each))
+        for records in (self._named(call, call.inputs.exact), others):
+            found = (each for each in records if not (self.differences(call, each) or is_excused(each)))
             if self._claim_first(call, found):
                 return True
         return False
@@ -143,14 +130,16 @@ class Replay:
         """Give a call the record that has its name and place, although the inputs differ."""
         if (call.name, call.inputs.exact) in self._reused:
             return False
-        if not self._claim_first(call, self.reusable(call), BY_DECLARATION):
+        if not self._claim_first(call, self.reusable(call)):
             return False
         assert call.record is not None
         self._reused[call.name, call.identity.exact] = call.record
         return True
 
     def reusable(self, call: Call) -> list[Record]:
-        """Return the records that have a call's name and place, and not another key."""
+        """Return the records that have a call's key, or else its name and place and not another key."""
+        if keyed := self.keyed(call):
+            return keyed
         # The first format recorded no branches, and no ids of children.
         is_plain = call.branch.parent is None and call.kind != "children"
         legacy = [
@@ -158,12 +147,31 @@ class Replay:
         ]
         return [each for each in self._at_place(call) or legacy if not _has_other_key(call, each)]
 
+    def keyed(self, call: Call) -> list[Record]:
+        """Return the unclaimed records that have a call's key, newest first."""
+        return [*self._find("key", call.kind, call.group, call.explicit)][::-1] if call.explicit else []
+
+    def replaced_inside(self, call: Call) -> Record | None:
+        """Return the record of an unmatched call inside a step that has the same key or arguments.
+
+        The code inside a step is free to change, so any other call is new.
+        """
+        former_ids = self._history.former_ids
+        for record in self.reusable(call):
+            old = record.identity
+            is_same = call.explicit or not call.inputs.difference(old.exact, old.check, former_ids)
+            if is_same and record.first and not self._history.is_retryable(record.first):
+                return record
+        return None
+
     def replaced_by(
         self, call: Call, before: float = math.inf, is_excused: Excuse = lambda record: False
     ) -> Record | None:
         """Return a recorded call that an unmatched call seems to have replaced, or None if it is new."""
         if taken := self._reused.get((call.name, call.inputs.exact)):  # another call has this one's result
             return taken
+        if keyed := self.keyed(call):
+            return keyed[0]
         found = None
         for record in self._rivals(call):
             if record.index >= before:
@@ -174,40 +182,55 @@ class Replay:
                 found = found or record
         return found
 
-    def difference(self, call: Call, record: Record) -> str | None:
-        """Describe why a record with the call's name is not the call's, or return None if it is."""
+    def differences(self, call: Call, record: Record) -> dict[str, str]:
+        """Name the inputs that differ from a record's, by cause, unless an operator has accepted that."""
         history = self._history
         inputs = call.inputs
         recorded = record.identity
         if recorded.exact == inputs.exact or call.kind == "sleep":  # it keeps its deadline at any length
-            return None
+            return {}
+        found = {}
+        rotated = call.rotated(recorded)
+        arguments = cause_of(call.name, ARGUMENTS)
         if not recorded.exact:
-            return _ARGUMENTS.format("an earlier version of Tessera recorded no details")
-        argument = inputs.difference(recorded.exact, recorded.check, history.former_ids)
-        if argument and (self._reruns or ARGUMENTS not in call.rotated(recorded, only_certain=True)):
-            return _ARGUMENTS.format(f"{argument} differs")
-        if not (inputs.surroundings and recorded.check):
-            return None
-        # Data that differs again after a rerun differs on every run, and must not cause endless reruns.
-        is_strict = self._reruns and not record.index > history.diverged_at >= 0
-        rotated = call.rotated(recorded, only_certain=is_strict)
-        label = inputs.surroundings.mix_up(
-            recorded.check,
-            self._distinguishing[_base(record)],
-            self._seen[_run(record)],
-            rotated,
-            is_strict=is_strict,
-        )
-        return label and MIX_UP.format(phrase(label))
+            found[arguments] = "an argument"
+        elif argument := inputs.difference(recorded.exact, recorded.check, history.former_ids):
+            is_renamed = argument == FUNCTION and call.explicit and call.explicit == recorded.explicit
+            if not (is_renamed or ARGUMENTS in rotated):
+                found[arguments] = argument
+        if inputs.surroundings and recorded.check:
+            for label in inputs.surroundings.differences(recorded.check):
+                if label not in rotated:
+                    found[cause_of(call.name, label)] = phrase(label)
+        return {
+            cause: text for cause, text in found.items() if history.decisions.by_cause.get(cause) != "reuse"
+        }
+
+    def closest(self, call: Call, placed: Record) -> Record:
+        """Return the record with the fewest differences, which is `placed` unless the order has changed."""
+        others = (each for each in self._named(call) if each.first and not _has_other_key(call, each))
+        return min([placed, *others], key=lambda each: len(self.differences(call, each)) or math.inf)
+
+    def may_rerun(self, record: Record, *, has_same_arguments: bool) -> bool:
+        """Return True if a call may run in place of a recorded one."""
+        if record.index < self._history.decisions.rerun_before:
+            return True
+        # Captured data that differs again after a rerun differs on every run.
+        is_endless = has_same_arguments and record.index > self._history.diverged_at >= 0
+        return self._reruns and not is_endless
 
     def describe_change(self, call: Call, replaced: Record) -> str:
         """Describe how a call differs from the recorded one that it has replaced."""
-        if replaced.name != call.name:
+        if replaced.name != call.name and replaced not in self.keyed(call):
             change = f"it was {replaced.name!r} and is now {call.name!r}"
             if replaced.identity.item and not call.explicit:
                 change += _AFTER_KEYS
         else:
-            change = f"{call.name!r} {self.difference(call, replaced) or 'now has another key or place'}"
+            inputs = [*dict.fromkeys(self.differences(call, replaced).values())][:NAMED_DIFFERENCES_MAX]
+            details = ", ".join(f"{each} differs" for each in inputs)
+            change = f"{call.name!r} now has " + (
+                f"other inputs ({details})" if inputs else "another key or place"
+            )
         where = f"step {call.ordinal}" + (" of a concurrent branch" if call.branch.label else "")
         return f"{where} has changed since an earlier attempt: {change}"
 
@@ -250,10 +273,6 @@ class Replay:
         is_ahead = record.index > call.after
         if first is None or self._history.is_retryable(first):
             return False
-        if call.explicit and record.identity.explicit and (surroundings := call.inputs.surroundings):
-            item = (record.identity.check or {}).get("loop", surroundings.item)
-            if item != surroundings.item:  # version 0.5 recorded the item only here
-                return False
         is_namesake = record.name == call.name and call.kind != "sleep"
         if first.is_legacy:  # without an ordinal, it may have been made inside a step
             return is_ahead and (is_namesake or bool(record.identity.ordinal))
@@ -262,13 +281,17 @@ class Replay:
     def _fits(self, call: Call, record: Record) -> bool:
         if record.first is None:  # only its idempotency key is at stake
             return record.identity.key.startswith(call.base_key(self._outer))
-        return self.difference(call, record) is None
+        return not self.differences(call, record)
+
+    def _fits_key(self, call: Call, record: Record) -> bool:
+        outcome = record.end if call.kind == "step" else record.first
+        return outcome is None or self._history.is_retryable(outcome) or not self.differences(call, record)
 
     def _at_place(self, call: Call) -> list[Record]:
         place = call.kind, call.name, call.group, call.ordinal
         by_path = self._find("path", call.branch.path, *place)
         renamed = (each for each in by_path if each.identity.branch not in self._live_labels)
-        return [*self._find("branch", call.branch.label, *place), *renamed]
+        return [*[*self._find("branch", call.branch.label, *place)][::-1], *renamed]  # a rerun comes first
 
     def _named(self, call: Call, *exact: str) -> Iterable[Record]:
         return self._find("name", call.kind, call.name, call.group, *exact)
@@ -280,11 +303,8 @@ class Replay:
         self._unindexed.clear()
         return self._index.get(key, ())
 
-    def _claim_first(self, call: Call, records: Iterable[Record], reason: str = "") -> bool:
-        """Give a call the first record that it adopts. Outdated records before that one are discarded.
-
-        `reason` says why the record applies whatever its inputs are.
-        """
+    def _claim_first(self, call: Call, records: Iterable[Record]) -> bool:
+        """Give a call the first record that it adopts. Outdated records before that one are discarded."""
         tried = []
         for record in records:
             if record not in self._claimed and not _has_other_key(call, record):
@@ -298,18 +318,11 @@ class Replay:
             self._unindexed.pop(record, None)
             for key in _index_keys(record) if self._index else ():
                 self._index[key].pop(record, None)
-        if call.record is not None and call.identity.exact != call.inputs.exact:
-            call.note_differences(call.record, reason)
         return call.record is not None
 
 
 def _has_other_key(call: Call, record: Record) -> bool:
     return bool(call.explicit) and record.identity.explicit not in ("", call.explicit)
-
-
-def _base(record: Record) -> str:
-    """Return the part of a recorded call's key that calls with the same name and arguments share."""
-    return record.identity.key.partition(".")[0]
 
 
 def _run(record: Record) -> str:
@@ -323,8 +336,6 @@ def _index_keys(record: Record) -> list[tuple[str, ...]]:
     keys = [("name", *name), ("name", *name, call.exact), *(("label", label) for label in call.labels)]
     if call.exact:
         keys += [("branch", call.branch, *name, call.ordinal), ("path", call.path, *name, call.ordinal)]
-    if call.check and "loop" in call.check:
-        keys.append(("name", *name, call.check["loop"]))
     if call.explicit:
         keys.append(("key", call.kind, call.group, call.explicit))
     else:

@@ -1,7 +1,7 @@
 """Check that a replayed call is the one that was recorded, and repeat what its step changed in plain data.
 
-`reader` collects a step's inputs. `comparison` checks its arguments, and `surroundings` tells calls with
-equal arguments apart. `changes` decides which changes are repeated, and reports the others.
+`reader` collects a step's inputs. `comparison` checks its arguments, and `surroundings` its captured
+variables and objects. `changes` decides which changes are repeated, and at which a replay must stop.
 
 A *label* names an input, such as "argument 1", "self" or the name of a captured variable. "*total" is the
 cell of a variable that the step assigns, "self.id" is a trait, and "item'" is a second variable named `item`.

@@ -1,43 +1,39 @@
-"""Record a step's changes to plain data so that a replay can repeat them, and warn of all other changes."""
+"""Record a step's changes to plain data so that a replay can repeat them, and notice all other changes."""
 
 from __future__ import annotations
 
 import io
+import os
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, Final
 
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.history.branches import THREAD, Branch
+from tessera.durable.history.entries import End, Entry
 from tessera.durable.inputs import environment, patches
 from tessera.durable.inputs.comparison import Inputs
-from tessera.durable.inputs.library_objects import states_in
+from tessera.durable.inputs.library_objects import state_of
 from tessera.durable.inputs.lifetimes import changing_globals
 from tessera.durable.inputs.run_state import RunState, phrase
 from tessera.durable.inputs.sharing import Sharing, Use
 from tessera.durable.inputs.snapshot import Snapshot, hash_of
 from tessera.durable.stored import codec
 
-_FIX: Final = "If later code needs it, return the data from the step, and store it in the task function"
-_LOST: Final = "changed {}, and a replay will not repeat that change. " + _FIX
-_UNSTORABLE: Final = (
-    "put a value that cannot be stored into {}, so a replay will fail. Return its data instead"
-)
-_UNCERTAIN: Final = "or concurrent code changed {}, and a replay may not repeat that change exactly. " + _FIX
-_TOO_LARGE: Final = (
-    "uses {}, which is too large to check. A replay will not repeat changes that the step makes inside it. "
-    "Pass the step only the data that it needs"
-)
-NEIGHBOURS_MAX: Final = 64  # running steps that are searched for an object, to warn of sharing
+_HIDDEN: Final = "hidden"
+NEIGHBOURS_MAX: Final = 64  # running steps that are searched for an object that a step has changed
 
 
 class Changes:
-    """Watches the inputs of one step, from its call until it returns."""
+    """Watches the inputs of one step, from its call until it returns.
 
-    def __init__(
-        self, name: str, inputs: Inputs, state: Mapping[str, object], run: RunState, sharing: Sharing
-    ) -> None:
-        self._name = name
+    Attributes:
+        lost: See `Outcome`. No state shows a change that is marked `_HIDDEN`.
+    """
+
+    def __init__(self, inputs: Inputs, state: Mapping[str, object], run: RunState, sharing: Sharing) -> None:
+        self.lost: dict[str, list[str]] = {}
+        self._is_overlapped = False
         self._inputs = inputs
         self._run = run
         self._sharing = sharing
@@ -47,7 +43,7 @@ class Changes:
         self._changed = inputs.surroundings.changed if inputs.surroundings else set()
         self._unstable: set[str] = set()  # the labels whose values a replay may not reproduce
         self._uses: dict[str, Use] = {}
-        self._library_states: dict[str, list[str]] = {}
+        self._library_states: dict[str, list[str | None]] = {}
         self._in_thread = False
         self._turns_at_start = 0
 
@@ -80,9 +76,20 @@ class Changes:
         self._watched = {label: each.with_copies() for label, each in self._watched.items()}
         self._sharing.running[self] = self._watched.values() if self._uses else ()
         for label, snapshot in self._watched.items():
-            self._library_states[label] = states_in(snapshot, lifetimes)
-            if not snapshot.is_complete:
-                self._warn(_TOO_LARGE, label, snapshot.value)
+            self._library_states[label] = [state_of(each, lifetimes) for each in snapshot.unread]
+            if self._is_used_up(snapshot):
+                self._lose(label)
+
+    def overlapped_input(self, after: int) -> str | None:
+        """Return the label of an input that may already have this step's change, from an earlier run.
+
+        A step that overlapped this one has recorded it. `after` is the position of this step's call.
+        """
+        known = self._sharing.overlapped
+        for label, snapshot in self._watched.items() if known else ():
+            if any(known.get(key, -1) > after for key in (*snapshot.before, *snapshot.plain)):
+                return label
+        return None
 
     def leave(self) -> None:
         """Note that the step returns."""
@@ -116,21 +123,33 @@ class Changes:
                     if change.replaces:  # a replay must notice if the attribute was renamed
                         path, _, attribute, *_ = change.patch
                         required.append([label, path, "require", attribute])
-            for value, old, new in zip(
-                snapshot.unread, self._library_states[label], states_in(snapshot, lifetimes), strict=True
-            ):
-                if old != new or (value is snapshot.value and _is_used_up(value)):
-                    self._lose(label, value)
         return self._dump(required, found) if found else None
 
-    def check(self) -> dict[str, Any] | None:
+    def describe(self, event: End) -> None:
+        """Add the changes that a replay cannot repeat to a step's outcome. Call `find` first."""
+        objects = self._run.objects
+        origins: dict[str, str] = {}
+        for label, snapshot in self._watched.items():
+            for value, before in zip(snapshot.unread, self._library_states[label], strict=True):
+                after = state_of(value, self._run.lifetimes)
+                if before and after:
+                    origins |= objects.note(value, before, after)
+                if after and after != before:
+                    self._lose(label, objects.stored(after))
+            if hashed := objects.new_hash(snapshot):
+                self._lose(label, objects.stored(hashed))
+        event.lost = dict(self.lost) or None
+        event.origins = origins or None
+        event.is_overlapped = self._is_overlapped
+
+    def check(self, *, has_key: bool) -> dict[str, Any] | None:
         """Return what a replay needs to compare the step's inputs. Call `find` first if the step has run."""
         inputs = self._inputs
         common = {label: use for label, use in self._uses.items() if use.is_common}
         # What concurrent steps see of each other's changes depends on timing.
         unstable = common.keys() & self._changed & inputs.watched.keys()
         unstable |= inputs.global_state
-        check = inputs.check(unstable)
+        check = inputs.check(unstable, has_key=has_key)
         if check and inputs.surroundings:
             unstable |= {
                 k for k, v in common.items() if hash_of(v.first.outline) != hash_of(self._watched[k].outline)
@@ -140,18 +159,36 @@ class Changes:
             )
         return check
 
-    def apply(self, recorded: list[Any] | str, check: dict[str, Any] | None, *, is_alone: bool) -> str | None:
-        """Repeat recorded changes. Return a description of an input that they no longer fit, or None.
+    def missing(self, entry: Entry, event: End) -> Iterator[str]:
+        """Yield the labels of the inputs that lack a change which a replay cannot repeat."""
+        objects = self._run.objects
+        lifetimes = self._run.lifetimes
+        for label, recorded in (event.lost or {}).items():
+            states: list[str | None] = []
+            if snapshot := self._watched.get(label):
+                states = [state_of(each, lifetimes) for each in snapshot.unread] + [_identity(snapshot.value)]
+                states.append(None if snapshot.is_complete else objects.hash_of_large(snapshot.value))
+            if not objects.have_reached(filter(None, states), recorded, entry.index):
+                yield label
 
-        `check` is what was recorded of the inputs, or None if they match exactly.
-        """
-        if isinstance(recorded, str):
-            return f"its inputs, and a replay cannot redo that: {recorded}"
+    def name_of(self, label: str) -> str:
+        """Describe an input and its type for a message."""
+        snapshot = self._watched.get(label)
+        if snapshot is None:
+            return f"{phrase(label)}, which it no longer uses"
+        return phrase(label) if label[0] == "*" else f"{phrase(label)} ({type(snapshot.value).__name__})"
+
+    def apply(self, entry: Entry, event: End, *, is_alone: bool) -> str | None:
+        """Repeat a recorded step's changes. Describe an input that they do not fit, if any."""
+        recorded = event.changes
+        if not isinstance(recorded, list):
+            return recorded and f"its inputs ({recorded})"
         try:
             changes = codec.load(environment.reveal(recorded[0], recorded[2:]), recorded[1])
         except InvalidValue as error:
-            return f"its inputs, and a replay cannot redo that: {error}"
+            return f"its inputs ({error})"
         lifetimes = self._run.lifetimes
+        check = None if event.call.exact == self._inputs.exact else event.call.check
         by_label = defaultdict(list)
         required = [] if isinstance(changes[0], str) else changes[0]  # version 0.4 stored a hash there
         for label, *patch in (*changes[1:], *required):
@@ -161,7 +198,10 @@ class Changes:
             if use := self._uses.get(label):
                 use.written.update(map(use.part_of, listed))
             if label not in self._watched:
-                return f"{phrase(label)}, which it no longer uses"
+                return self.name_of(label)
+            snapshot = self._watched[label].with_copies()
+            if event.is_overlapped:
+                self._sharing.overlapped |= dict.fromkeys((*snapshot.before, *snapshot.plain), entry.index)
             try:
                 may_be_older = (
                     check
@@ -169,7 +209,7 @@ class Changes:
                     and surroundings.may_be_older(label, check)
                 )
                 older = lifetimes.all_older if may_be_older else lifetimes.older
-                patches.apply(self._watched[label].with_copies(), listed, older, is_alone=is_alone)
+                patches.apply(snapshot, listed, older, is_alone=is_alone)
             except (LookupError, AttributeError, TypeError, ValueError) as error:
                 return f"{phrase(label)}, which now has another structure ({error!r})"
         return None
@@ -178,28 +218,35 @@ class Changes:
         try:
             output, types, _ = codec.dump([required, *found])
         except InvalidValue as error:
-            for label, *_ in found:
-                self._unstable.add(label)
-                self._warn(_UNSTORABLE if self._inputs.watched else _LOST, label, self._watched[label].value)
-            return error.reason if self._inputs.watched else None
+            self._unstable.update(label for label, *_ in found)
+            return error.reason
         output, variables = environment.conceal(output)
         return [output, types, *variables]
 
     def _should_repeat(self, label: str, change: patches.Change, *, is_unordered: bool) -> bool:
-        """Return True if a replay should repeat a change. Warn if it will not, or may get it wrong."""
+        """Return True if a replay should repeat a change. Mark it as lost if that may be wrong."""
         value = self._watched[label].value
+        lifetimes = self._run.lifetimes
         use = self._uses.get(label)
-        if id(value) in self._run.lifetimes.older or not change.is_data:
+        if id(value) in lifetimes.older:  # only this very object has the change
             if label in self._inputs.variables:
                 changing_globals[id(value)] = value
-            self._lose(label, value)
+            self._unstable.add(label)
+            self._lose(label, self._run.objects.stored(_identity(value)))
+            return False
+        if change.objects:
+            self._unstable.add(label)
+            if any(state_of(each, lifetimes) for each in change.objects):  # or else it is a client
+                self._lose(label)
             return False
         if use is None:  # inside another step
             return True
         is_by_step = use.part_of(change.patch) in use.written
-        if is_unordered or (is_by_step if use.overlaps else self._is_used_elsewhere(change.target)):
-            self._warn(_UNCERTAIN, label, value)
-        return is_by_step or not (is_unordered and use.is_shared)
+        is_repeated = is_by_step or not (is_unordered and use.is_shared)
+        if self._in_thread or (is_unordered and is_repeated):
+            self._lose(label)
+        self._is_overlapped |= is_by_step if use.overlaps else self._is_used_elsewhere(change.target)
+        return is_repeated
 
     def _is_used_elsewhere(self, target: object) -> bool:
         """Return True if the inputs of another running step contain an object."""
@@ -211,14 +258,21 @@ class Changes:
         )
         return any(id(target) in each.before or id(target) in each.plain for each in others)
 
-    def _lose(self, label: str, value: object) -> None:
-        self._unstable.add(label)
-        self._warn(_LOST, label, value)
+    def _lose(self, label: str, state: str = _HIDDEN) -> None:
+        if state not in (known := self.lost.get(label, [])):
+            self.lost[label] = [*known, state]
 
-    def _warn(self, problem: str, label: str, value: object) -> None:
-        self._run.doubts.add(self._name, problem.format(f"{phrase(label)} ({type(value).__name__})"))
+    def _is_used_up(self, snapshot: Snapshot) -> bool:
+        """Return True for an iterator, which may hide its position. Any use of it counts as a change."""
+        value = snapshot.value
+        if not (snapshot.unread and snapshot.unread[0] is value):
+            return False
+        if hasattr(type(value), "fetchone"):  # a cursor, which counts if the function has run a query on it
+            is_first = id(value) not in self._run.cursors
+            self._run.cursors[id(value)] = value
+            return is_first and getattr(value, "description", True) is not None
+        return isinstance(value, Iterator | AsyncIterator) and not isinstance(value, io.IOBase)
 
 
-def _is_used_up(value: object) -> bool:
-    """Return True for an iterator, which may hide its position. A step cannot use one without changing it."""
-    return isinstance(value, Iterator | AsyncIterator) and not isinstance(value, io.IOBase)
+def _identity(value: object) -> str:
+    return f"{os.getpid()}:{id(value)}"

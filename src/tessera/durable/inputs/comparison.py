@@ -18,6 +18,7 @@ from tessera.durable.inputs.snapshot import (
 from tessera.durable.inputs.surroundings import Surroundings
 
 ARGUMENTS: Final = "the arguments"  # a label for all of them together
+FUNCTION: Final = "the function"
 
 
 class Inputs:
@@ -59,9 +60,11 @@ class Inputs:
     @cached_property
     def _full_hash(self) -> str:
         surroundings = self.surroundings
-        parts = (surroundings.captured, surroundings.traits) if surroundings else ({}, {})
-        hashed = hash_of([self._arguments, *parts, list(self.watched)])[:HASH_CHARS]
-        return surroundings.run.salted(hashed, list(surroundings.states.values())) if surroundings else hashed
+        if surroundings is None:
+            return hash_of([self._arguments, {}, {}, list(self.watched)])[:HASH_CHARS]
+        traits, origins = surroundings.fingerprint()
+        hashed = hash_of([self._arguments, surroundings.captured, traits, list(self.watched)])[:HASH_CHARS]
+        return surroundings.run.salted(hashed, origins)
 
     @property
     def outlines(self) -> dict[str, Any]:
@@ -73,12 +76,13 @@ class Inputs:
         """The arguments that are global variables which steps change, such as a cache."""
         return {label for label in self.variables if id(self.watched[label].value) in changing_globals}
 
-    def check(self, unstable: Collection[str] = ()) -> dict[str, Any] | None:
+    def check(self, unstable: Collection[str] = (), *, has_key: bool = False) -> dict[str, Any] | None:
         """Return what `difference` needs besides `exact`, as JSON.
 
-        `unstable` has the labels of arguments whose contents a replay cannot reproduce.
+        `unstable` has the labels of arguments whose contents a replay cannot reproduce. With a key, the
+        function may be renamed, so it needs its own hash.
         """
-        if not (self.surroundings or self._classes or self.variables or unstable):
+        if not (self.surroundings or self._classes or self.variables or unstable or has_key):
             return None
         hashed = hasher(self._classes)
         hashes = {
@@ -97,19 +101,10 @@ class Inputs:
         former = (with_text_replaced(self._arguments, *pair) for pair in former_ids)
         return found if found and all(self._differing(each, exact, check) for each in former) else None
 
-    def repeats(self, earlier: Inputs) -> bool:
-        """Return True if nothing tells this call from an earlier one of the same run."""
-        is_distinct = (
-            self.surroundings
-            and earlier.surroundings
-            and self.surroundings.distinctions(earlier.surroundings.trace)
-        )
-        return not (is_distinct or self.difference(earlier.digest, earlier.check()))
-
     def _differing(self, arguments: dict[str, Any], exact: str, check: dict[str, Any] | None) -> str | None:
         if check is None:
             digest = self.digest if arguments is self._arguments else hash_of(arguments, without_defaults)
-            subject = "the function or an argument" if "the function" in arguments else "the input"
+            subject = "the function or an argument" if FUNCTION in arguments else "the input"
             return None if digest.startswith(exact) else subject
         recorded = check["explicit"]
         hashed = hasher(check.get("classes", ()))

@@ -1,15 +1,15 @@
 """Represent secrets from the environment by their variables' names, so that they can rotate.
 
-This also keeps them out of a step's recorded changes, and out of the attributes of its exception.
+This also keeps them out of a step's recorded result, exception and changes.
 """
 
 from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable
 from functools import lru_cache
-from json.encoder import encode_basestring
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 
@@ -18,6 +18,7 @@ from tessera.core.documents.plain_json import InvalidValue
 from tessera.durable.inputs.snapshot import encode, is_simple, with_text_replaced
 
 SECRET_CHARS_MIN: Final = 12  # a shorter value can occur by chance
+_Variables = tuple[tuple[str | bytes, str | bytes], ...]
 _REFERENCE: Final = "\ue000{}\ue001"
 # The names that docs/reference/replay.md lists. Others, such as OBJECT_KEY, may hold data.
 _CREDENTIAL_NAME: Final = re.compile(
@@ -25,33 +26,25 @@ _CREDENTIAL_NAME: Final = re.compile(
 )
 
 
-class Concealed(NamedTuple):
-    """A value with references in place of its secrets. `is_certain` is False if one of them may be data."""
-
-    value: Any
-    is_certain: bool
-
-
 class Secrets:
-    """The secrets that the environment holds at one moment."""
+    """The credentials that the environment holds at one moment."""
 
     def __init__(self) -> None:
-        undecoded = getattr(os.environ, "_data", os.environ)  # decoding it would slow every run
-        self._references = _references(tuple(undecoded.copy().items()))
+        self._references = _references(_environment())
         self._patterns = {secret: _pattern(secret) for secret in self._references}
 
-    def conceal(self, outlines: dict[str, Any]) -> dict[str, Concealed]:
-        """Return those of the labelled outlines that contain a secret."""
+    def conceal(self, outlines: dict[str, Any]) -> dict[str, Any]:
+        """Return those of the labelled outlines that contain a credential, with references in its place."""
         if not self._found_in(outlines):
             return {}
         found = {label: self._found_in(outline) for label, outline in outlines.items()}
         return {label: self._replace(outlines[label], secrets) for label, secrets in found.items() if secrets}
 
-    def _replace(self, outline: Any, secrets: list[str]) -> Concealed:
+    def _replace(self, outline: Any, secrets: list[str]) -> Any:
         for secret in secrets:
             is_short = len(secret) < SECRET_CHARS_MIN
-            outline = with_text_replaced(outline, secret, self._references[secret].value, only_whole=is_short)
-        return Concealed(outline, all(self._references[secret].is_certain for secret in secrets))
+            outline = with_text_replaced(outline, secret, self._references[secret], only_whole=is_short)
+        return outline
 
     def _found_in(self, outline: Any) -> list[str]:
         if not self._references:
@@ -60,20 +53,31 @@ class Secrets:
         return [secret for secret, pattern in self._patterns.items() if pattern in encoded]
 
 
+def _environment() -> _Variables:
+    undecoded = getattr(os.environ, "_data", os.environ)  # decoding it would slow every step
+    return tuple(undecoded.copy().items())
+
+
 @lru_cache(maxsize=1)
-def _references(variables: tuple[tuple[str | bytes, str | bytes], ...]) -> dict[str, Concealed]:
-    """Map each secret to its replacement. The longest comes first, because it may contain another."""
+def _secrets(variables: _Variables) -> dict[str, str]:
+    """Return the variables that hold a secret. The longest comes first, because it may contain another."""
+    decoded = {os.fsdecode(name): os.fsdecode(value).strip() for name, value in sorted(variables)}
+    found = [
+        (k, v) for k, v in decoded.items() if is_simple(k + v) and any(secret_variables.in_variables({k: v}))
+    ]
+    return dict(sorted(found, key=lambda pair: -len(pair[1])))
+
+
+@lru_cache(maxsize=1)
+def _references(variables: _Variables) -> dict[str, str]:
+    """Map the value of each variable that is certainly a credential to its replacement."""
     found = {}
-    for pair in sorted(variables):
-        name, value = (os.fsdecode(each).strip() for each in pair)
+    for name, value in _secrets(variables).items():
         reference = _REFERENCE.format(name)
         url = secret_variables.with_password(value, reference)
-        if url != value:
-            found[value] = Concealed(url, is_certain=True)
-        elif value and any(secret_variables.in_variables({name: value})):
-            found[value] = Concealed(reference, is_certain=bool(_CREDENTIAL_NAME.search(name)))
-    encodable = (secret for secret, each in found.items() if is_simple(secret + each.value))
-    return {secret: found[secret] for secret in sorted(encodable, key=len, reverse=True)}
+        if url != value or _CREDENTIAL_NAME.search(name):
+            found[value] = reference if url == value else url
+    return found
 
 
 def _pattern(secret: str) -> bytes:
@@ -83,22 +87,27 @@ def _pattern(secret: str) -> bytes:
 
 def conceal(output: Any) -> tuple[Any, list[str]]:
     """Replace the secrets in JSON with references. Return it, and the names of their variables."""
-    text = msgspec.json.encode(output).decode()
-    found = {
-        name: value
-        for name, value in os.environ.items()
-        if len(value) >= SECRET_CHARS_MIN and encode_basestring(value)[1:-1] in text
-    }
-    names = [name for name in found if any(secret_variables.in_variables({name: found[name]}))]
-    for name in sorted(names, key=lambda name: -len(found[name])):  # one secret may contain another
-        output = with_text_replaced(output, found[name], _REFERENCE.format(name))
+    secrets = {k: v for k, v in _secrets(_environment()).items() if len(v) >= SECRET_CHARS_MIN}
+    text = msgspec.json.encode(output) if secrets else b""
+    names = []
+    for name, value in secrets.items():
+        if msgspec.json.encode(value)[1:-1] in text:
+            output = with_text_replaced(output, value, _REFERENCE.format(name))
+            text = msgspec.json.encode(output)
+            names.append(name)
     return output, names
 
 
-def reveal(output: Any, names: list[str]) -> Any:
+def reveal(output: Any, names: Iterable[str]) -> Any:
     """Undo `conceal`, or raise `InvalidValue` if a variable is missing."""
     for name in names:
         if name not in os.environ:
             raise InvalidValue(f"it needs the environment variable {name}. Set it on all workers, and retry")
-        output = with_text_replaced(output, _REFERENCE.format(name), os.environ[name])
+        output = with_text_replaced(output, _REFERENCE.format(name), os.environ[name].strip())
     return output
+
+
+def fixed_part(name: str) -> str:
+    """Return what may be data in a variable, so that it must not change: all but a certain credential."""
+    value = os.environ.get(name, "").strip()
+    return _references(_environment()).get(value, value)

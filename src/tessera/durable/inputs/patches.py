@@ -25,13 +25,13 @@ class Change(NamedTuple):
     Attributes:
         patch: What `apply` needs to repeat it.
         target: The container or object.
-        is_data: False if it stores something that cannot be restored, such as a connection.
+        objects: What it stores that cannot be restored, such as a connection.
         replaces: True if it assigns an attribute that the object already had.
     """
 
     patch: list[Any]
     target: Any
-    is_data: bool
+    objects: list[Any]
     replaces: bool
 
 
@@ -52,8 +52,8 @@ def find(snapshot: Snapshot, lifetimes: Lifetimes, seen: set[int]) -> Iterator[C
         for change in _changes(value, old):
             is_cached = change[0] == "set" and hasattr(type(change[-1]), "close")  # such as a connection
             objects = Snapshot(change, lifetimes).objects if may_be_client or is_cached else ()
-            is_data = all(is_own_class(each.__class__, lifetimes.package) for each in objects)
-            yield Change([path, *change], value, is_data, is_object and change[1] in old)
+            foreign = [each for each in objects if not is_own_class(each.__class__, lifetimes.package)]
+            yield Change([path, *change], value, foreign, is_object and change[1] in old)
         if isinstance(old, dict | list | tuple):
             members = old.items() if isinstance(old, dict) else enumerate(old)
             queue += [(item, [*path, key], may_be_client) for key, item in members if id(item) in before]

@@ -19,15 +19,14 @@ from types import (
 )
 from typing import Any, Final
 
-from tessera.durable.history.doubts import DoubtRecorder
-from tessera.durable.inputs.comparison import Inputs
+from tessera.durable.inputs.comparison import FUNCTION, Inputs
 from tessera.durable.inputs.growing_lists import GrowingLists
 from tessera.durable.inputs.lifetimes import Lifetimes
+from tessera.durable.inputs.loop_items import hash_of_items
 from tessera.durable.inputs.objects import is_own_module
-from tessera.durable.inputs.repetition import Repetition
 from tessera.durable.inputs.run_state import RunState
 from tessera.durable.inputs.snapshot import Snapshot, is_simple, name_of, skimmer
-from tessera.durable.inputs.surroundings import Surroundings, Trace
+from tessera.durable.inputs.surroundings import Surroundings
 from tessera.durable.running import bytecode
 from tessera.durable.running.unwinding import stack
 from tessera.durable.validation.hints import cells_of
@@ -41,9 +40,8 @@ class InputReader:
     Safe to use from several threads: its state changes only by single dict and set operations.
     """
 
-    def __init__(self, task_function: Callable[..., Any], doubts: DoubtRecorder) -> None:
-        self.run = RunState(task_function, doubts)
-        self._first_calls: dict[tuple[str, ...], Trace] = {}
+    def __init__(self, task_function: Callable[..., Any]) -> None:
+        self.run = RunState(task_function)
 
     def is_shared(self, value: object) -> bool:
         """Return True if an object outlives the run, so that other tasks may use it too."""
@@ -53,21 +51,20 @@ class InputReader:
     def _lists(self) -> GrowingLists:
         return GrowingLists(self.run.lifetimes)
 
-    def of_step(self, name: str, function: partial[Any], expected: str = "") -> Inputs:
+    def of_step(self, function: partial[Any], expected: str = "") -> Inputs:
         """Return the inputs of a step. The code that calls the step must be on the stack.
 
         If they have the hash `expected`, their long lists are not copied. Only one thread may pass that.
         """
-        inputs = (expected and self._confirm(function, expected)) or self._read(function)
-        if surroundings := inputs.surroundings:
-            items = surroundings.repetition.items if surroundings.is_numbered else ()
-            surroundings.join(self._first_calls.setdefault((name, inputs.digest, *items), surroundings.trace))
-        return inputs
+        return (expected and self._confirm(function, expected)) or self._read(function)
+
+    def frames(self) -> list[FrameType]:
+        """Return the application's stack frames that belong to the current run, innermost first."""
+        return _own_frames(self.run.lifetimes)
 
     def current_item(self) -> str:
         """Return a hash of the items of the loops and the concurrent branch around the calling code."""
-        lifetimes = self.run.lifetimes
-        return Repetition(_own_frames(lifetimes), lifetimes, reads_arguments=False).hash_of_items()
+        return hash_of_items(self.frames(), self.run.lifetimes)
 
     def _confirm(self, function: partial[Any], expected: str) -> Inputs | None:
         """Skim a step's inputs. Return None, and forget what was found, if a full reading might differ."""
@@ -90,7 +87,7 @@ class InputReader:
         arguments = {f"argument {number}": value for number, value in enumerate(function.args, 1)}
         for keyword in sorted(function.keywords):
             arguments[f"argument `{keyword}`"] = function.keywords[keyword]
-        arguments["the function"] = name_of(target)
+        arguments[FUNCTION] = name_of(target)
         captures_nothing = type(target) is FunctionType and not target.__closure__ and not _defaults(target)
         if captures_nothing and all(map(is_simple, arguments.values())):
             return Inputs(arguments, {})
@@ -105,10 +102,7 @@ class InputReader:
             call.add_functions()
         if not (call.captured or call.objects):
             return Inputs(arguments, call.watched, None, variables)
-        has_data = bool(arguments.keys() - {*call.objects, "the function"})
-        surroundings = Surroundings(
-            self.run, call.watched, call.captured, call.objects, call.frames, has_data_arguments=has_data
-        )
+        surroundings = Surroundings(self.run, call.watched, call.captured, call.objects)
         return Inputs(arguments, call.watched, surroundings, variables)
 
 

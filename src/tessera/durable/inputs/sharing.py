@@ -17,7 +17,7 @@ from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.snapshot import Snapshot
 
 RECENT_OBJECTS_MAX: Final = 64
-OBSERVED_OBJECTS_MAX: Final = 8  # while the order is recorded, and only a warning depends on them
+OBSERVED_OBJECTS_MAX: Final = 8  # while the order is recorded, and only `overlapped` depends on them
 
 
 @dataclass(eq=False)
@@ -72,12 +72,14 @@ class Sharing:
         is_in_function: True while the function's own code runs on the event loop.
         turns: How often the function's own code has started to run on an event loop.
         running: The inputs of the steps that have not returned, by any key.
+        overlapped: By id, the position of the last replayed step that changed an object while others ran.
     """
 
     def __init__(self) -> None:
         self.turns = 0
         self.lock = threading.RLock()
         self.running: dict[object, Collection[Snapshot]] = {}
+        self.overlapped: dict[int, int] = {}
         self._uses: dict[int, Use] = {}
         self._shared: dict[Use, None] = {}
         self.is_unordered = self.is_in_function = False

@@ -156,6 +156,7 @@ class Snapshot:
         *,
         is_explicit: bool = True,
         may_skim: bool = True,
+        budget: float | None = None,
     ) -> None:
         self.value = value
         self.is_skimmed = False
@@ -168,7 +169,7 @@ class Snapshot:
         self._lifetimes = lifetimes
         self._skim = skimmer.get() if may_skim else None
         self._outer: set[int] = set()
-        self.budget = 1 if lifetimes and id(value) in lifetimes.oversized else READ_VALUES_MAX
+        self.budget = budget or (1 if lifetimes and id(value) in lifetimes.oversized else READ_VALUES_MAX)
         self.outline = self._read(value, is_explicit)
         self.is_complete = self.budget >= 0
 

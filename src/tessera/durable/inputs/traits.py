@@ -1,7 +1,4 @@
-"""Describe objects that are not plain data by the attributes that may identify them.
-
-Such an object can differ between runs for harmless reasons, so its traits only serve to tell calls apart.
-"""
+"""Describe objects that are not plain data by the attributes that may identify them: their traits."""
 
 from __future__ import annotations
 

@@ -26,17 +26,14 @@ from tessera.durable.context import SyncTaskContext, TaskContext, current_contex
 from tessera.durable.costs.usage import passed_on
 from tessera.durable.costs.usage_formats import find
 from tessera.durable.declaring.step_options import StepOptions
-from tessera.durable.errors import CodeChanged
-from tessera.durable.history.doubts import REUSED, UNCHECKED
 from tessera.durable.pydantic_ai import tool_calls
-from tessera.durable.pydantic_ai.identity import identify, instructions_digest, options_digest
+from tessera.durable.pydantic_ai.identity import identify, options_digest
 from tessera.durable.running import groups
+from tessera.durable.running.execution import Execution
 from tessera.durable.running.steps import StepCall
 
 _NO_CONFIG: Final = RoleBasedOperationConfig(model=None, event=None, capability=None, tool=None)
 
-# True if the task has another run of this agent with the same inputs.
-has_twin: ContextVar[bool] = ContextVar("tessera_agent_has_twin", default=False)
 # Not an argument of the step, because arguments are part of its identity.
 _body: ContextVar[Callable[[], Awaitable[object]]] = ContextVar("tessera_operation_body")
 
@@ -89,15 +86,13 @@ class StepBackend(JournalCallableOperationBackend[None]):
         context = task_context()
         parameters = cache_key[0]
         executed = False
-        digests: dict[str, str | None] = {"options": None}
-        if isinstance(parameters, ModelRequestParams):
-            digests = {"options": options_digest(parameters), "instructions": instructions_digest(parameters)}
+        options = options_digest(parameters) if isinstance(parameters, ModelRequestParams) else None
 
         async def run() -> object:
             nonlocal executed
             executed = True
             with groups.labelled():  # a tool's own steps are not part of the call
-                return {"result": await body(), **digests}
+                return {"result": await body(), "options": options}
 
         name = self._step_name(operation_id, name, parameters)
         operation = partial(_operation, identify(parameters, cache_key[1:]))
@@ -108,23 +103,12 @@ class StepBackend(JournalCallableOperationBackend[None]):
         token = _body.set(run)
         try:
             with groups.labelled(*tool_calls.check_before_step(context, parameters)):
-                recorded = await StepCall(context._calls, name, operation, StepOptions(), state=state).run()
+                step = StepCall(context._calls, name, operation, StepOptions(), state=state)
+                recorded = await step.run()
         finally:
             _body.reset(token)
-        if (
-            recorded["options"] != digests["options"]
-            and has_twin.get()
-            and context._execution.policy.on_change != "reuse"
-        ):
-            raise CodeChanged(
-                context.task_id,
-                f"step {name!r} has different instructions, settings or output type than in an earlier "
-                "attempt. Either the code changed, or the replay confused two concurrent runs of this agent. "
-                "To be told apart, such runs must differ in their prompt or deps",
-            )
-        if any(recorded.get(key, now) != now for key, now in digests.items()):
-            problem = REUSED.format("an instruction or setting of the agent", UNCHECKED)
-            context._calls.reader.run.doubts.add(name, problem)
+        if recorded["options"] != options:
+            _handle_change(context._execution, step)
         record_durable_unit(executed=executed)
         passed_on(find(recorded, "result.response", "result"))
         return recorded["result"]
@@ -140,6 +124,18 @@ class StepBackend(JournalCallableOperationBackend[None]):
             case ToolsetCallToolId():
                 return f"{self._agent}: tool {parameters.name}"
         return f"{self._agent}: {name.removeprefix(f'{self._agent}__')}"
+
+
+def _handle_change(execution: Execution, step: StepCall) -> None:
+    """Keep a response that was made with other options, request it again, or stop, as the task allows."""
+    cause = f"{step.name}: options"
+    assert step.record is not None
+    if "reuse" in (execution.policy.on_change, execution.history.decisions.by_cause.get(cause)):
+        return
+    if execution.replay.may_rerun(step.record, has_same_arguments=True):
+        execution.run_again(step.record)
+    difference = f"step {step.name!r} now has other instructions, settings or output type"
+    execution.changed(difference, "reuse", "rerun", causes=[cause])
 
 
 @dataclass(frozen=True)

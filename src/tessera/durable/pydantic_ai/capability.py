@@ -25,7 +25,7 @@ from tessera.durable.context import current_context
 from tessera.durable.costs.usage import running_step
 from tessera.durable.errors import CodeChanged, Suspended
 from tessera.durable.pydantic_ai import tool_calls
-from tessera.durable.pydantic_ai.backend import StepBackend, has_twin, task_context
+from tessera.durable.pydantic_ai.backend import StepBackend, task_context
 from tessera.durable.pydantic_ai.identity import stable
 from tessera.durable.running import groups
 from tessera.worker.outcomes import Failed
@@ -119,13 +119,9 @@ class TesseraDurability(BaseDurabilityCapability[AgentDepsT]):
         if not self.in_durable_context:
             return await handler()
         inputs = stable([ctx.prompt, ctx.messages]), ctx.deps
-        async with groups.group(task_context(), f"{self.name}: start", inputs) as is_repeated:
-            token = has_twin.set(is_repeated)
-            try:
-                with replay_scope():
-                    return await super().wrap_run(ctx, handler=handler)
-            finally:
-                has_twin.reset(token)
+        async with groups.group(task_context(), f"{self.name}: start", inputs):
+            with replay_scope():
+                return await super().wrap_run(ctx, handler=handler)
 
     async def durable_sleep(self, seconds: float) -> None:
         """Sleep without holding a worker, such as while polling an LLM provider for a batch result."""

@@ -65,7 +65,8 @@ def identify(parameters: object, cache_key: tuple[object, ...]) -> str:
 def options_digest(request: ModelRequestParams) -> str:
     """Return a digest of a model request's model id, static instructions, settings and output type.
 
-    A replay compares this digest to check that a recorded response was made with the same options.
+    A replay compares this digest to check that a recorded response was made with the same options. Dynamic
+    instructions are left out: an uninterrupted run also computes them again for every request.
     """
     parameters = request.model_request_parameters
     settings = request.model_settings or {}
@@ -77,9 +78,3 @@ def options_digest(request: ModelRequestParams) -> str:
         parameters.output_object,
     ]
     return fingerprint(options)[0]
-
-
-def instructions_digest(request: ModelRequestParams) -> str:
-    """Return a digest of a model request's dynamic instructions, which need not match on a replay."""
-    parts = request.model_request_parameters.instruction_parts or ()
-    return fingerprint([part.content for part in parts if part.dynamic])[0]

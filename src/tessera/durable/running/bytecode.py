@@ -24,6 +24,7 @@ _AWAIT: Final = (
     "GET_AWAITABLE", "LOAD_CONST", "SEND", "YIELD_VALUE", "RESUME", "JUMP_BACKWARD_NO_INTERRUPT",
     "CLEANUP_THROW", "END_SEND", "LOAD_COMMON_CONSTANT", "PUSH_NULL",
 )  # fmt: skip
+_CONTEXT_METHODS: Final = ("step", "sleep", "approval", "receive", "call", "map", "enqueue")
 _TARGETS: Final = ("STORE_", "UNPACK_")
 
 
@@ -50,6 +51,7 @@ class Code:
         arguments = inspect.getargs(code)
         self.parameters = list(filter(None, (*arguments.args, arguments.varargs, arguments.varkw)))
         self.guards = lru_cache(self._guards)
+        self._in_handler = lru_cache(self._find_in_handler)
         self.loops = lru_cache(self._loops)
         nested = (
             read(each).assigned & {*each.co_freevars} for each in code.co_consts if type(each) is CodeType
@@ -62,17 +64,21 @@ class Code:
         return names.count("COPY") > names.count("PUSH_EXC_INFO")
 
     def is_in_finally(self, offset: int) -> bool:
-        """Return True inside a `finally` block. It is compiled several times, once as a handler."""
-        own = self._instructions[self._index(offset)]
-        copies = (
-            each
-            for each in self._instructions
-            if (each.opname, each.positions) == (own.opname, own.positions)
-        )
-        return any(
-            each is not own and self.is_handling(each.offset) and not self.is_leaving_with(each.offset)
-            for each in copies
-        )
+        """Return True inside a `finally` block."""
+        return self._in_handler(offset) is not None
+
+    def has_rest(self, offset: int) -> bool:
+        """Return True if the rest of this `finally` block, or else function, has more than steps."""
+        listed = self._instructions
+        start = self._index(self._in_handler(offset) or offset)
+        ends = {index for index, each in enumerate(listed) if each.opname in (*_EXITS, "POP_EXCEPT")}
+        statements: list[list[dis.Instruction]] = [[]]
+        rest = _reachable(start, self._next, ends)
+        for index in sorted(rest, key=lambda index: (index < start, index)):
+            statements[-1].append(listed[index])
+            if listed[index].opname.startswith(("POP_TOP", "POP_JUMP", "STORE_")):
+                statements.append([])
+        return any(map(_has_effect, statements[1 : -1 if start in rest else None]))  # in a loop, this call
 
     def is_leaving_with(self, offset: int) -> bool:
         """Return True at the call that passes an exception to a context manager."""
@@ -88,12 +94,25 @@ class Code:
         """Return the ways in which a frame can leave its current handler, or else its function."""
         return {_ending(frame, *each) for each in self._ends(frame.f_lasti)}
 
+    def _find_in_handler(self, offset: int) -> int | None:
+        """Return the same position in the handler of a `finally` block, which is compiled several times."""
+        own = self._instructions[self._index(offset)]
+        copies = [
+            each.offset
+            for each in self._instructions
+            if (each.opname, each.positions) == (own.opname, own.positions)
+        ]
+        handlers = (
+            each for each in reversed(copies) if self.is_handling(each) and not self.is_leaving_with(each)
+        )
+        return next(handlers, None) if len(copies) > 1 else None
+
     def _guards(self, offset: int) -> list[int]:
         """Return the `except` blocks around a position that may recover, innermost first."""
         return [handler for handler in self._handlers(offset) if self._may_recover(handler)]
 
-    def _loops(self, offset: int) -> list[tuple[list[str], set[str]]]:
-        """Return the loops around a position, outermost first: their `for` variables, and all they assign."""
+    def _loops(self, offset: int) -> list[list[str]]:
+        """Return the variables of the `for` loops around a position, outermost first."""
         forward = dict[int, list[int]]()
         backward = defaultdict(list)
         loops = []
@@ -108,10 +127,8 @@ class Code:
             inside = [each for index in body if (each := self._instructions[index]).opname != "EXTENDED_ARG"]
             rest = dropwhile(lambda each: not each.opname.startswith(_TARGETS), inside)
             variables = _stored(takewhile(lambda each: each.opname.startswith(_TARGETS), rest))
-            if any(each.opname not in _AWAIT for each in inside):  # an `await` is a loop too
-                loops.append(
-                    (variables if inside[0].opname in ("FOR_ITER", "GET_ANEXT") else [], {*_stored(inside)})
-                )
+            if inside[0].opname in ("FOR_ITER", "GET_ANEXT"):
+                loops.append(variables)
         return loops
 
     def _ends(self, offset: int) -> list[tuple[dis.Instruction, dis.Instruction]]:
@@ -157,6 +174,15 @@ def _reachable(start: int, edges: Mapping[int, list[int]], barred: Container[int
         found |= new
         todo += new
     return found
+
+
+def _has_effect(statement: list[dis.Instruction]) -> bool:
+    """Return True if a statement calls or assigns something by name, and is no call of a task's context."""
+    names = [each.argval for each in statement if each.opcode in (*dis.hasname, *dis.haslocal, *dis.hasfree)]
+    acts = any(
+        each.opname.startswith(("CALL", "STORE_ATTR", "STORE_SUBSCR", "STORE_GLOBAL")) for each in statement
+    )
+    return acts and bool(names) and not any(name in _CONTEXT_METHODS for name in names)
 
 
 def _variables(instruction: dis.Instruction) -> tuple[str, ...]:

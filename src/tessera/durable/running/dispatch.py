@@ -19,15 +19,17 @@ from tessera.durable.errors import ContinueAsNew, Rerun, Skipped, Suspended
 from tessera.durable.history import legacy
 from tessera.durable.history.branches import THREAD, Branch, outline
 from tessera.durable.history.calls import Call
-from tessera.durable.history.doubts import DoubtRecorder
-from tessera.durable.history.entries import Entry, Identity, Patched, Returned, digest
+from tessera.durable.history.decisions import Decisions
+from tessera.durable.history.entries import Entry, Patched, Returned, digest
 from tessera.durable.inputs import InputReader
 from tessera.durable.running import unwinding
 from tessera.durable.running.bytecode import Ending
 from tessera.durable.running.execution import EFFECTS, Execution
+from tessera.durable.running.step_writes import open_doubts
 from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.durable.waits.kinds import Wait
 from tessera.durable.waits.pending import PendingWaits
+from tessera.worker import activity
 from tessera.worker.children import causes
 from tessera.worker.outcomes import Failed
 
@@ -60,13 +62,7 @@ class Dispatcher:
     @cached_property
     def reader(self) -> InputReader:
         """Reads the inputs of steps. What exists when it is created counts as long-lived state."""
-        execution = self.execution
-        if save := execution.policy.save_doubt:
-            doubts = DoubtRecorder(save, None)
-        else:
-            lease = execution.held.lease
-            doubts = DoubtRecorder(execution.journal.add, f"{lease.task_id} ({lease.kind})")
-        return InputReader(self._function, doubts)
+        return InputReader(self._function)
 
     @property
     def is_plain(self) -> bool:
@@ -140,8 +136,11 @@ class Dispatcher:
         """Give a call its place. Do so as the function makes the call, before any `await`."""
         execution = self.execution
         outer = running_step.get()
-        if execution.stalls.error is None:  # or else a busy loop must reach its `await`, to be closed there
-            execution.check()
+        if outer is None and (call.kind != "step" or sys.exception()):
+            self._protect_finally(call)
+        # After a stall, a busy loop must reach its `await`, to be closed there.
+        if execution.stalls.error is None and call not in execution.skippable:
+            execution.check(call)
         with execution.history.lock:
             call.run_state = self.reader.run
             call.branch = branch = outer.branch if outer else self._branch()
@@ -158,7 +157,6 @@ class Dispatcher:
                 call.is_cleanup |= unwinding.is_cancelling()
                 for entry in execution.entries_of(causes(error)):
                     call.seen |= entry.bit
-            execution.settle_transactions(call)
             if execution.crash:
                 call.is_cleanup = execution.crash.is_handler(call)
             if execution.collected and call.kind in EFFECTS and outer is None:
@@ -179,7 +177,7 @@ class Dispatcher:
     async def outcome(self, call: Call) -> Entry | None:
         """Return a call's recorded outcome, or None once it has begun and may run."""
         execution = self.execution
-        await self._check()
+        await self._check(call)
         if scheduler := self.scheduler():
             return await scheduler.outcome(call)
         if not execution.is_open:
@@ -230,7 +228,7 @@ class Dispatcher:
 
     async def wait(self, wait: Wait) -> Entry:
         """Return a wait's outcome, unless the task is suspended first."""
-        await self._check()
+        await self._check(wait)
         scheduler = self.scheduler()
         return self.wait_blocking(wait) if scheduler is None else await scheduler.wait(wait)
 
@@ -254,10 +252,25 @@ class Dispatcher:
         waits.remove(wait)
         return self.delivered(wait, entry)
 
-    async def _check(self) -> None:
+    async def _check(self, call: Call) -> None:
         if self.execution.stalls.error:
             await asyncio.sleep(0)
-        self.execution.check()
+        self.execution.check(call)
+
+    def _protect_finally(self, call: Call) -> None:
+        """Let a call in a `finally` block return None if it cannot start, so that the rest of the block runs.
+
+        If the block needs the call's result or answer, note the line for a stop.
+        """
+        frames = self.reader.frames()
+        if unwinding.has_rest(frames):
+            call.abandons = activity.line_of(frames)
+            if sys.exception() and self._may_skip(call):
+                self.execution.allow_skipping(call)
+
+    def _may_skip(self, call: Call) -> bool:
+        has_room = len(self.execution.skippable) < SKIPPED_CALLS_MAX
+        return call.kind != "question" and has_room and unwinding.is_result_unused()
 
     def _can_postpone(self, call: Call) -> bool:
         """Return True if leaving out a call in an exception handler cannot hide that the handler recovers."""
@@ -265,19 +278,16 @@ class Dispatcher:
         skippable = self.execution.skippable
         if Ending.RECOVERS in endings:
             return False
-        may_skip = call.kind != "question" and len(skippable) < SKIPPED_CALLS_MAX
-        if Ending.UNKNOWN in endings and may_skip and unwinding.is_result_unused():
+        if Ending.UNKNOWN in endings and self._may_skip(call):
             self.execution.allow_skipping(call)
         return call in skippable or Ending.RERAISES in endings
 
     async def _load(self, entries: list[Entry]) -> None:
         execution = self.execution
         execution.history.load(entries)
-        execution.history.former_ids = self.reader.run.former_ids = await execution.journal.former_ids(
-            entries
-        )
-        salts = _salts([each.identity for each in execution.history.records.values()])
-        self.reader.run.salt = next(salts, digest("salt", execution.journal.scope)[:12])
+        execution.history.former_ids = await execution.journal.former_ids(entries)
+        execution.history.decisions = Decisions(execution.journal.notes)
+        self.reader.run.load(execution.history, execution.journal.scope)
         if execution.journal.is_legacy:
             await self.waits.family.load_legacy()
         if execution.history.cancellation is None:
@@ -285,7 +295,7 @@ class Dispatcher:
             await self._set_budget()
         else:
             execution.detect_crash()
-        execution.start_replay()
+        execution.start_replay(await open_doubts(execution.journal))
 
     async def _set_budget(self) -> None:
         """Give the task its declared budget. Whoever enqueued it may not have known the declaration."""
@@ -310,7 +320,7 @@ class Dispatcher:
 
     def _numbered(self, key: str, call: Call) -> str:
         first = self._explicit.setdefault((call.kind, call.group, key), call)
-        if first is not call and not call.inputs.repeats(first.inputs):
+        if first is not call and call.inputs.difference(first.inputs.digest, first.inputs.check()):
             message = (
                 f"two calls of {call.name!r} have the same key but different inputs, so a replay could swap "
                 "their results. Give each its own key, such as one that includes the item's id"
@@ -323,12 +333,14 @@ class Dispatcher:
         """Match a call, and begin it if it has no outcome. Yield the pauses to make meanwhile."""
         execution = self.execution
         outer = running_step.get()
-        execution.check()
+        execution.check(call)
         with execution.history.lock:
             replay = outer.replay if outer else execution.replay
             is_known = call.record is not None or replay.match(call)
-            if outer is not None and not is_known:  # the code inside a step is free to change
-                replay.search(call)
+            if outer is not None and not (is_known or replay.search(call)):
+                replaced = replay.replaced_inside(call)
+                if replaced and not execution.reuse(call, replay):
+                    execution.replace(replaced, call, replay)
             may_be_changed = not (is_known or replay.is_empty)
         if outer is None and may_be_changed:
             yield from self._wait_for_threads(call)
@@ -373,14 +385,7 @@ class Dispatcher:
             # What follows a cancellation was recorded by handlers, even if it looks like this call.
             if call.record or replay.search(call, lambda record: record.index > before):
                 return
-            if execution.policy.on_change == "reuse" and replay.reuse(call):
+            if execution.reuse(call, replay):
                 return
             if replaced := replay.replaced_by(call, before):
-                execution.replace(replaced, call)
-
-
-def _salts(recorded: list[Identity]) -> Iterator[str]:
-    """Yield the salts of recorded calls. A rerun has a new scope, but must keep its history's salt."""
-    checks = (each.check or {} for each in recorded)
-    yield from (each.get("salt", "") for each in checks if each.keys() - {"explicit", "classes"})
-    yield from (each.salt for each in recorded if each.salt)
+                execution.replace(replaced, call, replay)

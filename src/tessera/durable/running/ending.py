@@ -23,6 +23,7 @@ from tessera.durable.errors import (
     TaskCrashed,
 )
 from tessera.durable.history import entries as events
+from tessera.durable.history.decisions import STOP_PREFIX
 from tessera.durable.history.entries import CONTINUED, digest
 from tessera.durable.history.log import Record
 from tessera.durable.inputs.display import both_values
@@ -44,6 +45,7 @@ _REPLAY_NOTE: Final = (
     "This attempt ran no step: it reused recorded results. If one of them causes the error, such as a "
     "model's invalid answer, every retry fails too. To discard them: tessera retry {} --from-scratch"
 )
+_FINALLY: Final = "a `finally` block"
 _STEP_NOTE: Final = "To keep the earlier steps instead: tessera retry {} --from-step {}"
 
 
@@ -124,13 +126,19 @@ async def _describe_change(execution: Execution, replaced: Record, now: str | No
 async def _conclude(calls: Dispatcher) -> tuple[Any, BaseException | None]:
     execution = calls.execution
     interruption = calls.execution.note_stall()
+    if stop := _abandoned_block(calls):
+        return await _stop(calls, stop)
     if isinstance(interruption, OverBudget):
         fields = {"await_budget": True, "wake_in": None, "needs_cleanup": execution.needs_cleanup}
         return Suspend(fields, reports.RELEASED, "waiting for more budget"), None
     if type(interruption) is Suspended or (calls.waits.is_suspending and not interruption):
         return await calls.waits.suspension(calls.waits.suspended), None
     if interruption is not None and not isinstance(interruption, Rerun):
-        return None, interruption
+        return (
+            await _stop(calls, interruption)
+            if isinstance(interruption, CodeChanged)
+            else (None, interruption)
+        )
     if (
         execution.error is not None
         and execution.collected
@@ -225,6 +233,37 @@ def _is_interruption(event: events.Event) -> bool:
         "question",
         "message",
     )
+
+
+def _abandoned_block(calls: Dispatcher) -> CodeChanged | None:
+    """Return the stop for a wait or a retry that has skipped the rest of a `finally` block, if any."""
+    execution = calls.execution
+    is_waiting = calls.waits.is_suspending or isinstance(execution.interruption, OverBudget)
+    line = execution.abandoned or next(filter(None, (wait.abandons for wait in calls.waits.suspended)), "")
+    if not (line and (is_waiting or execution.postponed)) or _FINALLY in execution.history.decisions.by_cause:
+        return None
+    problem = f"a {'wait' if is_waiting else 'retry'} would skip the rest of the `finally` block at {line}"
+    advice = (
+        "Release locks with a `with` block, or before that line. If one is still held, restart the worker"
+    )
+    return CodeChanged(execution.held.lease.task_id, problem, ["accept"], advice, [_FINALLY])
+
+
+async def _stop(calls: Dispatcher, stop: CodeChanged) -> tuple[Any, BaseException | None]:
+    """Record the causes of a stop. First wait for running children, which a failure would cancel."""
+    execution = calls.execution
+    journal = execution.journal
+    records = [each for each in execution.history.inside("") if each.identity.kind == "children"]
+    names = [each.start.key for each in records if each.start and not each.end]
+    groups = (await calls.waits.send(groups=names)).groups if names else []
+    if running := [each.group for each in groups if each.size and each.ended_at is None]:
+        fields = {"groups": running, "wake_in": None, "wake_on_all": True, "needs_cleanup": True}
+        return Suspend(fields, reports.SPLIT), None
+    output = {"causes": list(stop.causes), "entries": len(execution.history.entries)}
+    journal.add(
+        {"key": STOP_PREFIX + journal.new_key(), "name": "stop", "kind": "internal", "output": output}
+    )
+    return None, stop
 
 
 async def _fail(calls: Dispatcher, error: BaseException) -> tuple[Any, BaseException | None]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -21,10 +21,13 @@ from tessera.durable.errors import CodeChanged, EndOfHistory, OverBudget, Rerun,
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import Branch
 from tessera.durable.history.calls import Call
+from tessera.durable.history.decisions import Remedy
 from tessera.durable.history.entries import CLEANING, Entry, digest
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History, Record
 from tessera.durable.history.replay import OnChange, Replay
+from tessera.durable.inputs.comparison import ARGUMENTS
+from tessera.durable.inputs.run_state import cause_of
 from tessera.durable.inputs.sharing import Sharing
 from tessera.durable.running.crashes import Crash
 from tessera.durable.running.hidden import hide
@@ -35,6 +38,7 @@ from tessera.durable.streams.stops import Stops
 from tessera.durable.transactions.tracker import Transactions
 from tessera.worker import Context, Failed, Stopped
 from tessera.worker.held_lease import LeaseStatus
+from tessera.worker.reports import log
 
 T = TypeVar("T")
 EFFECTS: Final = ("step", "question", "children")  # the kinds of call that the outside world notices
@@ -54,7 +58,6 @@ class Policy:
         is_dry_run: Only replay. Nothing is written, and `EndOfHistory` is raised before any new work.
         budget: The declared `budget_usd` and `budget_tokens`, for a task that has no budget yet.
         records_inputs: Store the inputs of steps for people to read.
-        save_doubt: Receives the row of each doubt instead of the journal, which a dry run does not write.
     """
 
     on_change: OnChange = "fail"
@@ -65,7 +68,6 @@ class Policy:
     is_dry_run: bool = False
     budget: Mapping[str, Any] = field(default_factory=dict)
     records_inputs: bool = True
-    save_doubt: Callable[[events.Row], None] | None = None
 
 
 @dataclass
@@ -92,9 +94,6 @@ class Probe(Protocol):
     def before_raise(self, error: BaseException) -> None:
         """Observe a step's exception before the task function receives it."""
 
-    def after_uncommitted_write(self, problem: str) -> None:
-        """Observe a step that has left a write to the application's database uncommitted."""
-
 
 class Execution:
     """One run of a task function, from its first line until it returns, raises or waits.
@@ -119,10 +118,12 @@ class Execution:
         is_shared: Returns True if other tasks may use an object too.
         postponed: The failures whose clean-up steps were skipped, so that they can be retried first.
         postponed_at: The length of the history when that first happened.
-        skippable: The clean-up calls that return None if they are postponed, instead of raising.
+        skippable: The clean-up calls that return None if they cannot start, instead of raising.
+        abandoned: The line of one that has raised, and so has skipped the rest of a `finally` block.
         collected: The failures after which a loop has only moved on to its next items.
         errors: The exceptions that the function has received from its calls, by id.
         escaped: The exceptions that have ended branches, by id, with what the first such branch had seen.
+        doubted_writes: See `step_writes.open_doubts`.
         crash: Set if this run cleans up after a task that has died of crashes.
         reactions: What led to each call since the first failure or exception, in order.
     """
@@ -131,6 +132,7 @@ class Execution:
     probe: Probe | None = None
     mismatch: tuple[Record, str | None] | None = None
     awaits_limit = has_recorded_cost = False
+    abandoned = ""
     crash: Crash | None = None
     result: Any = None
     error: BaseException | None = None
@@ -144,7 +146,8 @@ class Execution:
         self.journal = Journal(self.held, submit)
         self.history = History(self.journal.save)
         self.charged = ChargedResponses(self.history.entries)
-        self.transactions = Transactions(self.journal)
+        self.transactions = Transactions()
+        self.doubted_writes: dict[str, bool] = {}
         self.root = Branch()
         self.labels = {"": self.root}  # the unfinished branches
         self.interruption: BaseException | None = None
@@ -153,6 +156,7 @@ class Execution:
         self.is_open = self.is_over = self.needs_cleanup = self.has_run_step = False
         self.may_have_budget = self.held.lease.has_budget is True
         self._redone: dict[int, Callable[[], object]] = {}  # by position in the history
+        self._reused: set[str] = set()  # the names of the changed calls that have kept their records
         self.sharing = Sharing()
         self.collected: dict[Entry, BaseException] = {}
         self.running: dict[Call, asyncio.Task[Any] | None] = {}
@@ -198,8 +202,9 @@ class Execution:
         """Find out from a cancelled task's history whether this run cleans up after crashes."""
         self.crash = Crash.of(self.history, self.journal, self.held.lease, self.note_refusal)
 
-    def start_replay(self) -> None:
+    def start_replay(self, doubted_writes: dict[str, bool]) -> None:
         """Start matching calls with the loaded history, and reset the streams of interrupted steps."""
+        self.doubted_writes = doubted_writes
         for key, (_, name) in list(self.history.streamed.items()):
             record = self.history.records.get(key)
             if record is None or record.end is None:
@@ -219,36 +224,70 @@ class Execution:
         if error is not None:
             self.escaped.setdefault(id(error), (error, branch.observe()))
 
-    def check(self) -> None:
+    def check(self, call: Call) -> None:
         """Raise if this run was interrupted or has ended. Call this before each step and wait."""
         if self.is_refusing:
-            self._refuse()
+            self.needs_cleanup = True
+            self.note_refusal()
+            self._refuse(call, hide(self.interruption or asyncio.CancelledError()))
 
-    def _refuse(self) -> NoReturn:
-        self.needs_cleanup = True
-        self.note_refusal()
-        raise hide(self.interruption or asyncio.CancelledError())
-
-    def settle_transactions(self, call: Call) -> None:
-        """Accept the outcomes of the application's transactions, unless `call` only cleans up."""
-        if self.transactions.open and not (call.passing or self.interruption):
-            self.transactions.settle()
+    def _refuse(self, call: Call, error: BaseException) -> NoReturn:
+        if call in self.skippable:
+            raise Skipped
+        self.abandoned = self.abandoned or call.abandons
+        raise error
 
     def expect_await(self, coroutine: Coroutine[Any, Any, Any], what: str, is_in_thread: bool) -> None:
         """Keep a call's coroutine, to check at the end of the run that it was awaited."""
         self.coroutines.append((coroutine, what, is_in_thread))
 
-    def replace(self, replaced: Record, call: Call) -> None:
-        """Let a call run in place of a recorded one if the task allows that, or else raise `CodeChanged`."""
-        if self.policy.on_change != "rerun":
-            inputs = call.describe_inputs() if replaced.name == call.name else None
-            self.mismatch = self.mismatch or (replaced, inputs)
-            difference = self.replay.describe_change(call, replaced)
-            if self.policy.on_change == "fail" and self.replay.reusable(call):
-                self.changed(difference, "rerun", "reuse")
-            self.changed(difference, "rerun")
-        self.replay.diverge(replaced)
-        self.emit(replaced.identity.key, replaced.name, None)
+    def reuse(self, call: Call, replay: Replay) -> bool:
+        """Give a changed call its record, if the task declares `reuse_changed`."""
+        if self.policy.on_change != "reuse" or not replay.reuse(call):
+            return False
+        if call.name not in self._reused and not self.policy.is_dry_run:
+            self._reused.add(call.name)
+            log.warning(
+                "%s: the changed step %r keeps its recorded result", self.held.lease.task_id, call.name
+            )
+        return True
+
+    def replace(self, replaced: Record, call: Call, replay: Replay) -> None:
+        """Let a call run in place of a recorded one if that is allowed, or else raise `CodeChanged`."""
+        if replaced in (placed := replay.reusable(call)):
+            replaced = placed[0]  # the latest, if the call has run again before
+        decisions = self.history.decisions
+        key = f"key of {call.name}"
+        if is_keyed := replaced in replay.keyed(call):  # such as a payment, which only an operator may repeat
+            may_rerun = decisions.by_cause.get(key) == "rerun" and replaced.index < decisions.rerun_before
+        else:
+            is_namesake = replaced.name == call.name
+            is_same = is_namesake and cause_of(call.name, ARGUMENTS) not in replay.differences(call, replaced)
+            may_rerun = self.replay.may_rerun(replaced, has_same_arguments=is_same)
+        if may_rerun:
+            replay.diverge(replaced)
+            self.emit(replaced.identity.key, replaced.name, None)
+            return
+        if replaced not in placed:
+            self.mismatch = self.mismatch or (
+                replaced,
+                call.describe_inputs() if replaced.name == call.name else None,
+            )
+            self.changed(replay.describe_change(call, replaced), "rerun")
+        closest = replaced if is_keyed else replay.closest(call, replaced)
+        self.mismatch = self.mismatch or (closest, call.describe_inputs())
+        causes = [*replay.differences(call, closest), *([key] if is_keyed else [])]
+        self.changed(replay.describe_change(call, closest), "reuse", "rerun", causes=causes)
+
+    def run_again(self, record: Record) -> NoReturn:
+        """Withdraw a step's outcome, and replay the function without it."""
+        if self.policy.is_dry_run:
+            self.interrupt(EndOfHistory())
+        assert record.end is not None
+        self.replay.diverge(record)
+        self.history.withdraw_entry(record.end)
+        self.emit(record.identity.key, record.name, None)
+        self.interrupt(Rerun())
 
     def keep_changes_in_order(self, entry: Entry, redo: Callable[[], object]) -> None:
         """Note that `redo` has repeated a step's changes to its inputs, and repeat those of later steps.
@@ -304,10 +343,9 @@ class Execution:
         is_ending = self.worker.stopping or isinstance(self.interruption, OverBudget)
         return self.worker.lost or (is_ending and running_step.get() is None)
 
-    def begin_try(self) -> None:
+    def begin_try(self, call: Call) -> None:
         """Note that a step's function is about to be called. Raise if this run is ending."""
-        if self.is_refusing:
-            self._refuse()
+        self.check(call)
         self.has_run_step = True
 
     def emit(self, key: str, name: str, chunk: bytes | None) -> None:
@@ -432,7 +470,7 @@ class Execution:
         return self.policy.will_retry(error, math.inf if self.is_exhausted(error) else failures)
 
     def allow_skipping(self, call: Call) -> None:
-        """Let a clean-up call return None if it is postponed."""
+        """Let a clean-up call return None if it cannot start."""
         self.skippable.add(call)
 
     def postpone_cleanup(self, call: Call) -> None:
@@ -453,10 +491,7 @@ class Execution:
         if has_cause and self.will_retry(call.passing):
             self.postponed |= failures
             self.postponed_at = self.postponed_at or len(history.entries)
-            if call in self.skippable:
-                raise Skipped
-            self.stalls.note_skipped_cleanup()
-            raise call.passing
+            self._refuse(call, call.passing)
 
     # Ending the run
 
@@ -492,13 +527,20 @@ class Execution:
         """End this run, so that the function runs again under the same lease."""
         self.interruption = Rerun()
 
-    def changed(self, difference: str, *remedies: OnChange) -> NoReturn:
+    def changed(
+        self, difference: str, *remedies: Remedy, advice: str = "", causes: Collection[str] = ()
+    ) -> NoReturn:
         """End this run with `CodeChanged`."""
-        self.interrupt(CodeChanged(self.held.lease.task_id, difference, remedies))
+        self.interrupt(CodeChanged(self.held.lease.task_id, difference, remedies, advice, causes))
 
-    def explain_change(self, changed: CodeChanged, difference: str) -> None:
+    def decision(self, problem: str, advice: str, *causes: str) -> Remedy:
+        """Return what an operator has decided about the first cause, or stop the task for a decision."""
+        decided = self.history.decisions.by_cause.get(causes[0])
+        return decided or self.changed(problem, "reuse", "rerun", advice=advice, causes=causes)
+
+    def explain_change(self, old: CodeChanged, difference: str) -> None:
         """Replace the `CodeChanged` that has ended this run with one that has a fuller description."""
-        self.interruption = CodeChanged(self.held.lease.task_id, difference, changed.remedies)
+        self.interruption = CodeChanged(old.task_id, difference, old.remedies, old.advice, old.causes)
 
     def note_refusal(self) -> None:
         """Count a call that cannot start because the run is ending. Halt a caller that keeps trying."""

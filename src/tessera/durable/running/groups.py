@@ -31,13 +31,10 @@ def new_id(context: TaskContext, name: str) -> str:
 
 
 @asynccontextmanager
-async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterator[bool]:
+async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterator[None]:
     """Context manager that groups the steps of one larger call, such as a Pydantic AI agent run.
 
     A replay then cannot confuse them with identical steps from a call with another `name` or `inputs`.
-
-    Yields:
-        True if a replay could have mistaken the group for another one with the same name and inputs.
 
     Raises:
         CodeChanged: An earlier attempt had different inputs at this point of the task function.
@@ -45,9 +42,8 @@ async def group(context: TaskContext, name: str, inputs: object) -> AsyncIterato
     step = StepCall(context._calls, name, partial(_start, inputs), StepOptions())
     await step.run()
     token = group_key.set(step.identity.key)
-    base = step.identity.key.partition(".")[0]
     try:
-        yield f"{base}.2" in context._execution.history.records
+        yield
     finally:
         group_key.reset(token)
 
@@ -73,9 +69,10 @@ def is_unreached(context: TaskContext, label: str) -> bool:
 
 
 def reject_change(context: TaskContext, difference: str) -> None:
-    """End the run with `CodeChanged`, unless the task is declared with `rerun_changed`."""
-    if context._execution.policy.on_change != "rerun":
-        context._execution.changed(difference, "rerun")
+    """End the run with `CodeChanged`, unless changed steps may run again."""
+    execution = context._execution
+    if execution.policy.on_change != "rerun" and not execution.history.decisions.rerun_before:
+        execution.changed(difference, "rerun")
 
 
 def _in_group(label: str) -> str:

@@ -1,4 +1,4 @@
-"""Hide a worker's shutdown, a lost lease and an outage of the store from `except Exception`.
+"""Hide a shutdown, a lost lease, an outage of the store and a stopped replay from `except Exception`.
 
 None of them is a failure of the task, so a task function's error handling must not react. But their classes
 are public subclasses of `Exception`, which programs catch by name. The function therefore receives a subclass
@@ -8,13 +8,14 @@ whose method resolution order omits `Exception`. That order is what an `except` 
 from __future__ import annotations
 
 from functools import cache
-from typing import Final
+from typing import Any, Final
 
 from tessera.core.errors import StaleLease
+from tessera.durable.errors import CodeChanged
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.outcomes import Stopped
 
-WORKER_EVENTS: Final = (Stopped, StaleLease, *TRANSIENT_ERRORS)
+WORKER_EVENTS: Final = (Stopped, StaleLease, CodeChanged, *TRANSIENT_ERRORS)
 
 
 class _WithoutException(type):
@@ -31,7 +32,8 @@ def hide(error: BaseException) -> BaseException:
     if isinstance(error, Hidden) or not isinstance(error, WORKER_EVENTS):
         return error
     original: type = type(error)
-    copy: BaseException = _hidden_class(original)(*error.args)
+    hidden: Any = _hidden_class(original)
+    copy: BaseException = hidden.__new__(hidden, *error.args)
     vars(copy).update(vars(error))
     return copy
 

@@ -94,6 +94,25 @@ def check_try_blocks() -> bool:
     return len(guards) == 1 and failed == guards and not (is_handling or unwinding.is_guarded(frame))
 
 
+def check_finally_blocks() -> bool:
+    """Determine whether a `finally` block has more to do than steps after a call."""
+    found: list[bool | None] = []
+
+    class Context:
+        def step(self) -> None:
+            found.append(unwinding.has_rest([sys._getframe(1)]))
+
+    context = Context()
+    try:
+        context.step()
+    finally:
+        context.step()
+        found.append(None)
+        context.step()
+        context.step()
+    return found == [False, True, None, False, False]
+
+
 def check_unused_results() -> bool:
     """Determine whether a call's result is used, also through `await` and `return`."""
     found = []
@@ -113,13 +132,13 @@ def check_unused_results() -> bool:
 
 
 def check_loops() -> bool:
-    """Find the loops around a call, with their current items and the variables that they assign."""
+    """Find the loops around a call, with their current items."""
     found: list[object] = []
 
     async def call(*items: object) -> object:
         caller = sys._getframe(1)
         loops = bytecode.read(caller.f_code).loops(caller.f_lasti)
-        found.append([([caller.f_locals[name] for name in names], assigned) for names, assigned in loops])
+        found.append([[caller.f_locals[name] for name in names] for names in loops])
         return items
 
     async def pages() -> AsyncIterator[str]:
@@ -136,8 +155,7 @@ def check_loops() -> bool:
         await call()
 
     _run(use(1))
-    nested = [([0, "a"], {"number", "letter", "left"}), ([], {"left"})]
-    return found == [nested, [(["first"], {"page"})], [(["b"], {"item"})], []]
+    return found == [[[0, "a"]], [["first"]], [["b"]], []]
 
 
 def check_variables() -> bool:

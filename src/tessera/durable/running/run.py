@@ -88,7 +88,6 @@ async def _run_on_loop(function: Callable[[TaskContext], Awaitable[Any]], calls:
     # Not through the loop's task factory, which may start it eagerly.
     main = worker.activity.runner = asyncio.Task(Guarded(task_function(), worker.activity))
     scheduler = calls.schedulers[main.get_loop()] = Scheduler(execution, calls.waits, calls.open, main)
-    execution.stalls.watch_start()
     try:
         with worker._waiting(scheduler.wake):
             await scheduler.ended
@@ -122,7 +121,6 @@ async def _unwind(
     finally:
         calls.execution.stalls.close()
         scheduler.stop_observing()
-        _close_transactions(calls.execution, was_cancelled=is_waiting)
     return requests
 
 
@@ -130,7 +128,6 @@ def _run_in_thread(function: Callable[[SyncTaskContext], Any], calls: Dispatcher
     execution = calls.execution
     context = SyncTaskContext(calls)
     tokens = current.set(context), current_run.set(execution)
-    execution.stalls.watch_start()
     try:
         execution.note_returned(function(context))
     except BaseException as error:  # raised again once the run has ended
@@ -140,16 +137,9 @@ def _run_in_thread(function: Callable[[SyncTaskContext], Any], calls: Dispatcher
         current_run.reset(tokens[1])
         execution.close()
         execution.stalls.close()
-        _close_transactions(execution)
         for scheduler in calls.schedulers.values():
             scheduler.stop_observing()
             scheduler.close()
-
-
-def _close_transactions(execution: Execution, *, was_cancelled: bool = False) -> None:
-    if execution.transactions.open:
-        has_returned = execution.error is None and not (was_cancelled or execution.interruption)
-        execution.transactions.close(has_returned=has_returned)
 
 
 def _unwrap(result: Any, error: BaseException | None) -> Any:

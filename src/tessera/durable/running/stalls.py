@@ -1,14 +1,12 @@
 """Report a task function that hangs because of the exception that ended its run.
 
 A loop with a bare `except:` swallows that exception forever. No exception can leave such a loop, so its
-asyncio task is closed, or its thread is halted. And a step in a `finally` block raises the exception again,
-which skips the rest of the block. If that would have released a lock, the next run waits for it.
+asyncio task is closed, or its thread is halted.
 """
 
 from __future__ import annotations
 
 import asyncio
-import sys
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Coroutine
@@ -25,7 +23,6 @@ SLOW_CALLS_MAX: Final = 10  # over more than `STALL_SECONDS`
 BUSY_CALLS_MAX: Final = 10_000
 EXIT_SECONDS_MAX: Final = 300.0
 _ADVICE: Final = "If a handler such as a bare `except:` catches the interruption, it must raise it again"
-_skipped_cleanups: Final[dict[str, str]] = {}  # the latest line in this process, by the task's kind
 
 
 class StallGuard:
@@ -50,8 +47,6 @@ class StallGuard:
             return False
         line = activity.line_of(frames)
         now = self._worker.loop.time()
-        if sys.exception() is not None:
-            self.note_skipped_cleanup()
         # A pool's thread starts each job in a new frame.
         caller = asyncio.current_task() if asyncio._get_running_loop() else frames[-1]
         self._refusals[caller] += 1
@@ -60,10 +55,6 @@ class StallGuard:
             return False
         self._fail(f"the task keeps catching the exception that suspends or stops it, and is at {line}")
         return True
-
-    def note_skipped_cleanup(self) -> None:
-        """Remember that the calling line is about to leave an exception handler early."""
-        _skipped_cleanups[self._worker.lease.kind] = activity.line_of(activity.user_frames(stack()))
 
     def halt_caller(self, outcome: BaseException) -> None:
         """Close the calling asyncio task at its next `await`, or block the calling thread forever."""
@@ -75,14 +66,11 @@ class StallGuard:
             worker.loop.call_soon_threadsafe(worker.activity.leave_thread, outcome)
         threading.Event().wait()
 
-    def watch_start(self) -> None:
-        """Warn if the function stalls after an earlier run has left its clean-up unfinished."""
-        if line := _skipped_cleanups.get(self._worker.lease.kind):
-            self._start(self._warn_of_lock(line))
-
     def watch_exit(self) -> None:
         """Warn if the function is slow to end, and stop it eventually."""
-        self._start(self._limit_exit())
+        if self._watch is not None:
+            self._watch.cancel()
+        self._watch = self._submit(self._limit_exit())
 
     def close(self) -> None:
         """Stop watching, because the function has ended."""
@@ -90,24 +78,6 @@ class StallGuard:
         self._first_refusal.clear()
         if self._watch is not None:
             self._watch.cancel()
-
-    def _start(self, watch: Coroutine[Any, Any, None]) -> None:
-        if self._watch is not None:
-            self._watch.cancel()
-        self._watch = self._submit(watch)
-
-    async def _warn_of_lock(self, line: str) -> None:
-        running = self._worker.activity
-        previous = ""
-        position = ""
-        while not position or position != previous:
-            await self._sleep(STALL_SECONDS / 2)
-            previous, position = position, "" if running.steps else running.position()
-        self._warn(
-            f"{position}, and has stalled outside a step. An earlier run left its clean-up at {line}, "
-            "because steps do not run while a task is suspended or about to be retried. If the rest of that "
-            "block releases a lock, use `with lock:` instead, and restart the worker"
-        )
 
     async def _limit_exit(self) -> None:
         running = self._worker.activity

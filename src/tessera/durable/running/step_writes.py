@@ -1,27 +1,24 @@
-"""Report a step's uncommitted write, and stop a replay that would continue without it."""
+"""Fail a step that leaves a write to the application's database uncommitted."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from tessera.core.names import LOST_WRITE_PREFIX
+from tessera.core.names import DOUBT_PREFIX
 from tessera.durable.history.calls import Call
-from tessera.durable.history.entries import Entry
+from tessera.durable.history.entries import Returned
+from tessera.durable.history.journal import Journal
 from tessera.durable.running.execution import Execution
 from tessera.durable.transactions.statements import Listener
-from tessera.durable.transactions.tracker import NO_ID
 from tessera.durable.transactions.watches import Watch
-from tessera.durable.transactions.writes import Write
 from tessera.worker import Failed, django_db
 
+_ADVICE: Final = "Commit inside the step, and open no transaction around it"
 _UNCOMMITTED: Final = (
-    "{} a database write uncommitted. An interruption would roll it back, and a replay would not repeat it, "
-    "so commit inside the step"
+    "step {!r} left a database write uncommitted. A wait or a crash would roll it back, and a replay would "
+    f"not repeat it. {_ADVICE}. Then run `tessera retry {{}}`"
 )
-_LOST: Final = (
-    "step {!r} is recorded as finished, but its database write was rolled back when the task was "
-    "interrupted. Change the code to commit inside the step, then run `tessera retry {} --from-step {}`"
-)
+_CAUSE: Final = "an uncommitted write"
 
 
 class StepWrites:
@@ -32,64 +29,64 @@ class StepWrites:
         self._step = step
         self._watches = watches
         self._listener = Listener([each.observer for each in watches])
-        self._write: Write | None = None
+        self._writers: list[Call] = []
 
     @staticmethod
     def of(execution: Execution, step: Call, *, is_async: bool) -> StepWrites | None:
         """Return the watcher for a step that is about to run, or None if it has no connection to watch."""
-        if not (any(each.objects for each in step.inputs.watched.values()) or django_db.is_in_use()):
+        inputs = step.inputs.watched.values()
+        if not (any(each.objects for each in inputs) or django_db.is_in_use()):
             return None
-        watches = _watches_of(execution, step, is_async)
+        watches = execution.transactions.watches(inputs, step.run_state.lifetimes, is_async=is_async)
         return StepWrites(execution, step, watches) if watches else None
-
-    @property
-    def transaction(self) -> str:
-        """What the step's entry records about its uncommitted write, or "" if it has none."""
-        return (self._write.transaction or NO_ID) if self._write else ""
 
     def start(self) -> None:
         """Note the state before the step's first try."""
         for watch in self._watches:
-            watch.enter(self, self._execution.journal)
-        self._execution.settle_transactions(self._step)
+            watch.enter(self._step, self._execution.journal)
 
     async def finish(self) -> None:
         """Find out whether the step, which has succeeded, leaves a write uncommitted."""
-        found = [write for watch in self._watches for write in await watch.finish(self, self._listener)]
-        if certain := [each for each in found if each.is_certain]:
-            self._write = max(certain, key=lambda write: bool(write.transaction))
-        elif found and not self._execution.transactions.open:
-            self._step.run_state.doubts.add(self._step.name, _UNCOMMITTED.format("may have left"))
+        for watch in self._watches:
+            self._writers += await watch.finish(self._step, self._listener)
 
-    def report(self, entry: Entry) -> None:
-        """Store the doubt about a write after the step's entry, so that a rerun from the step drops both."""
-        if self._write is None:
-            return
-        execution = self._execution
-        problem = _UNCOMMITTED.format("left")
-        execution.transactions.open[entry.key] = self._write
-        self._step.run_state.doubts.add(entry.name, problem)
-        if execution.probe:
-            execution.probe.after_uncommitted_write(f"step {entry.name!r} {problem}")
+    def reject(self) -> Failed | None:
+        """Return the error for such a write. Withdraw the results of overlapping steps that share it."""
+        for step in self._writers:
+            if step.end:
+                self._execution.history.withdraw_entry(step.end)
+        message = _UNCOMMITTED.format(self._step.name, self._execution.held.lease.task_id)
+        return Failed(message, retry=False) if self._writers else None
 
     def leave(self) -> None:
         """Note that the step has ended in any way."""
         self._listener.close()
         for watch in self._watches:
-            watch.leave(self)
+            watch.leave(self._step)
 
 
-async def stop_if_lost(execution: Execution, step: Call, entry: Entry, *, is_async: bool) -> None:
-    """End the run if the write of a replayed step was certainly rolled back. A clean-up always continues."""
-    if execution.history.cancellation:
+async def open_doubts(journal: Journal) -> dict[str, bool]:
+    """Return the steps that version 0.8 suspected of an uncommitted write, with True if it was certain."""
+    doubts = [
+        row for row in journal.notes if row.key.startswith(DOUBT_PREFIX) and "uncommitted" in str(row.output)
+    ]
+    return {
+        row.name: "may have left" not in row.output
+        for row in doubts
+        if not await journal.recorded_input(row.key)  # it was dismissed
+    }
+
+
+def check_earlier_write(execution: Execution, step: Call) -> None:
+    """Stop at a recorded step that has an open doubt about its write. A clean-up always continues."""
+    doubts = execution.doubted_writes
+    record = step.record
+    if not (doubts and record and record.end) or execution.history.cancellation:
         return
-    if await execution.transactions.is_lost(entry, _watches_of(execution, step, is_async)):
-        key = f"{LOST_WRITE_PREFIX}{execution.held.lease.claimed_at}"
-        execution.journal.add({"key": key, "name": "transaction", "kind": "internal", "output": entry.key})
-        message = _LOST.format(step.name, execution.held.lease.task_id, entry.key)
-        execution.interrupt(Failed(message, retry=False))
-
-
-def _watches_of(execution: Execution, step: Call, is_async: bool) -> list[Watch]:
-    package = step.run_state.lifetimes.package
-    return execution.transactions.watches(step.inputs.watched.values(), package, is_async=is_async)
+    event = record.end.event
+    decisions = execution.history.decisions
+    is_doubted = isinstance(event, Returned) and (event.transaction or doubts.get(step.name) is False)
+    if is_doubted and not (_CAUSE in decisions.by_cause and record.end.index >= decisions.rerun_before):
+        problem = f"step {step.name!r} left a database write uncommitted, which may have been rolled back"
+        if execution.decision(problem, f"Check the database. {_ADVICE}", _CAUSE) == "rerun":
+            execution.run_again(record)

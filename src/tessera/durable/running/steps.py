@@ -21,11 +21,12 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future, wait
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from types import FunctionType
 from typing import Any, Final, NoReturn
@@ -39,21 +40,20 @@ from tessera.durable.costs import admission, prices
 from tessera.durable.costs.charges import Meter, charge
 from tessera.durable.costs.usage import Reply, RunningStep, passed_on, running_step
 from tessera.durable.declaring.step_options import StepOptions
-from tessera.durable.errors import OverBudget, Skipped, StepStopped
+from tessera.durable.errors import EndOfHistory, OverBudget, Skipped, StepStopped
 from tessera.durable.history import entries as events
 from tessera.durable.history.branches import THREAD
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, digest
-from tessera.durable.history.replay import MIX_UP
-from tessera.durable.inputs import Inputs, display
+from tessera.durable.inputs import Inputs, display, environment
 from tessera.durable.inputs.changes import Changes
-from tessera.durable.inputs.run_state import phrase
+from tessera.durable.inputs.run_state import cause_of
 from tessera.durable.running import threads
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.hidden import WORKER_EVENTS, Hidden, hide
 from tessera.durable.running.interception import interceptor
-from tessera.durable.running.step_writes import StepWrites, stop_if_lost
+from tessera.durable.running.step_writes import StepWrites, check_earlier_write
 from tessera.durable.scheduling import loop_hooks
 from tessera.durable.scheduling.scheduler import Scheduler
 from tessera.durable.stored import codec
@@ -68,6 +68,8 @@ CANCEL_MARGIN_SECONDS: Final = 1.0
 POLL_SECONDS: Final = 0.1  # while a step waits to start
 _PREPARE: Final = 0.0  # in place of a delay
 _NO_INPUTS_YET: Final = Inputs({}, {})
+_RETRY: Final = "{}, and run `tessera retry`"
+_CHANGE_ADVICE: Final = "Return the data from the step, or create the object inside it"
 _STREAM_ADVICE: Final = ". To show its chunks as they arrive, pass them to context.emit"
 
 
@@ -104,7 +106,7 @@ class StepCall(Call):
             self._execution.interrupt(Failed(message, retry=False))
         super().__init__("step", name, inputs or _NO_INPUTS_YET)
         calls.place(self, partial(self._legacy_identity, name))
-        self.inputs = inputs or calls.reader.of_step(name, function, calls.expected_hash(self))
+        self.inputs = inputs or calls.reader.of_step(function, calls.expected_hash(self))
         calls.set_key(self, options.key)
         self._meter = Meter(calls.execution, name)
         self._seconds = 0.0
@@ -117,14 +119,7 @@ class StepCall(Call):
         self._activity = activity.Activity(
             f"step {name!r}", None, options.timeout, calls.execution.worker.activity
         )
-        surroundings = self.inputs.surroundings
-        if (
-            surroundings
-            and self._execution.policy.on_change != "reuse"
-            and (label := surroundings.ambiguous_input())
-        ):
-            self._execution.changed(f"step {name!r} {MIX_UP.format(phrase(label))}", "reuse")
-        self._changes = Changes(name, self.inputs, state, calls.reader.run, self._execution.sharing)
+        self._changes = Changes(self.inputs, state, calls.reader.run, self._execution.sharing)
         if outer is None:
             self._changes.join(self.branch, function.func)
 
@@ -158,9 +153,11 @@ class StepCall(Call):
             return passed_on(await self._replay_or_run())
         except Skipped:
             return None
-        except WORKER_EVENTS as error:
+        except (*WORKER_EVENTS, Failed) as error:
             if self._execution.interruption is None:  # the step's own failure
                 raise
+            if isinstance(error, Failed) and (scheduler := self._calls.scheduler()):
+                await scheduler.halt(self)
             raise hide(error) from None
         finally:
             self._leave()
@@ -176,9 +173,10 @@ class StepCall(Call):
 
     async def _replay_or_run(self) -> Any:
         while (entry := await self._calls.outcome(self)) is not None:
-            if isinstance(entry.event, events.Returned) and entry.event.transaction:
-                await stop_if_lost(self._execution, self, entry, is_async=True)
-            self._redo_changes(entry)
+            if not self._redo_changes(entry):
+                inside = _InsideStep(self._execution, self, self._calls.scheduler(), asyncio.current_task())
+                with inside, self._running_again(entry):
+                    await self._run_tries()
             if not isinstance(entry.event, events.Abandoned):
                 return self._replay(entry)
             await self._replay_cancellation(entry.event)
@@ -187,7 +185,7 @@ class StepCall(Call):
         task = asyncio.current_task()
         scheduler = self._calls.scheduler()
         assert task is not None
-        self._changes.start()
+        self._watch_inputs()
         self.cancellations = task.cancelling()
         value = None
         error = None
@@ -218,7 +216,7 @@ class StepCall(Call):
         # The inputs may have changed further during that wait.
         recorded = getattr(entry.event, "changes", None)
         if recorded and (changes := self._changes.find()) != recorded:
-            self._execution.history.append(events.Amended(entry.key, changes))
+            self._execution.history.append(events.Amended(entry.key, changes, self._changes.lost or None))
         if scheduler is not None:
             self._execution.sharing.switch(to_function=True)
         if error is not None:
@@ -228,16 +226,16 @@ class StepCall(Call):
     def _replay_or_run_blocking(self) -> Any:
         entry = self._calls.outcome_blocking(self)
         if entry is not None:
-            if isinstance(entry.event, events.Returned) and entry.event.transaction:
-                immediately(stop_if_lost(self._execution, self, entry, is_async=False))
-            self._redo_changes(entry)
+            if not self._redo_changes(entry):
+                with self._running_again(entry):
+                    self._run_tries_blocking()
             return self._replay(entry)
 
         # Nothing is recorded, so run the step.
         execution = self._execution
         value = None
         error = None
-        self._changes.start()
+        self._watch_inputs()
         writes = self._writes = StepWrites.of(execution, self, is_async=False)
         try:
             if writes:
@@ -261,49 +259,89 @@ class StepCall(Call):
 
     # 3. Replay a recorded outcome
 
-    def _redo_changes(self, entry: Entry) -> None:
-        """Repeat what the recorded step did to its inputs, such as appending to a list."""
+    def _redo_changes(self, entry: Entry) -> bool:
+        """Repeat what the recorded step did to its inputs, such as appending to a list, or stop the replay.
+
+        Return False if an operator has decided that the step's function must run again instead.
+        """
         execution = self._execution
         event = entry.event
         assert isinstance(event, events.End)
-        has_same_inputs = event.call.exact == self.inputs.exact
-        recorded_inputs = None if has_same_inputs else event.call.check
-        if recorded_inputs and not self.explicit and (surroundings := self.inputs.surroundings):
-            surroundings.tolerate_differences(recorded_inputs, self.rotated(event.call))
-        if not event.changes:
-            return
+        check_earlier_write(execution, self)
+        if not (event.changes or event.lost):
+            return True
+        decisions = execution.history.decisions.by_cause
+        causes = {label: cause_of(self.name, label) for label in event.lost or ()}
+        if "rerun" in [decisions.get(f"change of {each}") for each in (self.name, *causes.values())]:
+            return False
         is_alone = self.branch is execution.root and len(execution.labels) == 1
-        redo = partial(self._changes.apply, event.changes, recorded_inputs, is_alone=is_alone)
+        redo = partial(self._changes.apply, entry, event, is_alone=is_alone)
+        problem = f"step {self.name!r} changed {{}}, and a replay cannot repeat that change"
         with execution.history.lock:
-            if problem := redo():
-                message = (
-                    f"step {self.name!r} changed {problem}. If the code has changed, restore it and run "
-                    "`tessera retry`. Otherwise, return the data from the step, and add --from-scratch"
-                )
-                execution.interrupt(Failed(message, retry=False))
+            if misfit := redo():
+                execution.decision(problem.replace("{}", misfit), _CHANGE_ADVICE, f"change of {self.name}")
+            for label in self._changes.missing(entry, event):
+                text = problem.replace("{}", self._changes.name_of(label))
+                execution.decision(text, _CHANGE_ADVICE, f"change of {causes[label]}", causes[label])
             if self.branch.label.startswith(THREAD):
                 execution.keep_changes_in_order(entry, redo)
+        return True
+
+    def _running_again(self, entry: Entry) -> AbstractContextManager[object]:
+        """Return the context in which a recorded step's function runs only for its changes."""
+        if self._execution.policy.is_dry_run:
+            self._execution.interrupt(EndOfHistory())
+        return nullcontext() if isinstance(entry.event, events.Returned) else suppress(Exception)
 
     def _replay(self, entry: Entry) -> Any:
         """Return the recorded result, or raise the recorded exception."""
         execution = self._execution
         event = entry.event
+        assert isinstance(event, events.End)
         if isinstance(event, events.Stopped):
             raise StepStopped(self.name, self._take_output(entry))
         try:
             if isinstance(event, events.Returned):
-                return self._restore(entry, event.types)
+                return self._restore(entry, event)
         except InvalidValue as error:
             execution.changed(f"the recorded result of step {self.name!r} does not fit its type: {error}")
-        raise execution.raising(rebuild_error(entry.output), entry)
+        raise execution.raising(rebuild_error(self._revealed(entry.output, event)), entry)
 
-    def _restore(self, entry: Entry, types: Any) -> Any:
+    def _restore(self, entry: Entry, event: events.Returned) -> Any:
         """Rebuild a result from its JSON and its recorded types."""
         hint = values.return_hint(self._function.func)
-        output = self._take_output(entry)
+        output, types = self._revealed([self._take_output(entry), event.types], event)
         if entry.is_legacy:
             return values.from_json(output, values.resolve(types["type"]) if "type" in types else hint)
         return codec.load(output, types, hint)
+
+    def _revealed(self, output: Any, event: events.Outcome) -> Any:
+        """Put the values of the environment's secrets back into recorded JSON."""
+        execution = self._execution
+        for name, hashed in (event.secrets or {}).items():
+            problem = f"the recorded outcome of step {self.name!r} contains the environment variable {name}"
+            if name not in os.environ:
+                execution.changed(
+                    f"{problem}, which is not set", advice=_RETRY.format("Set it on all workers")
+                )
+            is_accepted = (
+                execution.history.decisions.by_cause.get(f"${name}") or execution.policy.on_change == "reuse"
+            )
+            if hashed != self._hash_of_variable(name) and not is_accepted:
+                advice = _RETRY.format("Restore it") + ". Otherwise its new value takes its place"
+                execution.changed(
+                    f"{problem}, which has changed", "reuse", advice=advice, causes=[f"${name}"]
+                )
+        return environment.reveal(output, event.secrets or ())
+
+    def _concealed_outcome(self, output: Any, event: events.Outcome) -> Any:
+        """Replace the environment's secrets in JSON with their names, and list those in the event."""
+        output, names = environment.conceal(output)
+        event.secrets = {name: self._hash_of_variable(name) for name in names} or None
+        return output
+
+    def _hash_of_variable(self, name: str) -> str:
+        return digest(self.run_state.salt, environment.fixed_part(name))[:16]
 
     def _take_output(self, entry: Entry) -> Any:
         """Return an entry's output and free it, unless the retry of an outer step may need it."""
@@ -327,6 +365,16 @@ class StepCall(Call):
         self._execution.history.withdraw_entry(self.end)
 
     # 4. Call the step's function
+
+    def _watch_inputs(self) -> None:
+        """Start watching for changes. Stop if an interrupted try of this step may have left one."""
+        self._changes.start()
+        if label := self._changes.overlapped_input(self.after):
+            problem = (
+                f"step {self.name!r} did not finish, but what concurrent steps have recorded of "
+                f"{self._changes.name_of(label)} may include its change, which would then count twice"
+            )
+            self._execution.decision(problem, _CHANGE_ADVICE, f"overlap in {cause_of(self.name, label)}")
 
     async def _run_tries(self) -> Any:
         """Call the step's function until it returns or has no retries left."""
@@ -410,7 +458,7 @@ class StepCall(Call):
         execution = self._execution
         key = self.identity.key
         test = interceptor.get()
-        execution.begin_try()
+        execution.begin_try(self)
         self._activity.runner = runner
         meter = self._meter
         meter.is_open = True
@@ -478,7 +526,6 @@ class StepCall(Call):
         if error is not None and (execution.is_over or not self._is_own_failure(error)):
             raise error
         changes = self._changes.find()
-        call.check = self._changes.check()
         if isinstance(error, _Stop):
             return self._append(events.Stopped(call, was_cancelled, changes), self._close_reply()), None
         if is_cancelled:
@@ -488,7 +535,11 @@ class StepCall(Call):
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
             failure = events.Raised(call, was_cancelled, changes, is_final)
             place = error_causes.place_of(error, self.run_state.lifetimes.package)
-            return self._append(failure, describe_error(error) | {"place": place}, error), None
+            description = self._concealed_outcome(describe_error(error) | {"place": place}, failure)
+            return self._append(failure, description, error), None
+        if self._writes and (problem := self._writes.reject()):
+            self._append(events.Retried(call), None, problem)
+            execution.interrupt(problem)
         try:
             output, types, result = codec.dump(value, values.return_hint(self._function.func))
         except InvalidValue as invalid:
@@ -496,16 +547,17 @@ class StepCall(Call):
             advice = _STREAM_ADVICE if hasattr(value, "__anext__") or hasattr(value, "__next__") else ""
             message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
             execution.interrupt(Failed(message, retry=False))
-        returned = events.Returned(call, was_cancelled, changes, types)
-        returned.transaction = self._writes.transaction if self._writes else ""
+        returned = events.Returned(call, was_cancelled, changes)
+        output, returned.types = self._concealed_outcome([output, types], returned)
         entry = self._append(returned, output)
-        if self._writes:
-            self._writes.report(entry)
         self._take_output(entry)
         return entry, result
 
     def _append(self, event: events.Outcome, output: Any, error: BaseException | None = None) -> Entry:
         """Append a try's entry with its duration and costs, and end or reset its stream."""
+        if isinstance(event, events.End):
+            self._changes.describe(event)
+            event.call.check = self._changes.check(has_key=bool(self.explicit))
         *other_costs, own_cost = self._meter.close() or [{}]  # a row has only one model
         event.responses = self._meter.usage.responses.copy() or None
         columns = {"kind": "step", "duration_seconds": self._seconds, **own_cost, **self._columns}
@@ -713,7 +765,7 @@ class StepCall(Call):
         record = self.record
         call = self.identity
         if record and not record.start and self.inputs.surroundings:
-            call.check = self._changes.check()
+            call.check = self._changes.check(has_key=bool(self.explicit))
             entry = execution.history.append(events.Started(call), self.name)
             execution.journal.flush_directly(execution.worker.store, only=entry.key)
         return digest(execution.journal.scope, call.key)

@@ -65,6 +65,14 @@ def is_closing(frame: FrameType) -> bool:
     )
 
 
+def has_rest(frames: list[FrameType]) -> bool:
+    """Return True if an exception here would skip code in a `finally` block. `frames` are innermost first."""
+    closing = [index for index, frame in enumerate(frames) if is_closing(frame)]
+    return bool(closing) and any(
+        read(each.f_code).has_rest(each.f_lasti) for each in frames[: closing[-1] + 1]
+    )
+
+
 def is_next_item(error: BaseException) -> bool:
     """Return True if the code that caught `error` has entered the same `try` block again, as in a loop."""
     caught = error.__traceback__

@@ -126,12 +126,12 @@ class Playback:
             return not is_idle
         if limit == math.inf and self._search(is_final=True):
             return True
-        if self._execution.policy.on_change == "reuse" and self._claim(list(self._held), replay.reuse):
+        if self._claim(list(self._held), partial(self._execution.reuse, replay=replay)):
             return True
         is_excused = turns.branches.excuse(delayed)
         for call in (call for call in self._held if call.record is None):
             if replaced := replay.replaced_by(call, limit, is_excused):
-                self._execution.replace(replaced, call)
+                self._execution.replace(replaced, call, replay)
         replay.skip_to(limit)
         return False
 

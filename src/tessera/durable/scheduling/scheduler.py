@@ -16,7 +16,7 @@ from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry
 from tessera.durable.running.crashes import Crash
 from tessera.durable.running.execution import Execution
-from tessera.durable.running.hidden import hide
+from tessera.durable.running.hidden import Hidden, hide
 from tessera.durable.running.unwinding import is_cancelling
 from tessera.durable.scheduling import loop_hooks
 from tessera.durable.scheduling.live import Live
@@ -136,6 +136,10 @@ class Scheduler:
             self._waits.remove(wait)
         assert entry is not None
         return entry
+
+    async def halt(self, call: Call) -> None:
+        """Wait to be cancelled as the run ends. If a call raised instead, that would cancel its clean-up."""
+        await self._turns.block(call)
 
     def expire_timeout_of(self, call: Call) -> None:
         """Fire the first timeout around a call, if any. The history lacks what cancelled that call."""
@@ -267,7 +271,7 @@ class Scheduler:
             with execution.history.lock:
                 if self._take_turn():
                     self._end()
-        except Exception as error:  # a callback has no caller to raise it to
+        except (Exception, Hidden) as error:  # a callback has no caller to raise it to
             is_repeated = execution.interruption
             execution.end_early(error)
             (self._end if is_repeated else self.wake)()

@@ -1,4 +1,4 @@
-"""Notice a step that leaves an uncommitted write in the application's database, and whether it was lost.
+"""Notice a step that leaves an uncommitted write in the application's database.
 
 Observing must never change what the application's connection does.
 The coroutines here suspend only for async drivers, so synchronous steps run them without an event loop.

@@ -27,11 +27,6 @@ def in_transaction(outside: Mapping[Any, int]) -> list[Any]:
     ]
 
 
-def on_postgres() -> list[Any]:
-    """Return this thread's connections to PostgreSQL, open or not."""
-    return [each for each in connections.all() if each.vendor == "postgresql"]
-
-
 def _has_autocommit(connection: Any) -> bool:
     return bool(connection.autocommit if connection.connection else connection.settings_dict["AUTOCOMMIT"])
 
@@ -41,16 +36,8 @@ class DjangoConnection(Wrapper):
 
     def __init__(self, connection: Any) -> None:
         super().__init__(lambda: connection.connection)
-        self._connection = connection
         if connection.vendor == "postgresql" and _execute not in connection.execute_wrappers:
             connection.execute_wrappers.insert(0, _execute)  # Django removes temporary wrappers from the end
-
-    async def was_aborted(self, transaction: str) -> bool:
-        """Ask the server on a new connection, outside Django's pool."""
-        if self._connection.vendor != "postgresql":
-            return False
-        own = self._connection.Database.connect(**self._connection.get_connection_params())
-        return postgres.was_aborted(own, transaction)
 
 
 def _execute(execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any) -> Any:

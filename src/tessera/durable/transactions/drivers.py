@@ -1,4 +1,4 @@
-"""Observe the connections of PostgreSQL's drivers, without sending anything."""
+"""Observe the connections of PostgreSQL's drivers, without sending anything on them."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
-from tessera.durable.transactions import statements
-from tessera.durable.transactions.writes import Observer, Write
+from tessera.durable.transactions import postgres, statements
+from tessera.durable.transactions.observer import Observer
 
 
 class Driver(Observer):
@@ -33,10 +33,12 @@ class Driver(Observer):
 class Psycopg2(Driver):
     """Observes only the status, because psycopg2 has no hook."""
 
-    async def finish(self) -> Write | None:
-        """Suspect any open transaction that can write."""
+    compares_state = True
+
+    async def finish(self) -> bool:
+        """Ask the server about an open transaction that can write."""
         may_write = self.in_transaction() and not self._connection.readonly
-        return Write(self.in_transaction, is_certain=False) if may_write else None
+        return may_write and postgres.may_have_written(self._connection)
 
 
 class Asyncpg(Driver):
@@ -50,12 +52,12 @@ class Asyncpg(Driver):
         if hasattr(self._connection, "add_query_logger"):
             self._connection.add_query_logger(self._log)
 
-    async def finish(self) -> Write | None:
+    async def finish(self) -> bool:
         """Suspect a step that has logged nothing, because the log omits copies and prepared statements."""
         if not self.in_transaction():
-            return None
+            return False
         await asyncio.sleep(0)  # loggers are called in the loop's next iteration
-        return None if self._has_logged else Write(self.in_transaction, is_certain=False)
+        return not self._has_logged
 
     def stop(self) -> None:
         """Remove the logger."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import replace
 from functools import lru_cache
 from importlib import import_module
 from operator import attrgetter
@@ -11,7 +10,7 @@ from typing import Any, Final
 
 from tessera.durable.inputs.objects import attributes_of, is_own_module
 from tessera.durable.inputs.snapshot import Snapshot
-from tessera.durable.transactions.writes import Observer, Write
+from tessera.durable.transactions.observer import Observer
 
 # By the package and name of a class or one of its bases.
 _OBSERVERS: Final = {
@@ -79,13 +78,9 @@ class Wrapper(Observer):
         if not self.drivers():
             self._observer.start()
 
-    async def finish(self) -> Write | None:
-        """Return what the step has left uncommitted in SQLite."""
-        write = None if self.drivers() else await self._observer.finish()
-        if write is None:
-            return None
-        driver = self._driver
-        return replace(write, is_open=lambda: self._find_driver() is driver and write.is_open())
+    async def finish(self) -> bool:
+        """Return True if the step has left a write uncommitted in SQLite."""
+        return not self.drivers() and await self._observer.finish()
 
     def _current(self) -> Observer:
         if self._driver is not (driver := self._find_driver()):

@@ -1,22 +1,22 @@
-"""Ask PostgreSQL whether a statement has changed rows, and how an earlier transaction has ended."""
+"""Ask PostgreSQL whether a statement or a transaction has changed rows."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
+from importlib import import_module
 from typing import Any, Final
 
 from tessera.durable.transactions import sql_text, statements
 
 # A transaction also gets an id by locking rows, so the changed rows are counted. Lower oids are the system's.
 _PROGRESS: Final = """
-select hashtext(current_database()) || ':' || txid_current_if_assigned(),
-  coalesce(sum(pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid)
+select coalesce(sum(pg_stat_get_xact_tuples_inserted(oid) + pg_stat_get_xact_tuples_updated(oid)
     + pg_stat_get_xact_tuples_deleted(oid)), 0)::bigint
 from pg_class where oid >= 16384 and relkind = 'r' and relpersistence <> 't'
 """
-_OUTCOME: Final = "select (select txid_status({1:d}) where hashtext(current_database()) = {0:d})"
+_HAS_ID: Final = "select backend_xid is not null from pg_stat_activity where pid = {:d}"
 
 
 def before_statement(dbapi: Any, driver: object, sql: str) -> Callable[[], None]:
@@ -28,29 +28,36 @@ def before_statement(dbapi: Any, driver: object, sql: str) -> Callable[[], None]
     unproven = [
         listener
         for listener in statements.listeners(driver)
-        if not any(write.transaction for write in listener.writes_on(driver))
+        if not any(write.is_certain for write in listener.writes_on(driver))
     ]
     if not (unproven and _can_measure(dbapi, driver) and _is_worth_measuring(sql)):
         return partial(statements.note, driver, sql)
     ledger = statements.Ledger.of(driver)
     pending = ledger.pending
-    _, rows_before = _row(dbapi, _PROGRESS)
+    (rows_before,) = _row(dbapi, _PROGRESS)
     ledger.pending = pending
 
     def measure() -> None:
-        transaction, rows = _row(dbapi, _PROGRESS)
+        (rows,) = _row(dbapi, _PROGRESS)
         ledger.pending = pending  # the count replaces what the driver's hook has guessed
-        for listener in unproven if transaction and rows > rows_before else ():
-            listener.add(driver, is_certain=True, transaction=transaction)
+        for listener in unproven if rows > rows_before else ():
+            listener.add(driver, is_certain=True)
 
     return measure
 
 
-def was_aborted(own_connection: Any, transaction: str) -> bool:
-    """Return True if a transaction belongs to this database, and was rolled back. Close the connection."""
-    with closing(own_connection):
-        (outcome,) = _row(own_connection, _OUTCOME.format(*map(int, transaction.split(":"))))
-    return bool(outcome == "aborted")
+def may_have_written(driver: Any) -> bool:
+    """Return False if a new connection confirms that a driver's transaction has written and locked no row."""
+    with suppress(Exception):  # asyncpg does not reveal its parameters, and a pooler hides the process
+        info = driver.info
+        module = import_module(type(info).__module__.partition(".")[0])
+        parameters = getattr(info, "dsn_parameters", None) or info.get_parameters()
+        with closing(
+            module.connect(**parameters | {"password": info.password, "connect_timeout": 10})
+        ) as own:
+            (has_id,) = _row(own, _HAS_ID.format(info.backend_pid))
+        return bool(has_id)
+    return True
 
 
 def _can_measure(dbapi: Any, driver: object) -> bool:

@@ -7,29 +7,20 @@ the transactions that handlers begin, and their statements.
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from sqlalchemy import Engine, NullPool, QueuePool, event, inspect, util
+from sqlalchemy import Engine, event, inspect
 from sqlalchemy.orm import Session
 
+from tessera.durable.inputs.library_objects import columns_of
 from tessera.durable.transactions import postgres, statements
 from tessera.durable.transactions.libraries import Wrapper
-from tessera.durable.transactions.writes import Observer, Write
+from tessera.durable.transactions.observer import Observer
 from tessera.worker import activity
 
-
-@dataclass
-class _Transaction:
-    """A session's outermost transaction. `may_persist` is True once any of its writes may be permanent."""
-
-    drivers: dict[int, Observer] = field(default_factory=dict)
-    is_open: bool = True
-    may_persist: bool = False
-
-
-_transactions: Final[WeakKeyDictionary[Session, _Transaction]] = WeakKeyDictionary()
+# The observers of the connections in each session's outermost transaction, by id.
+_connections: Final[WeakKeyDictionary[Session, dict[int, Observer]]] = WeakKeyDictionary()
 
 
 class CoreConnection(Wrapper):
@@ -37,19 +28,18 @@ class CoreConnection(Wrapper):
 
     def __init__(self, connection: Any) -> None:
         super().__init__(lambda: _driver_of(connection))
-        self._engine = connection.engine
+        self._connection = connection
         self.is_async = connection.dialect.is_async
 
-    async def was_aborted(self, transaction: str) -> bool:
-        """Ask the engine's server."""
-        return await _was_aborted(self._engine, transaction)
+    def in_transaction(self) -> bool:
+        """Return True if a transaction has begun, even if the driver has sent nothing yet."""
+        return bool(self._connection.in_transaction())
 
 
 class OrmSession(Observer):
     """Observes a `Session` or an `AsyncSession`."""
 
     def __init__(self, session: Any) -> None:
-        self._given = session
         self._session = getattr(session, "sync_session", session)
         self.is_async = self._session is not session
         self._objects: set[object] = set()
@@ -59,9 +49,13 @@ class OrmSession(Observer):
         """Return the drivers' connections in the session's transaction."""
         return [driver for each in self._connections() for driver in each.drivers()]
 
-    def has_flushed_others(self) -> bool:
-        """Return True if changes that were pending before the step no longer are."""
-        return bool(self._objects - self._added_and_deleted() or self._edits - self._edited())
+    def is_joined(self) -> bool:
+        """Return True if the session is bound to a connection, whose owner decides what is committed."""
+        return not isinstance(self._session.bind, Engine | None)
+
+    def in_transaction(self) -> bool:
+        """Return True if the session has a transaction."""
+        return bool(self._session.in_transaction())
 
     def start(self) -> None:
         """Note the state before the step runs."""
@@ -70,30 +64,15 @@ class OrmSession(Observer):
         for driver in self._connections():
             driver.start()
 
-    async def finish(self) -> Write | None:
-        """Return what the step has left uncommitted, whether or not it is flushed."""
-        if not self._session.in_transaction():
-            return None
-        transaction = _transactions.setdefault(self._session, _Transaction())
-        pending = Write(lambda: transaction.is_open)
-        if self._added_and_deleted() - self._objects:
-            is_joined = not isinstance(self._session.bind, Engine | None)  # the connection's owner decides
-            transaction.may_persist |= is_joined
-            return replace(pending, is_lost=lambda: not (transaction.is_open or transaction.may_persist))
-        for driver in self._connections():
-            if write := await driver.finish():
-                return replace(write, is_open=pending.is_open, is_certain=not self.has_flushed_others())
-        return pending if self._edited() - self._edits else None  # a replay may repeat an assignment
-
-    async def was_aborted(self, transaction: str) -> bool:
-        """Ask the server, without beginning a transaction in the session."""
-        if drivers := self._connections():
-            return any([await driver.was_aborted(transaction) for driver in drivers])
-        return await _was_aborted(self._session.get_bind().engine, transaction)
+    async def finish(self) -> bool:
+        """Return True if the step has left a write uncommitted, whether or not it is flushed."""
+        if not self.in_transaction():
+            return False
+        is_unflushed = self._added_and_deleted() - self._objects or self._edited() - self._edits
+        return bool(is_unflushed) or any([await each.finish() for each in self._connections()])
 
     def _connections(self) -> list[Observer]:
-        transaction = _transactions.get(self._session)
-        return list(transaction.drivers.values()) if transaction else []
+        return list(_connections.get(self._session, {}).values())
 
     def _added_and_deleted(self) -> set[object]:
         return {inspect(each) for each in (*self._session.new, *self._session.deleted)}
@@ -108,21 +87,6 @@ def _driver_of(connection: Any) -> object:
         if not (connection.closed or connection.invalidated):
             return connection.connection.driver_connection
     return None
-
-
-async def _was_aborted(engine: Engine, transaction: str) -> bool:
-    """Ask on a new connection, outside the engine's pool. Other kinds of pools share their connections."""
-    if engine.dialect.name != "postgresql" or not isinstance(engine.pool, QueuePool | NullPool):
-        return False
-
-    def ask() -> bool:
-        pool = engine.pool.recreate()
-        try:
-            return postgres.was_aborted(pool.connect(), transaction)
-        finally:
-            pool.dispose()
-
-    return await util.greenlet_spawn(ask) if engine.dialect.is_async else ask()
 
 
 def _before_statement(cursor: object, sql: str, *arguments: Any) -> None:
@@ -145,24 +109,18 @@ def _after_statement(context: Any, **_: object) -> None:
 
 def _note_connection(session: Session, transaction: Any, connection: Any) -> None:
     if activity.current.get():
-        drivers = _transactions.setdefault(session, _Transaction()).drivers
-        drivers.setdefault(id(connection), CoreConnection(connection))
+        _connections.setdefault(session, {}).setdefault(id(connection), CoreConnection(connection))
 
 
 def _note_commit(session: Session) -> None:
-    if found := _transactions.get(session):
-        found.may_persist = True
-
-
-def _note_flush(session: Session, context: object) -> None:
-    if found := _transactions.get(session):  # the engine may commit each statement
-        are_open = [driver.in_transaction() for driver in found.drivers.values()]
-        found.may_persist |= not (are_open and all(are_open))
+    if activity.current.get():
+        for row in session.identity_map.values():
+            columns_of(row)  # remembers the values, which are about to be cleared
 
 
 def _note_end(session: Session, transaction: Any) -> None:
-    if transaction.parent is None and (found := _transactions.pop(session, None)):
-        found.is_open = False
+    if transaction.parent is None:
+        _connections.pop(session, None)
 
 
 event.listen(Engine, "do_execute", _before_statement)
@@ -171,5 +129,4 @@ event.listen(Engine, "do_executemany", _before_statement)
 event.listen(Engine, "after_cursor_execute", _after_statement, named=True)
 event.listen(Session, "after_begin", _note_connection)
 event.listen(Session, "after_commit", _note_commit)
-event.listen(Session, "after_flush", _note_flush)
 event.listen(Session, "after_transaction_end", _note_end)

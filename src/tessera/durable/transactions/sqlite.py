@@ -1,8 +1,4 @@
-"""Observe a connection of `sqlite3` or aiosqlite.
-
-SQLite does not reveal how a transaction has ended: a commit that changes no page looks like a rollback. So
-its writes are never certainly lost.
-"""
+"""Observe a connection of `sqlite3` or aiosqlite."""
 
 from __future__ import annotations
 
@@ -10,7 +6,7 @@ import sqlite3
 from contextlib import closing, suppress
 from typing import Any
 
-from tessera.durable.transactions.writes import Observer, Write
+from tessera.durable.transactions.observer import Observer
 
 
 class Sqlite(Observer):
@@ -30,14 +26,13 @@ class Sqlite(Observer):
         """Note the state before the step, which may commit this transaction and begin another."""
         self._rows = self._connection.total_changes
 
-    async def finish(self) -> Write | None:
-        """Return a write if rows have changed, and the transaction holds the write lock."""
+    async def finish(self) -> bool:
+        """Return True if rows have changed, and the transaction holds the write lock."""
         if not self.in_transaction() or self._connection.total_changes == self._rows:
-            return None
+            return False
         path = self._only_file()
         is_always_open = getattr(self._connection, "autocommit", None) is False
-        is_uncommitted = _has_writer(path) if path else not is_always_open
-        return Write(self.in_transaction) if is_uncommitted else None
+        return _has_writer(path) if path else not is_always_open
 
     def _only_file(self) -> str | None:
         with suppress(sqlite3.Error, TypeError):  # it belongs to another thread, or the file is locked

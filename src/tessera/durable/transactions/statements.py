@@ -6,11 +6,11 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from tessera.durable.transactions import sql_text
-from tessera.durable.transactions.writes import Observer, Write
+from tessera.durable.transactions.observer import Observer
 from tessera.worker import activity
 
 _OPEN_STATUSES: Final = (1, 2, 3)  # of libpq: active, in a transaction, in a failed transaction
@@ -27,6 +27,13 @@ def in_transaction(driver: Any) -> bool:
             return bool(driver.is_in_transaction()) and not driver.is_closed()
         return driver.info.transaction_status in _OPEN_STATUSES
     return False
+
+
+class Write(NamedTuple):
+    """A statement of a step. `is_certain` is False if it may be no write, or not the step's."""
+
+    is_open: Callable[[], bool]
+    is_certain: bool
 
 
 class Ledger:
@@ -81,12 +88,11 @@ class Listener:
         """Return the step's pending writes on a connection."""
         return [each for each in self._writes.get(id(driver), ()) if each.is_open()]
 
-    def add(self, driver: object, *, is_certain: bool, transaction: str = "") -> None:
+    def add(self, driver: object, *, is_certain: bool) -> None:
         """Note a write, unless an earlier one proves as much."""
         known = self.writes_on(driver)
-        if transaction or all(each.is_certain < is_certain for each in known):
-            write = Write(Ledger.of(driver).add(), transaction=transaction, is_certain=is_certain)
-            self._writes[id(driver)] = [*known, write]
+        if all(each.is_certain < is_certain for each in known):
+            self._writes[id(driver)] = [*known, Write(Ledger.of(driver).add(), is_certain)]
 
 
 def listeners(driver: object, *, of_any_step: bool = False) -> list[Listener]:

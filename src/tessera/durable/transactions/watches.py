@@ -5,13 +5,13 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from typing import Final
 from weakref import WeakValueDictionary
 
+from tessera.durable.history.calls import Call
+from tessera.durable.transactions import postgres
 from tessera.durable.transactions.libraries import observer_of
 from tessera.durable.transactions.statements import Listener
-from tessera.durable.transactions.writes import Write
 from tessera.worker.reports import log
 
 _watches: Final[WeakValueDictionary[int, Watch]] = WeakValueDictionary()  # by the connection's id
@@ -24,6 +24,7 @@ class Watch:
         self._connection = connection  # keeps its id in use
         self.observer = observer_of(connection)
         self._steps: set[object] = set()
+        self._suspects: list[Call] = []  # they ended while a write was pending, which may be another's
         self._run: object = None  # to which all those steps belong, if the state before them is known
         self._lock = threading.Lock()
 
@@ -39,37 +40,33 @@ class Watch:
             self._steps.add(step)
             if len(self._steps) == 1:
                 self._run = None
+                self._suspects = []
                 self.observer.start()
                 self._run = run
             elif self._run is not run:
                 self._run = None
 
-    async def finish(self, step: object, listener: Listener) -> list[Write]:
-        """Return what a step has left uncommitted."""
+    async def finish(self, step: Call, listener: Listener) -> list[Call]:
+        """Return the steps that have left a write uncommitted, if this one has."""
         with self._lock:
             self._steps.discard(step)
-            is_last = self._run and not self._steps
-        found = []
+            is_last = not self._steps
         with _logging_errors():
-            if is_last and (write := await self.observer.finish()):
-                found.append(write)
-            sent = [each for driver in self.observer.drivers() for each in listener.writes_on(driver)]
-            if sent and self.observer.has_flushed_others():
-                sent = [replace(each, is_certain=False) for each in sent]
-            found += sent
-        return found
+            is_pending = self._run and await self.observer.finish()  # asyncpg logs meanwhile
+            for driver in self.observer.drivers():
+                writes = listener.writes_on(driver)
+                if any(each.is_certain for each in writes) or (writes and postgres.may_have_written(driver)):
+                    return [step]
+            if is_pending:
+                self._suspects.append(step)
+                return self._suspects if is_last else []
+        return []
 
     def leave(self, step: object) -> None:
         """Note that a step has ended in any way."""
         self._steps.discard(step)
         with _logging_errors():
             self.observer.stop()
-
-    async def was_aborted(self, transaction: str) -> bool:
-        """Return True if the server confirms that a transaction was rolled back."""
-        with _logging_errors():
-            return await self.observer.was_aborted(transaction)
-        return False
 
 
 @contextmanager

@@ -96,7 +96,8 @@ class Family:
     @cached_property
     def _taken(self) -> set[str]:
         execution = self._execution
-        replaced = execution.replay.unclaimed if execution.policy.on_change == "rerun" else {}
+        reruns = execution.policy.on_change == "rerun" or execution.history.decisions.rerun_before
+        replaced = execution.replay.unclaimed if reruns else {}
         records = (each for each in execution.history.inside("") if each.identity.kind == "children")
         starts = (each.start for each in records if each.start and each not in replaced)
         current = {task_id for start in starts for task_id in start.output or ()}

@@ -11,9 +11,10 @@ from typing import Any, Final
 from tessera import models
 from tessera.core import errors, limits
 from tessera.core.limits import SECOND_US
-from tessera.core.names import CALL_KIND
+from tessera.core.names import CALL_KIND, STOP_MARK
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.declaring import options
+from tessera.durable.errors import CodeChanged
 from tessera.durable.history import entries as events
 from tessera.durable.running.execution import Execution
 from tessera.durable.validation import values
@@ -200,9 +201,19 @@ class PendingWaits:
         outcomes = await self.family.outcomes([wait.store_key for wait in times_us])
         ended = [wait for wait in times_us if all(each in outcomes for each in wait.ids)]  # or just requeued
         for wait in ended:
+            self._stop_with_children(outcomes[each] for each in wait.ids)
             wait.ended_us = times_us[wait]
             wait.conclude(outcomes)
         return [*ended]
+
+    def _stop_with_children(self, outcomes: Iterable[dict[str, Any]]) -> None:
+        """Stop if a child's replay has, because a handler would take that for a failure."""
+        for child in outcomes:
+            if child.get("state") == "dead" and (error := str(child["error"])).startswith(STOP_MARK):
+                reason = error.removeprefix(STOP_MARK).partition(". ")[0]
+                difference = f"in its child {child['task_id']}, {reason}"
+                advice = f"`tessera show {child['task_id']}` has the details. A retry includes the child"
+                raise CodeChanged(self._execution.held.lease.task_id, difference, ["reuse", "rerun"], advice)
 
     def _question(self, wait: Question) -> dict[str, Any]:
         seconds = None if wait.until_us is None else self._seconds_until(wait.until_us)

@@ -1,4 +1,4 @@
-"""Apply the retry plans of durable tasks that are requeued with `from_failure`.
+"""Apply the retry plans of durable tasks that are requeued with `from_failure`, and record `on_change`.
 
 The successor gets a copy of all steps, followed by steps that withdraw those in the plan.
 
@@ -15,6 +15,7 @@ from msgspec import DecodeError, Struct, json
 
 from tessera.core.canonical_json import json_text, step_hash
 from tessera.core.limits import STEP_OVERHEAD_BYTES
+from tessera.core.names import DECISION_PREFIX
 from tessera.features.lineage.retry_plan import Item, Part, split
 from tessera.features.queue.rows import TaskRow
 from tessera.storage.port import Transaction
@@ -70,11 +71,21 @@ def withdrawals(task_id: str, plan: Plan) -> Iterator[SimpleNamespace]:
         entries = [item.entry for item in part.items if item.entry]
         calls = [item.discarded for item in part.items if item.discarded]
         detail = json_text({"type": "withdrawn", "keys": entries, "discarded": calls})
-        documents = b"[]", detail.encode(), b"null"
-        size = sum(map(len, documents)) + STEP_OVERHEAD_BYTES
-        yield SimpleNamespace(
-            task_id=task_id, key=key, size=size, sha256=step_hash(key, *documents), detail=detail
-        )
+        yield _step(task_id, key, "withdrawn", detail, "null")
+
+
+def decision(task_id: str, on_change: str) -> SimpleNamespace:
+    """Return the step that tells the successor `task_id` how to get past the stop of its replay."""
+    return _step(task_id, DECISION_PREFIX + task_id, "decision", "null", json_text(on_change))
+
+
+def _step(task_id: str, key: str, name: str, detail: str, output: str) -> SimpleNamespace:
+    documents = b"[]", detail.encode(), output.encode()
+    size = sum(map(len, documents)) + STEP_OVERHEAD_BYTES
+    sha256 = step_hash(key, *documents)
+    return SimpleNamespace(
+        task_id=task_id, key=key, name=name, size=size, sha256=sha256, detail=detail, output=output
+    )
 
 
 def _latest(outputs: list[str]) -> list[Item]:

@@ -29,7 +29,7 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
     may_start(caller, dead.effect)
     if dead.state != DEAD:
         raise InvalidState("only a failed task can be requeued")
-    check_mode(request.from_scratch, request.from_failure)
+    check_mode(request.from_scratch, request.from_failure, request.on_change)
     selection = Selection(tx, runtime, caller, [dead], from_failure=request.from_failure)
     current = selection.current(dead)
     is_requeued = current.state not in ENDED or (request.downstream and current.state == DONE)
@@ -43,7 +43,7 @@ def requeue(tx: Transaction, runtime: Runtime, caller: Caller, request: Requeue)
         raise InvalidState(
             f"nothing was requeued: the related task {task_id} must also be requeued, but cannot be: {reason}"
         )
-    succession = Succession(tx, selection)
+    succession = Succession(tx, selection, request.on_change)
     warnings = selection.warnings()
     runtime.reach("requeue.read")
 

@@ -365,8 +365,12 @@ class Selection:
         )
 
 
-def check_mode(from_scratch: bool, from_failure: bool) -> None:
+def check_mode(from_scratch: bool, from_failure: bool, on_change: str | None) -> None:
     """Raise `InvalidRequest` if a requeue names two places to start from."""
+    if on_change and (from_scratch or from_failure):
+        raise InvalidRequest(
+            "on_change: cannot be combined with `from_scratch` or `from_failure`; choose one"
+        )
     if from_scratch and from_failure:
         raise InvalidRequest("from_failure: cannot be combined with `from_scratch`; choose one")
 

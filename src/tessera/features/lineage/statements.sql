@@ -135,10 +135,10 @@ order by s.serial, s.number + 0;
 
 -- name: retried_from_failure
 -- row: Scalar
--- List the tasks in `serials` (a JSON array) that a requeue with `from_failure` has created.
+-- List the tasks in `serials` (a JSON array) that a requeue with `from_failure` or `on_change` has created.
 select t.serial as value from json_each(:serials) j
   cross join tasks t on t.serial = j.value
-  cross join steps s on s.serial = t.serial and s.key = 'discarded:1:' || t.task_id;
+  cross join steps s on s.serial = t.serial and s.key in ('discarded:1:' || t.task_id, 'decided:' || t.task_id);
 
 -- name: cleanup_calls
 -- row: RecordedCall
@@ -150,8 +150,8 @@ select s.serial, s.name, s.detail from json_each(:serials) j
 where s.kind = 'step' or s.detail like :started order by s.serial, s.number;
 
 -- name: insert_withdrawal
--- Append a step that applies a part of a retry plan.
+-- Append a step that applies a part of a retry plan, or holds a decision.
 insert into steps (serial, number, size, attempt, is_inherited, recorded_at, key, name, kind, sha256, blobs, detail, output)
 select t.serial, 1 + (select max(number) from steps where serial = t.serial), :size, 1, 1, t.created_at,
-  :key, 'withdrawn', 'internal', :sha256, '[]', :detail, 'null'
+  :key, :name, 'internal', :sha256, '[]', :detail, :output
 from tasks t where t.task_id = :task_id;

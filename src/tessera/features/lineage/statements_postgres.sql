@@ -96,10 +96,10 @@ order by s.serial, s.number + 0;
 
 -- name: retried_from_failure
 -- row: Scalar
--- List the tasks in `serials` (a JSON array) that a requeue with `from_failure` has created.
+-- List the tasks in `serials` (a JSON array) that a requeue with `from_failure` or `on_change` has created.
 select t.serial as value from unnest(array(select json_array_elements_text(cast(:serials as json))::bigint)) j (value)
   join lateral (select * from tasks t where t.serial = j.value offset 0) t on true
-  join lateral (select * from steps s where s.serial = t.serial and s.key = 'discarded:1:' || t.task_id offset 0) s on true;
+  join lateral (select * from steps s where s.serial = t.serial and s.key in ('discarded:1:' || t.task_id, 'decided:' || t.task_id) offset 0) s on true;
 
 -- name: cleanup_calls
 -- row: RecordedCall

@@ -18,7 +18,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import CHILDREN_PER_UPDATE_MAX
 from tessera.core.states import ENDED, FAILED, LEASED, READY, WAITING
 from tessera.features.lineage.cleanups import SUPERSEDED
-from tessera.features.lineage.discards import withdrawals
+from tessera.features.lineage.discards import decision, withdrawals
 from tessera.features.lineage.links import takes_successor, waiters_of
 from tessera.features.lineage.rows import SavedState
 from tessera.features.lineage.selection import Selected, Selection
@@ -45,7 +45,7 @@ class Succession:
     The constructor only reads, and `write` applies the changes.
     """
 
-    def __init__(self, tx: Transaction, selection: Selection) -> None:
+    def __init__(self, tx: Transaction, selection: Selection, on_change: str | None = None) -> None:
         self._links = selection.links
         self._selected = dict(sorted(selection.selected.items()))  # parents before their children
         self._new_links: set[_NewLink] = set()
@@ -85,6 +85,8 @@ class Succession:
             step for item in selected if item.plan for step in withdrawals(item.new.task_id, item.plan)
         ]
         heirs = {continued[item.serial] for item in saved if item.has_steps}
+        if on_change:
+            self._withdrawals += [decision(task_id, on_change) for task_id in sorted(heirs)]
         heirs.update(link.waiter_id for link in self._new_links if link.is_child)
         restarted = [item.source for item in selected if item.new.task_id not in heirs]
         restarted += [

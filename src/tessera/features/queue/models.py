@@ -428,6 +428,8 @@ class Requeue(TaskRef, frozen=True):
     from_scratch: bool = False  # discard its children, resume inputs and checkpoint
     from_failure: bool = False
     """Discard what the exception handlers of durable tasks recorded after the failure."""
+    on_change: Literal["reuse", "rerun"] | None = None
+    """Get a stopped replay past its stop: keep the recorded result, or run the step and its effects again."""
 
 
 class Enqueued(Answer, frozen=True):

@@ -60,7 +60,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
     require_admin(caller)
     change_id = request.change_id or new_id(tx, runtime)
     rows, passed_over = each_allowed(tx, caller, request.task_ids, _may_requeue)
-    check_mode(request.from_scratch, request.from_failure)
+    check_mode(request.from_scratch, request.from_failure, request.on_change)
     selection = Selection(
         tx, runtime, caller, rows, from_failure=request.from_failure, is_preview=request.preview
     )
@@ -77,7 +77,7 @@ def requeue_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: Re
     if request.preview:
         return _preview(change_id, selection)
     selection.add_needed_children()
-    succession = Succession(tx, selection)
+    succession = Succession(tx, selection, request.on_change)
     warnings = selection.warnings()
     runtime.reach("requeue_tasks.read")
 

@@ -33,7 +33,9 @@ class BulkRequeue:
         downstream: bool = False,
         from_scratch: bool = False,
         from_failure: bool = False,
+        on_change: str | None = None,
     ) -> None:
+        self._on_change = on_change
         self._from_failure = from_failure
         self.change_id = change_id
         self.requeued: dict[str, str] = {}
@@ -47,7 +49,7 @@ class BulkRequeue:
         request = next(self._requests, None)
         if request is None:
             return None
-        request["from_failure"] = self._from_failure
+        request |= {"from_failure": self._from_failure, "on_change": self._on_change}
         # Unset options are omitted, since an older service rejects fields that it does not know.
         return {name: value for name, value in request.items() if value} | {"change_id": self.change_id}
 

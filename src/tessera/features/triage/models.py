@@ -227,6 +227,8 @@ class RequeueTasks(Model, frozen=True):
     """Change nothing; only report which tasks should be requeued first, and what their handlers did."""
     from_failure: bool = False
     """Discard what the exception handlers of durable tasks recorded after the failure."""
+    on_change: Literal["reuse", "rerun"] | None = None
+    """Get a stopped replay past its stop: keep the recorded result, or run the step and its effects again."""
 
 
 class CancelTasks(Model, frozen=True):

@@ -12,7 +12,7 @@ import msgspec
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
 from tessera.core.failures.causes import NO_ERROR
-from tessera.core.names import CLEANUP_PREFIX
+from tessera.core.names import CLEANUP_PREFIX, STOP_MARK
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.system.atomic_write import atomic_write
@@ -97,7 +97,7 @@ class AppWorkers:
         elif task.state != "cancelled":
             error = redact(task.last_error or NO_ERROR)
             problem = f"failed: {error}" if task.state == "dead" else "has not finished."
-            has_changed = "restore the earlier code" in problem  # `CodeChanged` has its own advice
+            has_changed = STOP_MARK in problem  # `CodeChanged` has its own advice
             again = "" if has_changed else "Run this command again to continue with its finished work. "
             return f"{task.kind} {problem}\n{again}To start afresh, first delete {self._file}" + (
                 "" if task.state == "dead" else f" and cancel {task.task_id}"

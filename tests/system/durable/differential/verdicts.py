@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 RIGHT = "right"
-WARNED = "warned, then "  # followed by the outcome, which is no longer guaranteed
-ASKED_FOR_KEY = "stopped as ambiguous"
+STOPPED = "stopped"
 
 
 class Verdict(NamedTuple):
@@ -15,4 +14,4 @@ class Verdict(NamedTuple):
 
     @property
     def is_fault(self) -> bool:
-        return self.summary not in (RIGHT, ASKED_FOR_KEY) and not self.summary.startswith(WARNED)
+        return self.summary not in (RIGHT, STOPPED)

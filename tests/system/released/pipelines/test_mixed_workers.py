@@ -23,7 +23,7 @@ def finish(row, key=None):
 
 @app.task(**dict.fromkeys(sys.argv[1:], True))
 def flow(context):
-    request = os.urandom(4).hex()
+    request = "fixed"
     context.step("trace", lambda: len(request))
     context.step("log in", finish, "login", os.environ["SERVICE_KEY"])
     for row in os.environ["PENDING"]:
@@ -47,7 +47,7 @@ def service(tmp_path):
 
 
 def work(service, source, *options, **variables):
-    """Run the task up to its next question, and answer that. Return the effects and the task's doubts."""
+    """Run the task up to its next question, and answer that. Return the effects."""
     env = {
         "TESSERA_STORE": f"http://127.0.0.1:{service.port}",
         "TESSERA_KEY": service.admin,
@@ -60,18 +60,18 @@ def work(service, source, *options, **variables):
     with tessera.open(str(service.store)) as store:
         (question,) = store.questions(open=True).questions
         store.answer(question.question_id, True)
-        return output.split(), [each.step for each in store.doubts("t").doubts]
+        return output.split()
 
 
-def test_an_old_worker_continues_a_history_with_doubts(service, old):
-    assert work(service, "") == (["login", "a"], [])
-    assert work(service, "") == (["b"], ["trace"])
-    assert work(service, old) == (["c"], ["trace"])
+def test_an_old_worker_continues_a_history(service, old):
+    assert work(service, "") == ["login", "a"]
+    assert work(service, "") == ["b"]
+    assert work(service, old) == ["c"]
 
 
 @pytest.mark.parametrize(
     ("option", "change"), [("rerun_changed", {"PENDING": "bc"}), ("reuse_changed", {"SERVICE_KEY": "second"})]
 )
 def test_a_declaration_continues_an_old_history(service, old, option, change):
-    assert work(service, old) == (["login", "a"], [])
-    assert work(service, "", option, **change)[0] == ["b"]
+    assert work(service, old) == ["login", "a"]
+    assert work(service, "", option, **change) == ["b"]

@@ -17,7 +17,7 @@ STORE = ".git/tessera/tessera.db"
 
 
 def answer_and_continue(store):
-    """Run a pipeline up to its next question. Its step captures a random value, so a replay has a doubt."""
+    """Run a pipeline up to its next question. Its step captures a random value: a doubt in 0.8, now a stop."""
     with closing(tessera.App(STORE, queue="flows")) as app:
 
         @app.task
@@ -47,7 +47,7 @@ def set_up(home):
         store.enqueue(queue="jobs", kind="question", brief={"text": "Why?"}, task_id="open")
         answer_and_continue(store)
         answer_and_continue(store)
-        assert store.doubts("flow").doubts
+        assert store.doubts("flow").doubts or store.task("flow").state == "dead"
         if tessera.__version__ != "0.6.0":
             store.enqueue("jobs", "Review it", sender="pc.api-claude-1", recipient="codex", task_id="sent")
 

@@ -53,6 +53,9 @@ def test_a_doubt_is_listed_and_its_task_finishes(version):
     with tessera.open(STORE) as store:
         assert [group.task_id for group in store.doubt_groups().groups] == ["flow"]
         answer_and_continue(store)
+        assert "`request` differs" in store.task("flow").last_error
+        store.requeue("flow", on_change="reuse")
+        answer_and_continue(store)
 
         assert store.result("flow", 0) == version
         assert [doubt.step for doubt in store.doubts("flow").doubts] == ["trace"]

@@ -70,7 +70,7 @@ class Changes:
         """Return the ids of the selected dead or cancelled tasks. A selection lists ids, or is a filter."""
         return [task_id async for batch in self._unresolved(request, selections) for task_id in batch]
 
-    async def requeue(self, request: PageRequest, task_ids: list[str], **options: bool) -> Progress:
+    async def requeue(self, request: PageRequest, task_ids: list[str], **options: Any) -> Progress:
         """Requeue dead or cancelled tasks as one bulk change. `options` are those of `BulkRequeue`."""
 
         async def everything() -> AsyncIterator[list[str]]:
@@ -82,7 +82,7 @@ class Changes:
         return await self._start(request, "requeue", everything(), apply_batch)
 
     async def _requeue(
-        self, request: PageRequest, progress: Progress, task_ids: list[str], **options: bool
+        self, request: PageRequest, progress: Progress, task_ids: list[str], **options: Any
     ) -> None:
         bulk = BulkRequeue(task_ids, progress.change_id, **options)
         while (fields := bulk.next_request()) is not None:

@@ -44,4 +44,5 @@ class RetryHandlers(Handlers):
 def chosen_start(request: PageRequest) -> dict[str, Any]:
     """Return the options of a requeue that the form has chosen."""
     start = request.form_value("start")
-    return {"from_failure": start == "failure", "from_scratch": start == "scratch"}
+    on_change = start if start in ("reuse", "rerun") else None
+    return {"from_failure": start == "failure", "from_scratch": start == "scratch", "on_change": on_change}

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from tessera.core.names import STOP_MARK
 from tessera.testing import World, temporary_store
 from tests.system.durable.differential.data.programs import DataProgram
 from tests.system.durable.differential.data.runs import DataRun, run_plain
 from tests.system.durable.differential.sources import Disguise
-from tests.system.durable.differential.verdicts import ASKED_FOR_KEY, RIGHT, WARNED, Verdict
+from tests.system.durable.differential.verdicts import RIGHT, STOPPED, Verdict
 
 
 def _difference(run: DataRun, result: Any, calls: set[str]) -> str | None:
@@ -22,14 +23,15 @@ def _difference(run: DataRun, result: Any, calls: set[str]) -> str | None:
 
 
 def _summary(program: DataProgram, run: DataRun, difference: str | None) -> str:
-    if run.has_warned and program.shares_changes:
-        return WARNED + (difference or RIGHT).partition(":")[0]
-    if run.has_warned:
-        return difference or "needless warning"
+    may_stop = (
+        program.shares_changes
+        or program.is_ambiguous
+        or (program.is_volatile and "shuffled" in program.source)
+    )
     # In a reordered loop, an unfinished step can also meet the record of one with other arguments.
-    is_stopped = "key=" in run.error or ("an argument differs" in run.error and "shuffled(" in program.source)
-    if program.is_ambiguous and is_stopped and not run.service.violations:
-        return ASKED_FOR_KEY
+    may_stop |= "shuffled(" in program.source
+    if may_stop and STOP_MARK in run.error and not run.service.violations:
+        return STOPPED
     return difference or RIGHT
 
 
@@ -51,7 +53,7 @@ def check_data(seed: int, disguise: Disguise) -> Verdict:
         other = judge(disguised := DataRun(program, disguise, store, world))
     if other.is_fault:
         return Verdict(f"in disguise, {other.summary}", other.details)
-    # Whether threads overlap, and so whether Tessera warns, differs between runs.
+    # Whether threads overlap, and so whether a replay stops, differs between runs.
     if not program.has_threads and (verdict.summary, original.result) != (other.summary, disguised.result):
         return Verdict("in disguise, another outcome", "\n\n".join([*verdict, *other]))
     return verdict

@@ -50,14 +50,16 @@ class DataProgram:
     """The program for one seed. Each `item` is a unique text, and `outside.ask(item)` is a paid call.
 
     Attributes:
-        shares_changes: Steps change data that other running code might change too, so Tessera may warn.
-        is_ambiguous: Calls with equal names and arguments cannot be told apart, so Tessera may ask for a key.
+        shares_changes: Steps change data that other running code might change too, so a replay may stop.
+        is_ambiguous: A new item can take the place of a recorded one, so a replay may stop.
+        is_volatile: Steps capture a time or a new id, so a replay stops until an operator accepts that.
     """
 
     def __init__(self, seed: int) -> None:
         self.seed, self._random, self._numbers = seed, Random(seed), count(1)
         self.is_async = self._random.random() < 0.65
         self.shares_changes = self.is_ambiguous = self.has_threads = False
+        self.is_volatile = seed % 4 == 0
         self._definitions = ["async def ask(item, *details):", "    return await outside.ask(item)"]
         weights = {self.each_item: 5, self.changes: 6, self.separate_changes: 1, self.library_step: 1}
         weights |= {self.single: 1, self.polling: 0.3, self.clean_up: 2}
@@ -70,21 +72,21 @@ class DataProgram:
 
     def single(self) -> Lines:
         """A step that captures a time or a new id."""
-        stamp, item = self._pick(*VOLATILE), self._name("item")
+        stamp, item = self._stamp(), self._name("item")
         lines = self._pick([f"stamp = {stamp}", f"item = {item!r}"], [f"stamp, item = {stamp}, {item!r}"])
         return [*lines, f"results.append({self._step('lambda: ask(item, stamp)')})"]
 
     def polling(self) -> Lines:
         """Steps that differ only in a time or a new id."""
-        self.is_ambiguous = True
         step = self._step("lambda: ask(outside.current, stamp)")
-        body = [f"stamp = {self._pick(*VOLATILE)}", "outside.select(item)", f"results.append({step})"]
+        body = [f"stamp = {self._stamp()}", "outside.select(item)", f"results.append({step})"]
         return [f"for item in {self._items()}:", *indent(body)]
 
     def each_item(self) -> Lines:
         """Steps that differ in an argument, a captured variable or `self`. Replays may reorder them."""
-        stamp = [f"stamp = {self._pick(*VOLATILE)}"]
+        stamp = [f"stamp = {self._stamp()}"]
         before, body = self._pick(([], []), ([], []), (stamp, []), ([], stamp))
+        body = [line.replace("'stamp'", "f'stamp {item}'") for line in body]  # the items may be reordered
         details = ", stamp" if before or body else ""
         call = self._pick("ask, item", "ask, item=item", f"lambda item=item: ask(item{details})")
         if self._chance(0.35):
@@ -220,6 +222,10 @@ class DataProgram:
 
     def _step(self, call: str, item: str = "item") -> str:
         return f"outside.received({item}, await context.step({self._name('step')!r}, {call}))"
+
+    def _stamp(self) -> str:
+        stamp = self._pick(*VOLATILE)
+        return stamp if self.is_volatile else f"await context.step('stamp', lambda: {stamp})"
 
     def _wait(self) -> Lines:
         return [self._pick("await context.approval('Continue?')", "await context.sleep(3600)")]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import logging
 import math
+import re
 from collections.abc import Coroutine, Iterable
 from contextlib import closing, suppress
 from random import Random
@@ -24,7 +24,6 @@ from tests.system.durable.differential.sources import Disguise, load, misleading
 ATTEMPTS_MAX = 40
 ATTEMPT_SECONDS_MAX = 300  # of virtual time
 WAIT_SECONDS = 4000
-WARNING = "a replay may not repeat"
 
 
 class PlainSyncContext:
@@ -87,14 +86,13 @@ class DataRun:
         if Disguise.RENAMED in disguise:
             self.source = renamed(self.source, misleading_names(self.source, program.seed))
         self.service = Service(program, is_flaky=True)
-        self.has_warned = False
+        self._accepts = program.is_volatile and not (program.is_ambiguous or "shuffled" in program.source)
         self.result: Any = None
         self.error = ""
 
     def finish(self) -> None:
         try:
-            with patch.object(logging.getLogger("tessera.worker"), "handle", self._log):
-                self._run_attempts()
+            self._run_attempts()
             self.result = self._store.result(self._name, timeout=0)
         except tessera.errors.TaskFailed as error:
             self.error = str(error)
@@ -118,7 +116,15 @@ class DataRun:
         for _ in range(ATTEMPTS_MAX):
             with suppress(Killed):
                 self._attempt(app.worker(listener=self))
-            task = store.task(self._name)
+            task = store.task(self._name, follow=True)
+            if (
+                task.state == "dead"
+                and re.search("differs.*--reuse-changed", task.last_error)
+                and self._accepts
+            ):
+                service.settle()
+                store.requeue(task.task_id, on_change="reuse")
+                continue
             if task.state in ("done", "dead"):
                 return
             if not service.is_alive:
@@ -147,8 +153,3 @@ class DataRun:
             run_virtually(worker.serve(once=True), self._world, self._random)
         else:
             worker.run_once()
-
-    def _log(self, record: logging.LogRecord) -> None:
-        if self.service.is_alive and record.levelno >= logging.WARNING:
-            self.service.lines.append(f"warning: {record.getMessage()}")
-            self.has_warned |= WARNING in record.getMessage().lower()

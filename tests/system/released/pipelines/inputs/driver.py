@@ -14,6 +14,8 @@ from tests.system.released.pipelines.tasks import DAY
 
 STORE = "store.db"
 ROUNDS = 4
+STOPS_MAX = 3
+stopped: set[str] = set()  # the pipelines that needed an operator
 
 
 def run(name: str) -> None:
@@ -33,6 +35,12 @@ def finish(names: Collection[str]) -> dict[str, Any]:
                 store.answer(question.question_id, True)
             for name in names:
                 run(name)
+                for _ in range(STOPS_MAX):
+                    task = store.task(name, follow=True)
+                    if task.state == "dead" and "--reuse-changed" in task.last_error:
+                        stopped.add(name)
+                        store.requeue(task.task_id, on_change="reuse")
+                        run(name)
             outcomes = {name: outcome(store, name) for name in names}
     return outcomes
 

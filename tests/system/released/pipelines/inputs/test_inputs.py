@@ -1,4 +1,4 @@
-"""Pipelines whose steps captured or changed data end as they would have without the upgrade."""
+"""Pipelines whose steps captured or changed data end as before, if need be after `--reuse-changed`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ ARCHIVES = {path.name.removesuffix(".tar.xz"): path for path in Path(__file__).p
 @pytest.mark.external
 @pytest.mark.parametrize("version", sorted(ARCHIVES))
 def test_pipelines_finish_without_repeating_a_step(version: str, tmp_path: Path) -> None:
-    from tests.system.released.pipelines.inputs.driver import finish  # Pydantic AI would slow down collection
+    from tests.system.released.pipelines.inputs.driver import (  # Pydantic AI would slow down collection
+        finish,
+        stopped,
+    )
 
     with chdir(unpack(ARCHIVES[version], tmp_path)):
         expected = json.loads(Path("finished.json").read_text())
@@ -29,3 +32,4 @@ def test_pipelines_finish_without_repeating_a_step(version: str, tmp_path: Path)
         if actual[name][field] != value
     ]
     assert not differences, "\n".join(differences)
+    assert stopped == set()
