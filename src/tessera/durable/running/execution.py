@@ -254,7 +254,8 @@ class Execution:
 
     def replace(self, replaced: Record, call: Call, replay: Replay) -> None:
         """Let a call run in place of a recorded one if that is allowed, or else raise `CodeChanged`."""
-        if replaced in (placed := replay.reusable(call)):
+        placed = replay.reusable(call)
+        if placed and (replaced in placed or replaced.name == call.name):
             replaced = placed[0]  # the latest, if the call has run again before
         decisions = self.history.decisions
         key = f"key of {call.name}"

@@ -17,7 +17,7 @@ STORE = ".git/tessera/tessera.db"
 
 
 def answer_and_continue(store):
-    """Run a pipeline up to its next question. Its step captures a random value: a doubt in 0.8, now a stop."""
+    """Run a pipeline up to its next question. It captures a random value: a doubt in 0.8, and now a stop."""
     with closing(tessera.App(STORE, queue="flows")) as app:
 
         @app.task

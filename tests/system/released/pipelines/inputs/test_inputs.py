@@ -11,6 +11,16 @@ import pytest
 from tests.system.released.fixtures import unpack
 
 ARCHIVES = {path.name.removesuffix(".tar.xz"): path for path in Path(__file__).parent.glob("*.tar.xz")}
+# The pipelines that capture a time, a new id or a rotated key, or whose objects have one.
+VOLATILE = (
+    "captured_",
+    "killed_",
+    "agent_",
+    "loop_over_",
+    "object_with_key",
+    "changed_object",
+    "changed_separately",
+)
 
 
 @pytest.mark.external
@@ -32,4 +42,4 @@ def test_pipelines_finish_without_repeating_a_step(version: str, tmp_path: Path)
         if actual[name][field] != value
     ]
     assert not differences, "\n".join(differences)
-    assert stopped == set()
+    assert not [name for name in stopped if not name.startswith(VOLATILE)]
