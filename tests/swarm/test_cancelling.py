@@ -81,7 +81,7 @@ def test_cancelling_fails_once_the_target_is_moving(project, swarm, cli, before)
     assert "too late" in outputs[0]
     assert status(project) == "landed"
     assert f"has landed as commit {commit}" in cli.run("cancel", "a", "No.", code=1)
-    assert commit in cli.run(*CANCEL, "a")
+    assert commit in cli.run(*CANCEL, "a", code=1)
 
 
 def test_cancelling_after_an_interrupted_move_names_the_commit(project, swarm, cli, before):

@@ -135,7 +135,7 @@ def test_a_failed_landing_is_retried_by_the_users_id(project, cli):
         assert document["report"]["tasks"][0]["commands"]["To try again"] == f"tessera retry {landing}"
         assert advice_in(status)[:2] == ["tessera logs a", "tessera retry a"]
         assert "it broke" in cli.paste("tessera logs a")
-        assert "0 retried" in cli.run("tasks", "requeue", "a")
+        assert "0 retried" in cli.run("tasks", "requeue", "a", code=1)
         assert "1 retried" in cli.paste("tessera retry a")
         landing = project.store.task(landing, follow=True).task_id
 
