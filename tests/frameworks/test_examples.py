@@ -11,15 +11,16 @@ from tests.frameworks.crashes import Crashes
 def test_only_the_interrupted_call_is_repeated(example, approved, tmp_path, monkeypatch):
     crashes, largest = Crashes(tmp_path, kills=approved), tmp_path / "largest"
     reply, fetch_order, pay_back = example.reply, example.fetch_order, example.pay_back
+    log = Crashes(tmp_path, kills=approved).call  # a replay would notice the changing counts in `crashes`
 
     def logged_reply(messages):
-        crashes.call(f"model {len(messages)}")
+        log(f"model {len(messages)}")
         largest.write_text(str(messages))
         return reply(messages)
 
     monkeypatch.setattr(example, "reply", logged_reply)
-    monkeypatch.setattr(example, "fetch_order", lambda order: crashes.call("fetch") or fetch_order(order))
-    monkeypatch.setattr(example, "pay_back", lambda order: crashes.call("pay") or pay_back(order))
+    monkeypatch.setattr(example, "fetch_order", lambda order: log("fetch") or fetch_order(order))
+    monkeypatch.setattr(example, "pay_back", lambda order: log("pay") or pay_back(order))
 
     output, steps = crashes.finish(example.app, example.support, "Where is order 7?", answer=approved)
 

@@ -50,22 +50,23 @@ def test_an_sdk_method_as_a_step_and_its_response_as_a_childs_result(app, server
     assert (result, type(result), result.model_fields_set) == (direct, type(direct), direct.model_fields_set)
 
 
-def test_a_chat_session_causes_a_warning_but_its_client_does_not(app, server, caplog):
+def test_a_chat_session_stops_a_replay_but_its_client_does_not(app, server):
     url = f"{server.url}/any/text"
 
     @app.task
-    def talk(context) -> None:
+    def talk(context, has_session: bool) -> None:
         with openai.OpenAI(api_key=KEY, base_url=url) as client:
             context.step("lambda", lambda: client.chat.completions.create(model="m", messages=[QUESTION]))
             context.step("method", client.responses.create, model="m", input="Who?")
         with genai.Client(api_key=KEY, http_options={"base_url": url}) as gemini:
             context.step("generate", gemini.models.generate_content, model="gemini", contents="Who?")
-            context.step("chat", gemini.chats.create(model="gemini").send_message, "Who?")
+            if has_session:
+                context.step("chat", gemini.chats.create(model="gemini").send_message, "Who?")
 
-    run_task(talk)
-
-    (warning,) = [each for each in caplog.messages if "(talk): step" in each]
-    assert "step 'chat' changed `self` (Chat)" in warning
+    assert run_task(talk, False, check_replay="every_step").step_names == ["lambda", "method", "generate"]
+    with pytest.raises(AssertionError, match="not deterministic") as raised:
+        run_task(talk, True)
+    assert "step 'chat' changed `self` (Chat)" in str(raised.value.__cause__)
 
 
 def test_results_that_canonical_json_cannot_hold(app):

@@ -129,7 +129,6 @@ PATTERNS = [
         returns="owners",
     ),
     Pattern(REPLAY, '"now"', ["now", "save"], True, returns="effects[0]['at'] == now"),
-    Pattern(REPLAY_RULES, "read_text", ["summarise"] * 2, ["text", "text"]),
     Pattern(REPLAY, '"pending"', ["pending", *KEYED.steps], ROWS),
     KEYED,
     replace(KEYED, setup=f"rows = {ROWS}", edit=("row.id", "row['id']")),

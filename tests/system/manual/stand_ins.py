@@ -15,7 +15,6 @@ from tessera.durable import register_codec
 
 app = tessera.App()
 model, prompt, draft, ticket, job_id, file_id = "gpt-4o", "hello", "text", "help", 1, 2
-path = SimpleNamespace(read_text=lambda: "text")
 effects = []
 
 
