@@ -88,6 +88,19 @@ def test_the_operator_runs_the_step_again_and_is_asked_again(shop):
     assert (shop.result, shop.effects) == ("quote 900 #1", ["quote 100 #", "quote 900 #"])
 
 
+def test_a_captured_part_of_a_global_must_match(pipeline):
+    def flow(context):
+        order = orders[1]
+        context.step("quote", lambda: order["price"])
+        context.sleep(1)
+
+    orders = {1: {"price": 100}}
+    pipeline.start(flow)
+    orders[1]["price"] = 900
+
+    assert "`order` differs" in pipeline.run(1).last_error
+
+
 def test_a_decision_covers_only_the_variable_that_was_named(pipeline):
     def flow(context):
         request, price = uuid4().hex, prices[-1]

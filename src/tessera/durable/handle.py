@@ -348,7 +348,7 @@ class Handle(Generic[R]):
         if view.state == "dead":
             store.requeue(view.task_id, from_failure=from_failure, on_change=on_change)
         elif view.state in ENDED_STATES:
-            result = store.requeue_tasks([view.task_id], from_failure=from_failure)
+            result = store.requeue_tasks([view.task_id], from_failure=from_failure, on_change=on_change)
             if reason := result.passed_over.get(view.task_id):
                 raise InvalidState(reason)
 

@@ -63,7 +63,7 @@ class BlockedHosts:
         )
 
     def without(self, names: Collection[str]) -> BlockedHosts:
-        """Return the same, but never ask about the hosts in `names`."""
+        """Return a copy that never asks about the hosts in `names`."""
         return replace(
             self, askable=tuple(each for each in self.askable if each.rpartition(":")[0] not in names)
         )

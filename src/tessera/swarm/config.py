@@ -290,7 +290,7 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
             waits for your approval, unless a pull request's CI or a person on the forge judges it.
             For several projects, use a table that maps each one's directory to the command to run there.
         junit: Glob patterns for the JUnit XML files that the check writes, relative to a command's directory.
-            Needed only for test runners whose results Tessera cannot read by itself.
+            Needed only for test runners whose results Tessera cannot read directly.
         into: The target branch, which is created if it is missing. Default: the checked-out branch.
         push: The name or URL of a remote to fetch the target branch from and push it to.
         force: Force-push the target branch after you rewrite its history. Only commits that were once on

@@ -1,4 +1,4 @@
-"""Add all that a task was told, such as instructions, notes and answers, to a command's standard input."""
+"""Add a task's context, such as instructions, notes and answers, to a command's standard input."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Briefing:
         self._queue_notes: dict[str, list[Note]] = {}
 
     def added_to(self, stdin: bytes, lease: Lease, context: Context) -> bytes:
-        """Return a command's input with what its task was told. This may block."""
+        """Return a command's input with its task's context. This may block."""
         store = context.store
         handover = lease.handover or context.handover
         on_queue = self._notes_on_queue(store, [each for each in handover.notes if not each.task_id])

@@ -103,6 +103,33 @@ def test_a_retry_from_the_failure(deployment, tmp_path):
 
 
 @pytest.mark.costly
+@pytest.mark.parametrize("deployment", [*EVERYWHERE, D1], indirect=True)
+def test_a_decision_about_a_stop_is_kept_by_each_engine_and_by_an_export(deployment):
+    def flow(context):
+        request = os.urandom(4).hex()
+        context.step("ask", lambda: request)
+        return [context.receive(), context.receive()]
+
+    def send(store, message):
+        app = tessera.App(store)
+        handle = app.task(flow).enqueue(task_id="t")
+        app.worker().run_once()
+        handle.send(message)
+        app.worker().run_once()
+        return handle
+
+    key = deployment.key and deployment.owner.issue_key(scopes=["admin"]).key
+    with tessera.open(deployment.url, key=key) as store, temporary_store() as target:
+        handle = send(store, 1)
+        store.undo_change(store.requeue_tasks(["t"], on_change="rerun").change_id)
+        handle.retry(on_change="reuse")
+        assert deployment.owner.verify().ok
+        target.import_lines(deployment.owner.export())
+
+        assert send(target, 2).result(0) == [1, 2]
+
+
+@pytest.mark.costly
 @pytest.mark.parametrize("retried", ["before", "after"])
 def test_export_and_import(tmp_path, retried):
     with temporary_store() as source, temporary_store() as target:

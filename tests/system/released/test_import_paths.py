@@ -19,7 +19,10 @@ pytestmark = pytest.mark.usefixtures("new_interpreters")
 # Internal modules whose mechanisms were replaced.
 REMOVED = {
     "tessera.cli.workers.demo_events",
+    "tessera.durable.history.doubts",
     "tessera.durable.inputs.dataflow",
+    "tessera.durable.inputs.repetition",
+    "tessera.durable.transactions.writes",
     "tessera.features.data.recall.index_words",
     "tessera.plans.formats.markdown.background",
     "tessera.plans.formats.markdown.openspec",

@@ -75,7 +75,7 @@ def read(
             names, found = _candidates(file, name, on_progress)
     except TooLarge:
         raise
-    except Exception as error:  # the parser has no exception class of its own
+    except Exception as error:  # the parser raises many classes of exceptions
         raise ValueError(
             f"cannot read the workbook ({str(error).partition(chr(10))[0]}). "
             "Open it in a spreadsheet program, and save it as .xlsx without a password"

@@ -90,7 +90,7 @@ def _is_needed(swarm: Swarm, checkout: Checkout) -> bool:
 def _verify(
     records: Records, checkout: Checkout, swarm: Swarm, runtime: Runtime, *, waits: bool, is_attended: bool
 ) -> Verification | None:
-    """Run the verification in a process of its own. Return its outcome, unless the user leaves before."""
+    """Run the verification in a separate process. Return its outcome, unless the user leaves before."""
     try:
         target = swarm.landing.into or Checkout(Path.cwd()).current_branch()
     except InvalidRequest:

@@ -203,7 +203,7 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
 @click.option(
     "--context/--no-context",
     default=None,
-    help="Add all the task was told.  [default: for agents]",
+    help="Add notes and results.  [default: for agents]",
 )
 @click.option("--keep-going", is_flag=True, help="Do not stop after repeated setup failures.")
 @click.option("--quiet", is_flag=True, help="Report only failed tasks and lost leases.")

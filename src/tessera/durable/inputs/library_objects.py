@@ -57,7 +57,7 @@ def columns_of(value: Any) -> dict[str, Any] | None:
 
 
 def _as_stored(value: Any) -> Any:
-    """Return one form for the values that a database does not tell apart, such as 10 and 10.00."""
+    """Return one form for the values that a database does not distinguish, such as 10 and 10.00."""
     match value:
         case float() | Decimal():
             return int(value) if float(value).is_integer() else float(value)

@@ -1,4 +1,4 @@
-"""Follow the objects whose changes a replay cannot repeat, to tell whether they already have them.
+"""Follow the objects whose changes a replay cannot repeat, to find out whether they already have them.
 
 Each step records the states in which it leaves such objects, with the *origin* of each: the object's state
 before any step changed it. A row that a replay reads again is then recognised as the one that the first step
@@ -60,7 +60,7 @@ class ObjectStates:
     def have_reached(self, states: Iterable[str], recorded: Collection[str], index: int) -> bool:
         """Return True if objects have the states that the entry at `index` has recorded, or later ones."""
         now = set(map(self.stored, states))
-        # Unlike a row, a buffer that has its first state again cannot be told from a new one.
+        # Unlike a row, a buffer that has its first state again looks like a new one.
         later = [each for each in now if each.startswith(ROW) or self._origins.get(each) != each]
         origins = {self._origins[each] for each in later if self._left_at.get(each, -1) > index}
         return all(each in now or self._origins.get(each) in origins for each in recorded)

@@ -8,6 +8,7 @@ from itertools import islice
 from types import FunctionType
 from typing import Any, Final
 
+from tessera.core.documents.plain_json import fields_of
 from tessera.durable.inputs.lifetimes import Lifetimes
 from tessera.durable.inputs.objects import SCALARS, is_array, is_own_module, members_of
 from tessera.durable.inputs.snapshot import (
@@ -68,13 +69,14 @@ def _values(value: Any, lifetimes: Lifetimes) -> Iterator[tuple[str, Any]]:
         counts_all_members = not is_older and (
             kind is dict or is_own_module(kind.__module__, lifetimes.package)
         )
-        # A number in a long-lived object may be a counter, so it counts only if nothing else is distinctive.
+        # A number in a long-lived service may be a counter, so it counts only if nothing else is distinctive.
         others = (each for each in lifetimes.older.values() if type(each) is kind and each is not value)
-        has_twin = is_older and _texts(value) in map(_texts, others)
+        is_data = kind is dict or fields_of(value) is not None
+        counts_numbers = is_data or (is_older and _texts(value) in map(_texts, others))
         items = [(str(name), item) for name, item in islice(members.items(), TRAITS_PER_OBJECT_MAX)]
         for name, item in items:
             suffix = f".#{hash_of(name)[:6]}" if isinstance(value, dict) else f".{name}"  # keys are data
-            if counts_all_members or type(item) is str or (has_twin and type(item) in SCALARS):
+            if counts_all_members or type(item) is str or (counts_numbers and type(item) in SCALARS):
                 yield suffix, item
         if counts_all_members and len(members) > TRAITS_PER_OBJECT_MAX:
             yield ".#", dict(islice(members.items(), TRAITS_PER_OBJECT_MAX, None))

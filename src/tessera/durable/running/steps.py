@@ -153,11 +153,13 @@ class StepCall(Call):
             return passed_on(await self._replay_or_run())
         except Skipped:
             return None
-        except (*WORKER_EVENTS, Failed) as error:
+        except Failed:
+            if isinstance(self._execution.interruption, Failed) and (scheduler := self._calls.scheduler()):
+                await scheduler.halt(self)
+            raise
+        except WORKER_EVENTS as error:
             if self._execution.interruption is None:  # the step's own failure
                 raise
-            if isinstance(error, Failed) and (scheduler := self._calls.scheduler()):
-                await scheduler.halt(self)
             raise hide(error) from None
         finally:
             self._leave()

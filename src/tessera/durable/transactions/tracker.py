@@ -38,7 +38,7 @@ class Transactions:
         return [each for each in watches if is_async or not each.observer.is_async]
 
     def _is_wrapped(self, connection: object, watch: Watch, lifetimes: Lifetimes) -> bool:
-        """Return True if a test seems to run the task inside a transaction of its own on a connection."""
+        """Return True if a test seems to run the task inside its transaction on a connection."""
         key = id(connection)
         if key not in self._in_test:
             observer = watch.observer

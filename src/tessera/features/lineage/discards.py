@@ -75,7 +75,7 @@ def withdrawals(task_id: str, plan: Plan) -> Iterator[SimpleNamespace]:
 
 
 def decision(task_id: str, on_change: str) -> SimpleNamespace:
-    """Return the step that tells the successor `task_id` how to get past the stop of its replay."""
+    """Return the step that specifies how the successor `task_id` gets past the stop of its replay."""
     return _step(task_id, DECISION_PREFIX + task_id, "decision", "null", json_text(on_change))
 
 

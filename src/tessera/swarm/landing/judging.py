@@ -30,7 +30,7 @@ BEHAVIOR_CHARS_MAX: Final = 300
 
 
 def must_be_alone(repository: Repository, candidate: Candidate, tip: str, merged: str) -> bool:
-    """Return True if a branch does more than add to the tests, so that it needs runs of its own."""
+    """Return True if a branch does more than add to the tests, so that it needs further runs."""
     if not (repository.landing.gates and repository.landing.tests):
         return False
     gates = inspection_of(repository, candidate)

@@ -1,4 +1,4 @@
-"""Run a verification in a process of its own, which outlasts the command or the tool call that wants it."""
+"""Run a verification in a separate process, which outlasts the command or the tool call that wants it."""
 
 from __future__ import annotations
 

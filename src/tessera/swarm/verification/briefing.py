@@ -1,4 +1,4 @@
-"""Tell a lead what is known about the target branch before its change starts."""
+"""Report to a lead what is known about the target branch before its change starts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The unsafe values that version 0.8 wrote into `swarm.toml` by itself, and stored with a consent."""
+"""The unsafe values that version 0.8 wrote into `swarm.toml` automatically, and stored with a consent."""
 
 from __future__ import annotations
 

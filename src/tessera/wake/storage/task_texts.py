@@ -2,7 +2,7 @@
 
 The wakes of an agent's MCP server quote titles, questions and results. Their text is held only in memory,
 until it is delivered. The database and the capture file get a stand-in, with a hash that detects a reused
-idempotency key. If the text is gone, as after a restart, the agent is told where to read its news.
+idempotency key. If the text is gone, as after a restart, the stand-in says where to read the news.
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ def is_needed(task: TaskRow, dependency_id: str, serial: int, known: lineages.Li
 
 def failure(title: str, task_id: str, outcome: str, retry_id: str | None) -> Blocker:
     """Describe a failed dependency. `outcome` completes "which …"."""
-    retry = f" It starts by itself if `tessera retry {retry_id}` succeeds." if retry_id else ""
+    retry = f" It starts automatically if `tessera retry {retry_id}` succeeds." if retry_id else ""
     name = f'"{title}" ({task_id})' if title else task_id
     return Blocker(f"This task needs {name}, which {outcome}.{retry} {_CHOICE}", task_id)
 

@@ -165,7 +165,7 @@ function observeNodeTest() {
   }
   function open() {
     results = new Results();
-    // The runner sets its exit code in a listener of its own, so this one is added as late as possible.
+    // The runner sets its exit code in another listener, so this one is added as late as possible.
     process.once("beforeExit", () =>
       process.on("exit", () => {
         if (results.onlyKnownFailures && !hasOtherError && process.exitCode === 1) process.exitCode = 0;
