@@ -34,6 +34,28 @@ def test_a_task_runs_only_after_a_successful_retry(cli, store, failed) -> None:
     assert states(store, "purge", "report") == ["done", "done"]
 
 
+def test_the_answer_waives_only_the_failure_that_the_question_named(store) -> None:
+    def fail(task_id):
+        lease = store.claim("q", "w", kinds=[task_id])
+        store.submit(
+            task_id, lease.fencing_token, None, ok=False, error="no", retry=False, idempotency_key=task_id
+        )
+
+    store.define_queue("q")
+    for name in ("lint", "backup"):
+        store.enqueue(queue="q", kind=name, brief={}, task_id=name)
+    store.enqueue(queue="q", kind="purge", brief={}, task_id="purge", needs=["lint", "backup"])
+    fail("lint")
+    store.resume("purge", "run")
+    fail("backup")
+
+    assert store.claim("q", "w") is None
+    store.resume("purge", "run")
+    lease = store.claim("q", "w")
+    copy = store.enqueue(queue="q", kind="next", brief={}, labels=lease.labels)
+    assert (lease.task_id, store.claim("q", "w").task_id) == ("purge", copy)
+
+
 def test_a_person_lets_a_blocked_task_run(cli, store, failed) -> None:
     cli("answer", "purge", "run")
     cli(*DRAIN, "cat")

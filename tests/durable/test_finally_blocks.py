@@ -3,6 +3,7 @@
 import re
 import threading
 from textwrap import indent
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,11 +23,20 @@ AUDIT = 'await context.step("audit", effect, "audit")'
 RELEASE = "\nlock.release()"
 
 
+class Held:
+    def __init__(self, lock):
+        self._lock = lock
+
+    def __delitem__(self, name):
+        self._lock.release()
+
+
 @pytest.fixture(params=[True, False], ids=["async", "sync"])
 def run(request, pipeline):
     def run(body, cleanup):
         source = PROGRAM.format(body=body, cleanup=indent(cleanup, " " * 8))
         module = {"__name__": "program", "effect": pipeline.effect, "lock": run.lock}
+        module |= {"pool": SimpleNamespace(map=run.lock.release), "held": Held(run.lock)}
         exec(source if request.param else re.sub("async |await ", "", source), module)
         pipeline.failures["work"] = 1
         pipeline.start(module["flow"])
@@ -42,6 +52,8 @@ def run(request, pipeline):
     [
         (AUDIT + RELEASE, 1),
         ("await audit()" + RELEASE, 1),
+        (AUDIT + "\npool.map()", 1),
+        (AUDIT + "\ndel held['lock']", 1),
         (f"for _ in 'ab': {AUDIT}" + RELEASE, 2),
         (f"lock.release()\nreceipt = {AUDIT}\nawait context.step('send', len, receipt)", 1),
     ],

@@ -28,7 +28,6 @@ def start(request, pipeline, monkeypatch):
             header = context.step("log in", request.param).header
         except ValueError as error:
             header = str(error)
-        context.step("use", len, header)
         context.sleep(1)
         return header
 
@@ -56,10 +55,10 @@ def test_a_replay_and_the_output_have_the_current_value(pipeline, start, monkeyp
 def test_a_variable_that_is_missing_or_may_be_other_data_stops_the_replay(
     pipeline, start, monkeypatch, value, problem
 ):
-    start("OBJECT_KEY")
-    monkeypatch.setenv("OBJECT_KEY", value) if value else monkeypatch.delenv("OBJECT_KEY")
-    assert f"OBJECT_KEY, which {problem}" in pipeline.run(1).last_error
-    monkeypatch.setenv("OBJECT_KEY", SECRET)
+    start("STRIPE_KEY")
+    monkeypatch.setenv("STRIPE_KEY", value) if value else monkeypatch.delenv("STRIPE_KEY")
+    assert f"STRIPE_KEY, which {problem}" in pipeline.run(1).last_error
+    monkeypatch.setenv("STRIPE_KEY", SECRET)
     pipeline.retry()
 
     assert pipeline.result == f"Token {SECRET}"

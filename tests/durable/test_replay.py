@@ -200,7 +200,7 @@ def test_a_step_that_timed_out_times_out_again(task):
 
 @pytest.mark.parametrize(
     ("name", "prompt", "difference"),
-    [("draft", "other", "different arguments"), ("renamed", "a", "it was 'draft' and is now 'renamed'")],
+    [("draft", "other", "other inputs"), ("renamed", "a", "it was 'draft' and is now 'renamed'")],
 )
 def test_changed_code_is_an_error_even_if_the_function_catches_it(task, name, prompt, difference):
     def before(context):

@@ -12,6 +12,7 @@ from email.message import EmailMessage
 from uuid import uuid4
 
 import httpx
+import jinja2
 import openai
 import pytest
 
@@ -330,18 +331,47 @@ def test_a_file_that_a_replay_empties_stops_it_but_one_that_is_read_does_not(pip
         assert pipeline.run(1).state == state
 
 
-@pytest.mark.parametrize("has_query", [False, True])
-def test_a_cursor_stops_the_replay_only_if_steps_fetch_the_functions_rows(pipeline, has_query):
+def test_a_cursor_that_steps_advance_stops_the_replay(pipeline):
     def flow(context):
         with closing(sqlite3.connect(":memory:")) as connection:
-            cursor = connection.execute("select 1 union select 2") if has_query else connection.cursor()
-            for _ in range(2):
-                context.step("read", lambda: (cursor if has_query else cursor.execute("select 1")).fetchone())
+            cursor = connection.cursor()
+            context.step("query", lambda: bool(cursor.execute("select 1 union select 2")))
+            context.sleep(1)
+            return context.step("page", cursor.fetchall)
+
+    pipeline.start(flow)
+
+    assert "step 'query' changed the captured variable `cursor`" in pipeline.run(1).last_error
+
+
+@pytest.mark.parametrize("is_file", [False, True])
+def test_a_stream_continues_where_a_step_has_left_it(pipeline, tmp_path, is_file):
+    def flow(context):
+        with (tmp_path / "in").open() if is_file else io.StringIO("a\nb\n") as lines:
+            return [
+                context.step("read", lines.readline),
+                context.sleep(1),
+                context.step("read", lines.readline),
+            ]
+
+    (tmp_path / "in").write_text("a\nb\n")
+    pipeline.start(flow)
+    pipeline.run(1)
+
+    assert pipeline.result == ["a\n", None, "b\n"]
+
+
+def test_a_client_that_replaces_the_functions_own_stops_the_replay(pipeline):
+    def flow(context):
+        with httpx.Client() as staging, httpx.Client() as production:
+            assistant = Assistant()
+            assistant.client = staging
+            context.step("switch", setattr, assistant, "client", production)
         context.sleep(1)
 
     pipeline.start(flow)
 
-    assert pipeline.run(1).state == ("dead" if has_query else "done")
+    assert "step 'switch' changed argument 1 (Assistant)" in pipeline.run(1).last_error
 
 
 def test_the_operator_continues_without_a_harmless_change(pipeline):
@@ -428,6 +458,14 @@ class Assistant:
     def ask(self):
         self.client = self.client or httpx.Client()
         self.client.close()
+
+
+def test_a_template_environment_does_not_stop_a_replay(pipeline):
+    def flow(context):
+        templates = jinja2.Environment(loader=jinja2.DictLoader({"a": "Hello"}))
+        return context.step("render", lambda: templates.get_template("a").render())
+
+    assert run_task(pipeline.deploy(flow)).result == "Hello"
 
 
 def test_clients_do_not_stop_a_replay(pipeline):

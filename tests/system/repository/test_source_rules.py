@@ -50,7 +50,7 @@ BANNED = {
         "pages/questions/form_answers.py",
         "stored/custom.py",
         "inputs/display.py",
-        "inputs/run_state.py",
+        "inputs/library_objects.py",
         "observers/sitecustomize.py",  # runs in the user's Python, without Tessera
     ),
     r"^\s*import apsw": (

@@ -85,6 +85,7 @@ class Outcome(CallEvent, kw_only=True):
         responses: The model responses that a step was charged for, each with whether it may recur.
         transaction: Set by version 0.8 if a step had left a write to the application's database uncommitted.
         lost: The inputs with a change that a replay cannot repeat, and the states that show it, if any do.
+        positions: The inputs that are streams, and how far the step has read them.
         origins: See `ObjectStates`.
         is_overlapped: The step's changes may include those of a step that was still running.
         secrets: The environment variables that are named in the output, each with a hash of its fixed part.
@@ -93,6 +94,7 @@ class Outcome(CallEvent, kw_only=True):
     responses: dict[str, bool] | None = None
     transaction: str = ""
     lost: dict[str, list[str]] | None = None
+    positions: dict[str, int] | None = None
     origins: dict[str, str] | None = None
     is_overlapped: bool = False
     secrets: dict[str, str] | None = None

@@ -44,6 +44,7 @@ class Changes:
         self._unstable: set[str] = set()  # the labels whose values a replay may not reproduce
         self._uses: dict[str, Use] = {}
         self._library_states: dict[str, list[str | None]] = {}
+        self._positions: dict[str, int | str | None] = {}
         self._in_thread = False
         self._turns_at_start = 0
 
@@ -77,7 +78,9 @@ class Changes:
         self._sharing.running[self] = self._watched.values() if self._uses else ()
         for label, snapshot in self._watched.items():
             self._library_states[label] = [state_of(each, lifetimes) for each in snapshot.unread]
-            if self._is_used_up(snapshot):
+            if snapshot.unread:
+                self._positions[label] = _position(snapshot.value)
+            if _is_used_up(snapshot):
                 self._lose(label)
 
     def overlapped_input(self, after: int) -> str | None:
@@ -138,6 +141,12 @@ class Changes:
                     self._lose(label, objects.stored(after))
             if hashed := objects.new_hash(snapshot):
                 self._lose(label, objects.stored(hashed))
+        for label, start in self._positions.items():
+            position = _position(self._watched[label].value)
+            if isinstance(position, str):
+                self._lose(label)
+            elif position is not None and position != start:
+                event.positions = (event.positions or {}) | {label: position}
         event.lost = dict(self.lost) or None
         event.origins = origins or None
         event.is_overlapped = self._is_overlapped
@@ -180,6 +189,9 @@ class Changes:
 
     def apply(self, entry: Entry, event: End, *, is_alone: bool) -> str | None:
         """Repeat a recorded step's changes. Describe an input that they do not fit, if any."""
+        for label, position in (event.positions or {}).items():
+            if label in self._watched and isinstance(_position(stream := self._watched[label].value), int):
+                stream.seek(position)
         recorded = event.changes
         if not isinstance(recorded, list):
             return recorded and f"its inputs ({recorded})"
@@ -236,7 +248,11 @@ class Changes:
             return False
         if change.objects:
             self._unstable.add(label)
-            if any(state_of(each, lifetimes) for each in change.objects):  # or else it is a client
+            # A client is created again on its first use, but not if the function has set up another.
+            clients = self._run.clients
+            is_first_use = change.old is None or id(change.old) in clients
+            clients |= {id(each): each for each in change.objects}
+            if not is_first_use or any(state_of(each, lifetimes) for each in change.objects):
                 self._lose(label)
             return False
         if use is None:  # inside another step
@@ -262,16 +278,22 @@ class Changes:
         if state not in (known := self.lost.get(label, [])):
             self.lost[label] = [*known, state]
 
-    def _is_used_up(self, snapshot: Snapshot) -> bool:
-        """Return True for an iterator, which may hide its position. Any use of it counts as a change."""
-        value = snapshot.value
-        if not (snapshot.unread and snapshot.unread[0] is value):
-            return False
-        if hasattr(type(value), "fetchone"):  # a cursor, which counts if the function has run a query on it
-            is_first = id(value) not in self._run.cursors
-            self._run.cursors[id(value)] = value
-            return is_first and getattr(value, "description", True) is not None
-        return isinstance(value, Iterator | AsyncIterator) and not isinstance(value, io.IOBase)
+
+def _is_used_up(snapshot: Snapshot) -> bool:
+    """Return True for an iterator or cursor, which may hide its position. Any use counts as a change."""
+    value = snapshot.value
+    is_iterator = isinstance(value, Iterator | AsyncIterator) or hasattr(type(value), "fetchone")
+    return is_iterator and bool(snapshot.unread) and not isinstance(value, io.IOBase)
+
+
+def _position(value: object) -> int | str | None:
+    """Return how far a stream has been read, `_HIDDEN` if that is unknown, or None for other values."""
+    try:
+        return (
+            value.tell() if isinstance(value, io.IOBase) and not value.closed and value.readable() else None
+        )
+    except OSError:  # as while its lines are being iterated
+        return _HIDDEN
 
 
 def _identity(value: object) -> str:

@@ -58,11 +58,10 @@ def columns_of(value: Any) -> dict[str, Any] | None:
 
 def _as_stored(value: Any) -> Any:
     """Return one form for the values that a database does not distinguish, such as 10 and 10.00."""
-    match value:
-        case float() | Decimal():
-            return int(value) if float(value).is_integer() else float(value)
-        case datetime() if value.tzinfo:
-            return value.astimezone(UTC).replace(tzinfo=None)
+    if isinstance(value, float | Decimal):
+        return int(value) if float(value).is_integer() else float(value)
+    if isinstance(value, datetime) and value.tzinfo:
+        return value.astimezone(UTC).replace(tzinfo=None)
     return value.name if type(value).__name__.endswith("FieldFile") else value
 
 
@@ -79,7 +78,7 @@ def _state(value: Any) -> object:
             return value.qsize()
         case os.PathLike():
             return os.fspath(value)
-        case Iterator() if not hasattr(value, "fetchone"):
+        case Iterator():
             return length_hint(value), dict(value.gi_frame.f_locals) if hasattr(value, "gi_frame") else None
     if type(value).__module__ == "_csv":
         return [_state(each.__self__) for each in gc.get_referents(value) if hasattr(each, "__self__")]
@@ -90,7 +89,7 @@ def _without_caches(value: Any) -> dict[str, Any]:
     return {
         name: item
         for name, item in attributes_of(value).items()
-        if type(getattr(type(value), name, None)) is not cached_property and not name.endswith("_cache")
+        if type(getattr(type(value), name, None)) is not cached_property and not name.endswith("cache")
     }
 
 

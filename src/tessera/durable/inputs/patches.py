@@ -27,12 +27,14 @@ class Change(NamedTuple):
         target: The container or object.
         objects: What it stores that cannot be restored, such as a connection.
         replaces: True if it assigns an attribute that the object already had.
+        old: The attribute or entry that it replaces, if any.
     """
 
     patch: list[Any]
     target: Any
     objects: list[Any]
     replaces: bool
+    old: object
 
 
 def find(snapshot: Snapshot, lifetimes: Lifetimes, seen: set[int]) -> Iterator[Change]:
@@ -53,7 +55,8 @@ def find(snapshot: Snapshot, lifetimes: Lifetimes, seen: set[int]) -> Iterator[C
             is_cached = change[0] == "set" and hasattr(type(change[-1]), "close")  # such as a connection
             objects = Snapshot(change, lifetimes).objects if may_be_client or is_cached else ()
             foreign = [each for each in objects if not is_own_class(each.__class__, lifetimes.package)]
-            yield Change([path, *change], value, foreign, is_object and change[1] in old)
+            replaced = old.get(change[1]) if change[0] == "set" and isinstance(old, dict) else None
+            yield Change([path, *change], value, foreign, is_object and change[1] in old, replaced)
         if isinstance(old, dict | list | tuple):
             members = old.items() if isinstance(old, dict) else enumerate(old)
             queue += [(item, [*path, key], may_be_client) for key, item in members if id(item) in before]

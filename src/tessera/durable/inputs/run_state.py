@@ -30,7 +30,7 @@ class RunState:
         self._secrets = Secrets()  # a variable that the function sets later may identify an item
         self.former_ids: list[tuple[str, str]] = []
         self.changed_attributes: set[str] = set()
-        self.cursors: dict[int, object] = {}  # those that steps have used, by id
+        self.clients: dict[int, object] = {}  # those that steps have stored in their inputs, by id
 
     def load(self, history: History, scope: str) -> None:
         """Learn what earlier runs have recorded. `scope` is that of the journal."""

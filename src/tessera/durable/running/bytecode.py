@@ -25,6 +25,7 @@ _AWAIT: Final = (
     "CLEANUP_THROW", "END_SEND", "LOAD_COMMON_CONSTANT", "PUSH_NULL",
 )  # fmt: skip
 _CONTEXT_METHODS: Final = ("step", "sleep", "approval", "receive", "call", "map", "enqueue")
+_EFFECTS: Final = ("CALL", "STORE_ATTR", "STORE_SUBSCR", "STORE_GLOBAL", "DELETE_ATTR", "DELETE_SUBSCR")
 _TARGETS: Final = ("STORE_", "UNPACK_")
 
 
@@ -67,8 +68,8 @@ class Code:
         """Return True inside a `finally` block."""
         return self._in_handler(offset) is not None
 
-    def has_rest(self, offset: int) -> bool:
-        """Return True if the rest of this `finally` block, or else function, has more than steps."""
+    def has_rest(self, offset: int, contexts: Container[str]) -> bool:
+        """Return True if the rest of this `finally` block or function does more than use `contexts`."""
         listed = self._instructions
         start = self._index(self._in_handler(offset) or offset)
         ends = {index for index, each in enumerate(listed) if each.opname in (*_EXITS, "POP_EXCEPT")}
@@ -76,9 +77,10 @@ class Code:
         rest = _reachable(start, self._next, ends)
         for index in sorted(rest, key=lambda index: (index < start, index)):
             statements[-1].append(listed[index])
-            if listed[index].opname.startswith(("POP_TOP", "POP_JUMP", "STORE_")):
+            if listed[index].opname.startswith(("POP_TOP", "POP_JUMP", "STORE_", "DELETE_")):
                 statements.append([])
-        return any(map(_has_effect, statements[1 : -1 if start in rest else None]))  # in a loop, this call
+        later = statements[1 : -1 if start in rest else None]  # in a loop, the last one is this call
+        return any(_has_effect(each, contexts) for each in later)
 
     def is_leaving_with(self, offset: int) -> bool:
         """Return True at the call that passes an exception to a context manager."""
@@ -176,13 +178,12 @@ def _reachable(start: int, edges: Mapping[int, list[int]], barred: Container[int
     return found
 
 
-def _has_effect(statement: list[dis.Instruction]) -> bool:
-    """Return True if a statement calls or assigns something by name, and is no call of a task's context."""
-    names = [each.argval for each in statement if each.opcode in (*dis.hasname, *dis.haslocal, *dis.hasfree)]
-    acts = any(
-        each.opname.startswith(("CALL", "STORE_ATTR", "STORE_SUBSCR", "STORE_GLOBAL")) for each in statement
-    )
-    return acts and bool(names) and not any(name in _CONTEXT_METHODS for name in names)
+def _has_effect(statement: list[dis.Instruction], contexts: Container[str]) -> bool:
+    """Return True if a statement calls or changes something, unless it calls a method of a task's context."""
+    named = (each for each in statement if each.opcode in (*dis.hasname, *dis.haslocal, *dis.hasfree))
+    names = [name for each in named for name in _variables(each)]
+    is_step = any(name in contexts for name in names) and any(name in _CONTEXT_METHODS for name in names)
+    return bool(names) and not is_step and any(each.opname.startswith(_EFFECTS) for each in statement)
 
 
 def _variables(instruction: dis.Instruction) -> tuple[str, ...]:

@@ -99,6 +99,8 @@ def check_finally_blocks() -> bool:
     found: list[bool | None] = []
 
     class Context:
+        continue_as_new = None
+
         def step(self) -> None:
             found.append(unwinding.has_rest([sys._getframe(1)]))
 

@@ -270,7 +270,7 @@ class StepCall(Call):
         event = entry.event
         assert isinstance(event, events.End)
         check_earlier_write(execution, self)
-        if not (event.changes or event.lost):
+        if not (event.changes or event.lost or event.positions):
             return True
         decisions = execution.history.decisions.by_cause
         causes = {label: cause_of(self.name, label) for label in event.lost or ()}

@@ -68,9 +68,11 @@ def is_closing(frame: FrameType) -> bool:
 def has_rest(frames: list[FrameType]) -> bool:
     """Return True if an exception here would skip code in a `finally` block. `frames` are innermost first."""
     closing = [index for index, frame in enumerate(frames) if is_closing(frame)]
-    return bool(closing) and any(
-        read(each.f_code).has_rest(each.f_lasti) for each in frames[: closing[-1] + 1]
-    )
+    for frame in frames[: closing[-1] + 1] if closing else ():
+        contexts = [name for name, value in frame.f_locals.items() if hasattr(type(value), "continue_as_new")]
+        if read(frame.f_code).has_rest(frame.f_lasti, contexts):
+            return True
+    return False
 
 
 def is_next_item(error: BaseException) -> bool:

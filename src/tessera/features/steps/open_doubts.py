@@ -1,6 +1,6 @@
 """Summarize, list and dismiss the doubts of all tasks.
 
-Why: docs/decisions/replay.md#doubts
+Why: docs/decisions/replay.md#stops
 """
 
 from __future__ import annotations

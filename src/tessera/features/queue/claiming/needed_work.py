@@ -135,8 +135,8 @@ def _examine(tx: Transaction, task: TaskRow, has_landings: bool) -> _Findings:
             found.is_early = True
         elif all(each.task_id != chain.tasks[-1].task_id for each in given):
             found.replaced[chain.tasks[-1].task_id] = row
-    if found.blockers and blocked_tasks.told_to_run(tx, [task]):
-        found.blockers.clear()
+    if found.blockers and (waived := blocked_tasks.waived(tx, [task])):
+        found.blockers = [each for each in found.blockers if (task.serial, each.task_id) not in waived]
     return found
 
 

@@ -256,7 +256,8 @@ def validate(spec: TaskSpec) -> None:
 
 def labels_of(spec: TaskSpec) -> dict[str, str]:
     """Return the labels that a task gets, including those for its sender and recipient."""
-    return task_addresses.with_addresses(spec.labels, spec.sender or None, spec.recipient or None)
+    labels = task_addresses.with_addresses(spec.labels, spec.sender or None, spec.recipient or None)
+    return labels if spec.depends_on else needs.without_mark(labels)  # they may be copied from a lease
 
 
 def _planned(

@@ -1,6 +1,7 @@
 """Park a task that needs a failed one, and resume it when that one is retried.
 
-The store asks the question itself, so no worker ever gets the task. The answer "run" starts it anyway.
+The store asks the question itself, so no worker ever gets the task. The answer "run" waives that
+one failure.
 
 Why: docs/decisions/leases-and-claims.md#the-store-enforces-needs
 """
@@ -11,6 +12,7 @@ import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -75,10 +77,11 @@ def questions(tx: Transaction, serials: Sequence[int]) -> list[DependencyQuestio
     return tx.all("dependency_questions", serials=json_text(serials)) if serials else []
 
 
-def told_to_run(tx: Transaction, rows: Iterable[TaskRow]) -> set[int]:
-    """Return the serials of the tasks that may start although a task that they need has failed."""
+def waived(tx: Transaction, rows: Iterable[TaskRow]) -> set[tuple[int, str | None]]:
+    """Return the serial of each task whose question was answered with "run", and that question's blocker."""
     asked = questions(tx, [task.serial for task in rows if task.parks])
-    return {each.serial for each in asked if each.input == json_text(needs.RUN)}
+    answered = (each for each in asked if each.input == json_text(needs.RUN))
+    return {(each.serial, msgspec.json.decode(each.subject or "{}").get("task")) for each in answered}
 
 
 def blocked_by(tx: Transaction, waiting: Iterable[TaskRow], failed: Mapping[int, int]) -> dict[int, Blocker]:
@@ -93,9 +96,11 @@ def blocked_by(tx: Transaction, waiting: Iterable[TaskRow], failed: Mapping[int,
     }
     if not (marked and failed):
         return {}
-    exempt = told_to_run(tx, marked.values())
+    exempt = waived(tx, marked.values())
     links: list[FailedLink] = tx.all("dependents_of", serials=json_text(sorted(failed)))
-    links = [link for link in links if link.dependent in marked and link.dependent not in exempt]
+    links = [
+        link for link in links if link.dependent in marked and (link.dependent, link.task_id) not in exempt
+    ]
     serials = {link.dependency for link in links}
     known = lineages.Lineages(tx, serials)
     title_of = titles(tx, serials)
