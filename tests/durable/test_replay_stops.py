@@ -468,6 +468,16 @@ def test_a_template_environment_does_not_stop_a_replay(pipeline):
     assert run_task(pipeline.deploy(flow)).result == "Hello"
 
 
+def test_sending_a_message_does_not_change_it(pipeline):
+    def flow(context):
+        message = EmailMessage()
+        message.set_content("Hello")
+        message.add_attachment(b"a", maintype="text", subtype="csv")
+        context.step("send", lambda: len(message.as_bytes()))
+
+    assert run_task(pipeline.deploy(flow)).step_names == ["send"]
+
+
 def test_clients_do_not_stop_a_replay(pipeline):
     def flow(context):
         with (

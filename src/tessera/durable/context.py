@@ -250,7 +250,7 @@ class BaseContext:
                 extended for a Retry-After header. Default: 1 second.
             no_retry: Exception classes that are not retried.
             key: Identifies a step or a wait within its task. A replay then uses the recorded outcome, even
-                if the call's name, place or inputs have changed.
+                if the call's name, function or place has changed. Its data must be the same.
             uses: Limits from `App.limit` that count each try of a step, across all workers. A step waits
                 for its turn before its `timeout` starts.
             record_inputs: Whether to store a step's inputs for people to read. Default: as for the app.

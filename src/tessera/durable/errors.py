@@ -9,8 +9,9 @@ from tessera.core.names import STOP_MARK
 from tessera.worker.outcomes import Failed
 
 _RESTORE: Final = (
-    "If the function reads changing data, such as the time or a list of pending items, read it in a step. To "
-    "continue, restore the earlier code and data, and run `tessera retry {}`"
+    "If the function uses changing data, such as the time, pending items or the order of a set, read it in a "
+    "step. In a loop, the recorded result may be another item's. To continue, restore the earlier code and "
+    "data, and run `tessera retry {}`"
 )
 _REMEDIES: Final = {
     "reuse": "If the recorded result is still right, run `tessera retry {} --reuse-changed`.",

@@ -1,7 +1,6 @@
 """Counting, listing and dismissing the doubts of all tasks."""
 
 import pytest
-from tessera.durable.history.doubts import DoubtRecorder
 
 import tessera
 from tessera.features.steps import open_doubts
@@ -17,10 +16,18 @@ def each_engine(team):  # noqa: F811
 
 
 def record(store, task_id, problem="is odd", names=("ask",)):
-    rows = []
-    recorder = DoubtRecorder(rows.append, None)
-    for name in names:
-        recorder.add(name, problem)
+    """Store doubts as version 0.8 did, which listed ten steps for each problem."""
+    rows = [
+        {
+            "key": f"doubt:{name} {problem}",
+            "name": name,
+            "kind": "internal",
+            "output": f"step {name!r} {problem}",
+        }
+        for name in names[:10]
+    ]
+    if len(rows) == 10:
+        rows[-1]["output"] += ". Further steps with this doubt are not listed"
     store.record_steps(task_id, 1, rows)
 
 

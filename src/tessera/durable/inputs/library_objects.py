@@ -6,10 +6,12 @@ import csv
 import gc
 import io
 import os
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import Decimal
+from email.message import Message
 from functools import cached_property, lru_cache
 from operator import length_hint
 from queue import SimpleQueue
@@ -21,6 +23,7 @@ from tessera.durable.inputs.snapshot import Node
 from tessera.durable.inputs.traits import outline_of, short_hash
 
 ROW: Final = "row:"  # starts the hash of a database row
+_BOUNDARY: Final = re.compile(r'; boundary="[^"]*"')
 # Objects with these methods are clients, connections or locks, whose state is their own bookkeeping.
 _RESOURCE_METHODS: Final = ("close", "aclose", "__enter__", "__aenter__", "__call__")
 
@@ -66,7 +69,7 @@ def _as_stored(value: Any) -> Any:
 
 
 def _state(value: Any) -> object:
-    """Return the state of a stream, queue or iterator, which has it elsewhere than in attributes."""
+    """Return the state of a stream, message, queue or iterator, which has it elsewhere than in attributes."""
     match value:
         case io.StringIO() | io.BytesIO():
             return value.getvalue()
@@ -74,6 +77,9 @@ def _state(value: Any) -> object:
             return value.tell() if "w" in getattr(value, "mode", "") else None
         case csv.DictWriter():
             return _state(value.writer)
+        case Message():  # sending it chooses the boundaries between its parts
+            parts = [(each.items(), each.is_multipart() or each.get_payload()) for each in value.walk()]
+            return _BOUNDARY.sub("", repr(parts))
         case SimpleQueue():
             return value.qsize()
         case os.PathLike():

@@ -34,11 +34,10 @@ from tessera.features.handover.models import (
     Questions,
 )
 from tessera.features.queue.leasing import handover, leases
-from tessera.features.queue.leasing.overdue import TIMED_OUT
 from tessera.features.queue.limits import budgets
 from tessera.features.queue.models import Question
 from tessera.features.queue.parking import input_schema, stored_questions
-from tessera.features.queue.rows import QuestionRow, TaskRow
+from tessera.features.queue.rows import TIMED_OUT, QuestionRow, TaskRow
 from tessera.features.queue.state import tasks
 from tessera.features.queue.waits.questions import after_answer, write_answer
 from tessera.storage.port import Transaction

@@ -5,6 +5,8 @@ from __future__ import annotations
 from tessera.core.names import REMOVED_QUEUE_PREFIX
 from tessera.core.rows import Row
 
+TIMED_OUT = '{"timed_out":true}'  # the stored input of a park that has expired
+
 
 class QueueRow(Row, frozen=True):
     """A queue's settings."""

@@ -13,10 +13,9 @@ from tessera.core.states import DEPENDENCIES, LEASED, READY
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller, sees_queue
 from tessera.features.queue.leasing import handover
-from tessera.features.queue.leasing.overdue import TIMED_OUT
 from tessera.features.queue.limits import budgets, lines
 from tessera.features.queue.models import Question
-from tessera.features.queue.rows import TaskRow
+from tessera.features.queue.rows import TIMED_OUT, TaskRow
 from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import Lineages
 from tessera.features.queue.waits import suspensions

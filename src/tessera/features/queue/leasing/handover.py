@@ -15,9 +15,9 @@ from tessera.core.canonical_json import json_text
 from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX
 from tessera.core.models import NULL, raw
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.features.queue.leasing.overdue import TIMED_OUT
 from tessera.features.queue.models import Handover, Instructions, Note, Progress, Question
 from tessera.features.queue.rows import (
+    TIMED_OUT,
     InstructionsRow,
     NoteRow,
     ProgressRow,

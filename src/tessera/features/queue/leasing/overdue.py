@@ -19,14 +19,13 @@ from tessera.features.queue.finishing import cancel, endings, failures
 from tessera.features.queue.jobs import cancelled_jobs
 from tessera.features.queue.leasing import lapses
 from tessera.features.queue.limits import held_locks, queue_limits, task_groups
-from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.features.queue.rows import TIMED_OUT, QueueRow, TaskRow
 from tessera.features.queue.state import event_log, tasks, transitions
 from tessera.features.queue.waits import cleanup, suspensions
 from tessera.storage.port import Overdue, Transaction
 
 EXPIRED = "expired: the task did not finish before its deadline"
 UNREADABLE = "the stored brief does not match its hash"
-TIMED_OUT = '{"timed_out":true}'
 
 
 def require_none(tx: Transaction, queue: QueueRow) -> None:

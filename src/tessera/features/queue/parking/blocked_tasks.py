@@ -21,6 +21,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.purposes import FOR_SENDER, Subject
 from tessera.core.states import DEAD, DEPENDENCIES, INPUT, LEASED
 from tessera.core.text import label_text
+from tessera.features.queue.leasing import handover
 from tessera.features.queue.rows import DependencyQuestion, FailedLink, TaskRow
 from tessera.features.queue.state import lineages, tasks, transitions
 from tessera.storage.port import Transaction
@@ -67,8 +68,6 @@ def outcome_of(state: int) -> str:
 
 def titles(tx: Transaction, serials: Iterable[int]) -> dict[int, str]:
     """Return the redacted titles of tasks by serial."""
-    from tessera.features.queue.leasing import handover  # it imports the code that ends tasks
-
     return handover.titles_of(tx, sorted(serials))
 
 
