@@ -26,8 +26,8 @@ def doubts(
 ) -> None:
     """List or dismiss the doubts about tasks.
 
-    A doubt is a reason to check a durable task's result or cost. Dismissing it removes it from
-    `tessera status` and the web UI's overview. `tessera logs` still shows it, and new doubts appear again.
+    A doubt is a reason to check a durable task's result or cost, which version 0.7 or 0.8 has stored.
+    Dismissing it removes it from `tessera status` and the web UI's overview. `tessera logs` still shows it.
 
     \b
     Example:

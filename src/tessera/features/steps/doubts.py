@@ -1,4 +1,4 @@
-"""List the doubts about a task's steps, which workers record as internal steps."""
+"""List the doubts about a task's steps, which versions 0.7 and 0.8 recorded as internal steps."""
 
 from __future__ import annotations
 
