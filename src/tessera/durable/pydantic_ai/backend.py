@@ -29,6 +29,7 @@ from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.pydantic_ai import tool_calls
 from tessera.durable.pydantic_ai.identity import identify, options_digest
 from tessera.durable.running import groups
+from tessera.durable.running.changed_calls import run_again
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.steps import StepCall
 
@@ -133,7 +134,7 @@ def _handle_change(execution: Execution, step: StepCall) -> None:
     if "reuse" in (execution.policy.on_change, execution.history.decisions.by_cause.get(cause)):
         return
     if execution.replay.may_rerun(step.record, has_same_arguments=True):
-        execution.run_again(step.record)
+        run_again(execution, step.record)
     difference = f"step {step.name!r} now has other instructions, settings or output type"
     execution.changed(difference, "reuse", "rerun", causes=[cause])
 

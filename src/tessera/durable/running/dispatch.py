@@ -22,7 +22,7 @@ from tessera.durable.history.calls import Call
 from tessera.durable.history.decisions import Decisions
 from tessera.durable.history.entries import Entry, Patched, Returned, digest
 from tessera.durable.inputs import InputReader
-from tessera.durable.running import unwinding
+from tessera.durable.running import changed_calls, unwinding
 from tessera.durable.running.bytecode import Ending
 from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.running.step_writes import open_doubts
@@ -339,8 +339,8 @@ class Dispatcher:
             is_known = call.record is not None or replay.match(call)
             if outer is not None and not (is_known or replay.search(call)):
                 replaced = replay.replaced_inside(call)
-                if replaced and not execution.reuse(call, replay):
-                    execution.replace(replaced, call, replay)
+                if replaced and not changed_calls.reuse(execution, replay, call):
+                    changed_calls.replace(execution, replay, call, replaced)
             may_be_changed = not (is_known or replay.is_empty)
         if outer is None and may_be_changed:
             yield from self._wait_for_threads(call)
@@ -385,7 +385,7 @@ class Dispatcher:
             # What follows a cancellation was recorded by handlers, even if it looks like this call.
             if call.record or replay.search(call, lambda record: record.index > before):
                 return
-            if execution.reuse(call, replay):
+            if changed_calls.reuse(execution, replay, call):
                 return
             if replaced := replay.replaced_by(call, before):
-                execution.replace(replaced, call, replay)
+                changed_calls.replace(execution, replay, call, replaced)

@@ -26,8 +26,6 @@ from tessera.durable.history.entries import CLEANING, Entry, digest
 from tessera.durable.history.journal import Journal
 from tessera.durable.history.log import History, Record
 from tessera.durable.history.replay import OnChange, Replay
-from tessera.durable.inputs.comparison import ARGUMENTS
-from tessera.durable.inputs.run_state import cause_of
 from tessera.durable.inputs.sharing import Sharing
 from tessera.durable.running.crashes import Crash
 from tessera.durable.running.hidden import hide
@@ -241,54 +239,15 @@ class Execution:
         """Keep a call's coroutine, to check at the end of the run that it was awaited."""
         self.coroutines.append((coroutine, what, is_in_thread))
 
-    def reuse(self, call: Call, replay: Replay) -> bool:
-        """Give a changed call its record, if the task declares `reuse_changed`."""
-        if self.policy.on_change != "reuse" or not replay.reuse(call):
-            return False
+    def note_reuse(self, call: Call) -> None:
+        """Log that a changed call keeps its record, once for each name."""
         if call.name not in self._reused and not self.policy.is_dry_run:
             self._reused.add(call.name)
-            log.warning(
-                "%s: the changed step %r keeps its recorded result", self.held.lease.task_id, call.name
-            )
-        return True
+            log.warning("%s: the changed step %r keeps its result", self.held.lease.task_id, call.name)
 
-    def replace(self, replaced: Record, call: Call, replay: Replay) -> None:
-        """Let a call run in place of a recorded one if that is allowed, or else raise `CodeChanged`."""
-        placed = replay.reusable(call)
-        if placed and (replaced in placed or replaced.name == call.name):
-            replaced = placed[0]  # the latest, if the call has run again before
-        decisions = self.history.decisions
-        key = f"key of {call.name}"
-        if is_keyed := replaced in replay.keyed(call):  # such as a payment, which only an operator may repeat
-            may_rerun = decisions.by_cause.get(key) == "rerun" and replaced.index < decisions.rerun_before
-        else:
-            is_namesake = replaced.name == call.name
-            is_same = is_namesake and cause_of(call.name, ARGUMENTS) not in replay.differences(call, replaced)
-            may_rerun = self.replay.may_rerun(replaced, has_same_arguments=is_same)
-        if may_rerun:
-            replay.diverge(replaced)
-            self.emit(replaced.identity.key, replaced.name, None)
-            return
-        if replaced not in placed:
-            self.mismatch = self.mismatch or (
-                replaced,
-                call.describe_inputs() if replaced.name == call.name else None,
-            )
-            self.changed(replay.describe_change(call, replaced), "rerun")
-        closest = replaced if is_keyed else replay.closest(call, replaced)
-        self.mismatch = self.mismatch or (closest, call.describe_inputs())
-        causes = [*replay.differences(call, closest), *([key] if is_keyed else [])]
-        self.changed(replay.describe_change(call, closest), "reuse", "rerun", causes=causes)
-
-    def run_again(self, record: Record) -> NoReturn:
-        """Withdraw a step's outcome, and replay the function without it."""
-        if self.policy.is_dry_run:
-            self.interrupt(EndOfHistory())
-        assert record.end is not None
-        self.replay.diverge(record)
-        self.history.withdraw_entry(record.end)
-        self.emit(record.identity.key, record.name, None)
-        self.interrupt(Rerun())
+    def note_mismatch(self, replaced: Record, inputs: str | None) -> None:
+        """Remember the first record that a call does not match, and a description of that call's inputs."""
+        self.mismatch = self.mismatch or (replaced, inputs)
 
     def keep_changes_in_order(self, entry: Entry, redo: Callable[[], object]) -> None:
         """Note that `redo` has repeated a step's changes to its inputs, and repeat those of later steps.

@@ -8,6 +8,7 @@ from tessera.core.names import DOUBT_PREFIX
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Returned
 from tessera.durable.history.journal import Journal
+from tessera.durable.running.changed_calls import run_again
 from tessera.durable.running.execution import Execution
 from tessera.durable.transactions.statements import Listener
 from tessera.durable.transactions.watches import Watch
@@ -89,4 +90,4 @@ def check_earlier_write(execution: Execution, step: Call) -> None:
     if is_doubted and not (_CAUSE in decisions.by_cause and record.end.index >= decisions.rerun_before):
         problem = f"step {step.name!r} left a database write uncommitted, which may have been rolled back"
         if execution.decision(problem, f"Check the database. {_ADVICE}", _CAUSE) == "rerun":
-            execution.run_again(record)
+            run_again(execution, record)

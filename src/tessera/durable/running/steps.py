@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import os
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
@@ -42,13 +41,11 @@ from tessera.durable.costs.usage import Reply, RunningStep, passed_on, running_s
 from tessera.durable.declaring.step_options import StepOptions
 from tessera.durable.errors import EndOfHistory, OverBudget, Skipped, StepStopped
 from tessera.durable.history import entries as events
-from tessera.durable.history.branches import THREAD
 from tessera.durable.history.calls import Call
 from tessera.durable.history.entries import Entry, digest
-from tessera.durable.inputs import Inputs, display, environment
+from tessera.durable.inputs import Inputs, display
 from tessera.durable.inputs.changes import Changes
-from tessera.durable.inputs.run_state import cause_of
-from tessera.durable.running import threads
+from tessera.durable.running import step_changes, step_secrets, threads
 from tessera.durable.running.dispatch import Dispatcher
 from tessera.durable.running.execution import Execution
 from tessera.durable.running.hidden import WORKER_EVENTS, Hidden, hide
@@ -68,8 +65,6 @@ CANCEL_MARGIN_SECONDS: Final = 1.0
 POLL_SECONDS: Final = 0.1  # while a step waits to start
 _PREPARE: Final = 0.0  # in place of a delay
 _NO_INPUTS_YET: Final = Inputs({}, {})
-_RETRY: Final = "{}, and run `tessera retry`"
-_CHANGE_ADVICE: Final = "Return the data from the step, or create the object inside it"
 _STREAM_ADVICE: Final = ". To show its chunks as they arrive, pass them to context.emit"
 
 
@@ -175,7 +170,8 @@ class StepCall(Call):
 
     async def _replay_or_run(self) -> Any:
         while (entry := await self._calls.outcome(self)) is not None:
-            if not self._redo_changes(entry):
+            check_earlier_write(self._execution, self)
+            if not step_changes.repeat(self._execution, self, self._changes, entry):
                 inside = _InsideStep(self._execution, self, self._calls.scheduler(), asyncio.current_task())
                 with inside, self._running_again(entry):
                     await self._run_tries()
@@ -187,7 +183,7 @@ class StepCall(Call):
         task = asyncio.current_task()
         scheduler = self._calls.scheduler()
         assert task is not None
-        self._watch_inputs()
+        step_changes.watch(self._execution, self, self._changes)
         self.cancellations = task.cancelling()
         value = None
         error = None
@@ -228,7 +224,8 @@ class StepCall(Call):
     def _replay_or_run_blocking(self) -> Any:
         entry = self._calls.outcome_blocking(self)
         if entry is not None:
-            if not self._redo_changes(entry):
+            check_earlier_write(self._execution, self)
+            if not step_changes.repeat(self._execution, self, self._changes, entry):
                 with self._running_again(entry):
                     self._run_tries_blocking()
             return self._replay(entry)
@@ -237,7 +234,7 @@ class StepCall(Call):
         execution = self._execution
         value = None
         error = None
-        self._watch_inputs()
+        step_changes.watch(self._execution, self, self._changes)
         writes = self._writes = StepWrites.of(execution, self, is_async=False)
         try:
             if writes:
@@ -261,34 +258,6 @@ class StepCall(Call):
 
     # 3. Replay a recorded outcome
 
-    def _redo_changes(self, entry: Entry) -> bool:
-        """Repeat what the recorded step did to its inputs, such as appending to a list, or stop the replay.
-
-        Return False if an operator has decided that the step's function must run again instead.
-        """
-        execution = self._execution
-        event = entry.event
-        assert isinstance(event, events.End)
-        check_earlier_write(execution, self)
-        if not (event.changes or event.lost or event.positions):
-            return True
-        decisions = execution.history.decisions.by_cause
-        causes = {label: cause_of(self.name, label) for label in event.lost or ()}
-        if "rerun" in [decisions.get(f"change of {each}") for each in (self.name, *causes.values())]:
-            return False
-        is_alone = self.branch is execution.root and len(execution.labels) == 1
-        redo = partial(self._changes.apply, entry, event, is_alone=is_alone)
-        problem = f"step {self.name!r} changed {{}}, and a replay cannot repeat that change"
-        with execution.history.lock:
-            if misfit := redo():
-                execution.decision(problem.replace("{}", misfit), _CHANGE_ADVICE, f"change of {self.name}")
-            for label in self._changes.missing(entry, event):
-                text = problem.replace("{}", self._changes.name_of(label))
-                execution.decision(text, _CHANGE_ADVICE, f"change of {causes[label]}", causes[label])
-            if self.branch.label.startswith(THREAD):
-                execution.keep_changes_in_order(entry, redo)
-        return True
-
     def _running_again(self, entry: Entry) -> AbstractContextManager[object]:
         """Return the context in which a recorded step's function runs only for its changes."""
         if self._execution.policy.is_dry_run:
@@ -307,43 +276,19 @@ class StepCall(Call):
                 return self._restore(entry, event)
         except InvalidValue as error:
             execution.changed(f"the recorded result of step {self.name!r} does not fit its type: {error}")
-        raise execution.raising(rebuild_error(self._revealed(entry.output, event)), entry)
+        raise execution.raising(
+            rebuild_error(step_secrets.reveal(execution, self, event, entry.output)), entry
+        )
 
     def _restore(self, entry: Entry, event: events.Returned) -> Any:
         """Rebuild a result from its JSON and its recorded types."""
         hint = values.return_hint(self._function.func)
-        output, types = self._revealed([self._take_output(entry), event.types], event)
+        output, types = step_secrets.reveal(
+            self._execution, self, event, [self._take_output(entry), event.types]
+        )
         if entry.is_legacy:
             return values.from_json(output, values.resolve(types["type"]) if "type" in types else hint)
         return codec.load(output, types, hint)
-
-    def _revealed(self, output: Any, event: events.Outcome) -> Any:
-        """Put the values of the environment's secrets back into recorded JSON."""
-        execution = self._execution
-        for name, hashed in (event.secrets or {}).items():
-            problem = f"the recorded outcome of step {self.name!r} contains the environment variable {name}"
-            if name not in os.environ:
-                execution.changed(
-                    f"{problem}, which is not set", advice=_RETRY.format("Set it on all workers")
-                )
-            is_accepted = (
-                execution.history.decisions.by_cause.get(f"${name}") or execution.policy.on_change == "reuse"
-            )
-            if hashed != self._hash_of_variable(name) and not is_accepted:
-                advice = _RETRY.format("Restore it") + ". Otherwise its new value takes its place"
-                execution.changed(
-                    f"{problem}, which has changed", "reuse", advice=advice, causes=[f"${name}"]
-                )
-        return environment.reveal(output, event.secrets or ())
-
-    def _concealed_outcome(self, output: Any, event: events.Outcome) -> Any:
-        """Replace the environment's secrets in JSON with their names, and list those in the event."""
-        output, names = environment.conceal(output)
-        event.secrets = {name: self._hash_of_variable(name) for name in names} or None
-        return output
-
-    def _hash_of_variable(self, name: str) -> str:
-        return digest(self.run_state.salt, environment.fixed_part(name))[:16]
 
     def _take_output(self, entry: Entry) -> Any:
         """Return an entry's output and free it, unless the retry of an outer step may need it."""
@@ -367,16 +312,6 @@ class StepCall(Call):
         self._execution.history.withdraw_entry(self.end)
 
     # 4. Call the step's function
-
-    def _watch_inputs(self) -> None:
-        """Start watching for changes. Stop if an interrupted try of this step may have left one."""
-        self._changes.start()
-        if label := self._changes.overlapped_input(self.after):
-            problem = (
-                f"step {self.name!r} did not finish, but what concurrent steps have recorded of "
-                f"{self._changes.name_of(label)} may include its change, which would then count twice"
-            )
-            self._execution.decision(problem, _CHANGE_ADVICE, f"overlap in {cause_of(self.name, label)}")
 
     async def _run_tries(self) -> Any:
         """Call the step's function until it returns or has no retries left."""
@@ -537,7 +472,7 @@ class StepCall(Call):
             is_final = self._options.retries is not None or isinstance(error, self._options.no_retry)
             failure = events.Raised(call, was_cancelled, changes, is_final)
             place = error_causes.place_of(error, self.run_state.lifetimes.package)
-            description = self._concealed_outcome(describe_error(error) | {"place": place}, failure)
+            description = step_secrets.conceal(self, failure, describe_error(error) | {"place": place})
             return self._append(failure, description, error), None
         if self._writes and (problem := self._writes.reject()):
             self._append(events.Retried(call), None, problem)
@@ -550,7 +485,7 @@ class StepCall(Call):
             message = f"the result of step {self.name!r} cannot be recorded: {invalid}{advice}"
             execution.interrupt(Failed(message, retry=False))
         returned = events.Returned(call, was_cancelled, changes)
-        output, returned.types = self._concealed_outcome([output, types], returned)
+        output, returned.types = step_secrets.conceal(self, returned, [output, types])
         entry = self._append(returned, output)
         self._take_output(entry)
         return entry, result
