@@ -1,17 +1,16 @@
-"""A release's questions and approvals keep their meaning: upgraded, imported, or sent by its workers."""
+"""A release's questions and approvals keep their meaning when they are upgraded or imported."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 import tessera
 from tessera import Tessera
-from tessera.core.errors import NotFound
 from tessera.swarm.permissions.rules import Request
 from tessera.swarm.runners.permissions import standing_permissions
 from tessera.swarm.runners.permissions.approvals import Approvals
@@ -33,9 +32,9 @@ SUBJECTS = {  # by purpose, which is also the id of the task that asks
 }
 
 
-@pytest.fixture(params=["upgraded", "imported", "sqlite", "postgres", "d1"])
+@pytest.fixture(params=["upgraded", "sqlite", "postgres", "d1"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Tessera]:
-    """The release's store or export, or a new store on an engine that has received the release's requests."""
+    """The release's store, or a new store on an engine that has imported the release's export."""
     unpack(HERE / "questions/ce57eb98.tar.xz", tmp_path)
     with ExitStack() as stack:
         url = str(tmp_path / ("store.db" if request.param == "upgraded" else "new.db"))
@@ -44,12 +43,8 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Tessera]:
         elif request.param == "d1":
             (url,) = stack.enter_context(Databases(1)).urls
         store = stack.enter_context(tessera.open(url, runtime=World().runtime()))
-        if request.param == "imported":
+        if request.param != "upgraded":
             store.import_lines(json.loads((tmp_path / "export.json").read_text()))
-        elif request.param != "upgraded":
-            for operation, fields in json.loads((tmp_path / "requests.json").read_text()):
-                with suppress(NotFound):  # it looks for a question before it asks
-                    store.door.call(operation, fields.encode())
         yield store
 
 

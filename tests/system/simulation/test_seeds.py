@@ -91,7 +91,7 @@ def never_remind(patch):
 
 
 def wake_for_any_ready_task(patch):
-    def claimable(store, queue, kinds, limit):
+    def claimable(store, queue, kinds, limit, **filters):
         return [
             ClaimableTask(queue, task.task_id, task.attempts) for task in store.tasks(state="ready").tasks
         ]
