@@ -90,7 +90,8 @@ def test_the_commands_on_an_empty_stores_pages_work(tmp_path):
     environment = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "HOME": str(tmp_path)}
     with signed_in(url, tmp_path) as ui, tessera.open(url) as store:
         pages = "".join(ui.http.get(f"/admin{path}").text for path in ("", "/tasks", "/queues", "/workers"))
-        enqueue, work = sorted(set(re.findall("<code>(tessera .*?)</code>", html.unescape(pages))))
+        commands = set(re.findall("<code>(tessera .*?)</code>", html.unescape(pages)))
+        enqueue, work = sorted(commands - {"tessera work MODULE:APP"})
         for command in (enqueue, work.replace(" -- ", " --drain -- ")):
             subprocess.run(["sh", "-c", command], cwd=tmp_path, env=environment, check=True, timeout=120)
         (task,) = store.tasks("jobs").tasks

@@ -317,7 +317,7 @@ def test_a_number_is_no_plan_item_in_a_store_whose_ids_are_numbers(watched, proj
     events = project.store.events()
     for command in ("cancel 1", "tasks show 1 --json", "tell 1 Hi", "enqueue fixes Hi --depends-on 1"):
         assert "write '#1'" in cli.run(*command.split(), code=1)
-    cli.run("tasks", "cancel", "1", "--reason", "refunded")
+    cli.run("tasks", "cancel", "1", "--reason", "refunded", code=1)
 
     assert project.store.events() == events
     assert "home" in cli.run("show", "#1")

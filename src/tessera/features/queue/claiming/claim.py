@@ -6,7 +6,7 @@ that scheduled tasks that are due get enqueued first.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from msgspec import Struct, field, structs
@@ -24,7 +24,6 @@ from tessera.features.access.grants import (
     sees_queue,
 )
 from tessera.features.queue.claiming import (
-    needed_work,
     queue_shares,
     retry_after,
     similar_claims,
@@ -44,6 +43,7 @@ from tessera.features.queue.models import (
     Leases,
     ListClaimable,
 )
+from tessera.features.queue.parking import blocked_tasks
 from tessera.features.queue.rows import QueueRow, ShownRow, TaskRow
 from tessera.features.queue.state import briefs, tasks, transitions
 from tessera.storage.port import Overdue, Transaction
@@ -176,7 +176,7 @@ def preview(
     found: list[ClaimableTask] = []
     for queue in queues:
         first = [] if queue.paused else candidates.first(queue, filters, caller, claim)
-        needed_work.require_done(tx, first, has_landings=request.runner != "swarm")
+        _require_needed_work(tx, first, request.runner)
         found += (ClaimableTask(queue.name, task.task_id, task.attempts) for task in first)
     runtime.reach("claimable.read")
 
@@ -220,12 +220,19 @@ def _decide(
         if existing:
             return existing
     chosen = _choose(runtime, caller, request, queues, filters, group.candidates)
-    needed_work.require_done(tx, (task for task, _ in chosen), has_landings=request.runner != "swarm")
+    _require_needed_work(tx, (task for task, _ in chosen), request.runner)
     spent_budgets.require_none(tx, (task for task, _ in chosen))
     intact = group.candidates.intact_briefs
     assigned = [_assign(tx, caller, request, task, queue, intact.get(task.serial)) for task, queue in chosen]
     group.assignments.add(caller, request, assigned)
     return assigned or _empty(tx, runtime, queues, filters, group)
+
+
+def _require_needed_work(tx: Transaction, chosen: Iterable[TaskRow], runner: object) -> None:
+    if marked := [task for task in chosen if task.labels and blocked_tasks.is_marked(task)]:
+        from tessera.features.queue.claiming import needed_work  # imported lazily: most claims need nothing
+
+        needed_work.require_done(tx, marked, has_landings=runner != "swarm")
 
 
 def _write(tx: Transaction, assignments: list[Assignment]) -> None:

@@ -104,14 +104,14 @@ class _Findings(Struct):
 
 
 def require_done(tx: Transaction, chosen: Iterable[TaskRow], *, has_landings: bool) -> None:
-    """Raise `Overdue` if a task may not start yet. The engine holds it back, and reruns the claim.
+    """Raise `Overdue` if a marked task may not start yet. The engine holds it back, and reruns the claim.
 
     Without `has_landings`, a coding task counts as successful once it is done.
     """
     held = [
         partial(_hold, task.serial, has_landings)
         for task in chosen
-        if task.labels and blocked_tasks.is_marked(task) and _examine(tx, task, has_landings) != _Findings()
+        if _examine(tx, task, has_landings) != _Findings()
     ]
     if held:
         raise Overdue(*held)

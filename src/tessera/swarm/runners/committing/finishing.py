@@ -179,10 +179,10 @@ def _return_to_branch(
 
 def _describe_side_work(work: side_work.SideWork) -> str:
     """Say where an agent left some work, where it is saved, and how to restore it."""
-    place, command = (
-        (f"on the branch {work.branch}", "merge") if work.branch else ("in the stash", "stash apply")
-    )
-    return visible(f"{place} (saved as {work.saved_as}; `git {command} {work.commit[:12]}` restores it)")
+    place = f"on the branch {work.branch}" if work.branch else "in the stash"
+    # A short hash may have only digits, which `git stash` takes for a position in the stash.
+    command = f"merge {work.commit[:12]}" if work.branch else f"stash apply {work.commit}"
+    return visible(f"{place} (saved as {work.saved_as}; `git {command}` restores it)")
 
 
 def _reject_copied_files(worktree: Worktree, revisions: list[str]) -> None:
