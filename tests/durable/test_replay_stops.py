@@ -13,7 +13,6 @@ from uuid import uuid4
 
 import httpx
 import jinja2
-import openai
 import pytest
 
 from tessera.errors import CodeChanged, InvalidRequest, TaskFailed
@@ -478,7 +477,10 @@ def test_sending_a_message_does_not_change_it(pipeline):
     assert run_task(pipeline.deploy(flow)).step_names == ["send"]
 
 
+@pytest.mark.external
 def test_clients_do_not_stop_a_replay(pipeline):
+    import openai
+
     def flow(context):
         with (
             openai.OpenAI(api_key=uuid4().hex, base_url="http://127.0.0.1") as client,
