@@ -65,6 +65,34 @@ def test_a_task_without_a_recipient_goes_to_the_leads_own_program(team: Team) ->
     assert recipient_of(team.store.task(only_task(team)).labels) == team.records.consent().address("codex")
 
 
+@pytest.mark.parametrize(
+    ("lead", "wanted", "requested"),
+    [
+        ("codex", "Haiku", "claude-haiku-"),
+        pytest.param("claude", "gpt-5.5", "gpt-5.5", marks=pytest.mark.slow),
+        pytest.param("claude", "scripted/second", "second", marks=pytest.mark.slow),
+    ],
+)
+def test_a_chosen_model_runs_on_the_program_that_has_it(
+    team: Team, lead: str, wanted: str, requested: str
+) -> None:
+    settings = json.loads((team.home.path / ".config/opencode/opencode.json").read_text())
+    settings["provider"]["scripted"]["models"]["second"] = {}
+    team.home.configure(".config/opencode/opencode.json", **settings)
+    team.start(lead)
+    team.call("delegate", text="Review my changes", worktree="read", model=wanted)
+    wake = team.wake()
+    until_read(team)
+    task_id = only_task(team)
+    team.call("tell", task_id=task_id, text="Are you sure?")
+    team.wake(2)
+
+    (name,) = {request.document["model"] for request in team.requests(of_lead=False)}
+    assert name.startswith(requested)
+    assert name in wake.partition("The model that ran: ")[2]
+    assert all(job.model.endswith(name) for job in team.store.jobs(task_id).jobs)
+
+
 @pytest.mark.parametrize(("lead", "worker"), [*PAIRS, *slow(*WITH_OPENCODE)])
 def test_a_review_arrives_in_one_wake_and_tell_continues_it(team: Team, lead: str, worker: str) -> None:
     inherited = {}

@@ -58,6 +58,7 @@ class Call(Struct, frozen=True, omit_defaults=True):
     snapshot: Snapshot | None = None  # set if `after` is a commit of a lead's uncommitted files
     change: Change | None = None
     runs_after_failures: bool = False  # of its dependencies
+    model: str = ""  # the one that its lead chose, by the id that its recipient's program lists
 
     @property
     def has_lead(self) -> bool:

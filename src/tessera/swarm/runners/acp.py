@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -76,20 +76,22 @@ class AcpHandler(TaskHandler):
         """Locate the configured agent programs. Raise `InvalidRequest` if any is not installed."""
         super().__init__(settings)
         self._agents: dict[Choice, Agent] = {}
-        is_sandboxed = self._workspaces.sandbox is not None
+        self._agent_of = cache(self._new_agent)
         for block in (self._block, *settings.spec.resumes):
-            rules = Rules([ALL] if is_sandboxed else block.allow)
-            read_only = Rules([*block.allow, *(_READING if is_sandboxed else ())], read_only=True)
             for choice in choices_of(block):
-                program = program_for(choice, self._workspaces, settings.say)
-                mode_rules = read_only if choice.mode in READ_ONLY_MODES else None
-                agent = Agent(program, rules, mode_rules, block)
-                self._agents.setdefault(choice, agent)
+                self._agents.setdefault(choice, self._agent_of(choice, block))
+
+    def _new_agent(self, choice: Choice, block: Agents) -> Agent:
+        is_sandboxed = self._workspaces.sandbox is not None
+        rules = Rules([ALL] if is_sandboxed else block.allow)
+        read_only = Rules([*block.allow, *(_READING if is_sandboxed else ())], read_only=True)
+        program = program_for(choice, self._workspaces, self._settings.say)
+        return Agent(program, rules, read_only if choice.mode in READ_ONLY_MODES else None, block)
 
     def _agent(self, saved: Checkpoint) -> Agent:
         choice = self._chooser.choice_of(saved)
         assert choice is not None
-        return self._agents[choice]
+        return self._agent_of(choice, self._block) if saved.requested_model else self._agents[choice]
 
     def _block_of(self, saved: Checkpoint) -> Agents:
         return self._agent(saved).block

@@ -64,6 +64,7 @@ class Checkpoint(msgspec.Struct):
     claimed: str = ""  # its final message before that request
     warnings: list[str] = []  # for the task's result
     removes_files: bool = False  # see `ignored_files.removes_files`
+    requested_model: str = ""  # see `Call.model`
 
     def take_answers(self, lease: Lease, questions: Sequence[Question]) -> list[str]:
         """Return the new answers to the task's questions, as sentences for the agent's next prompt.

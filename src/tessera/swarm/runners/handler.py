@@ -92,7 +92,7 @@ class TaskHandler(ABC):
         assert settings.spec.agents is not None
         self._settings = settings
         self._block = settings.spec.agents
-        self._chooser = Chooser(settings.limits, settings.spec.resumes, settings.say)
+        self._chooser = Chooser(settings.limits, self._block, settings.spec.resumes, settings.say)
         self._repository = settings.repository
         self._workspaces = settings.workspaces
         self._say_once = cache(settings.say)
@@ -206,18 +206,20 @@ class TaskHandler(ABC):
             if is_vacant:
                 kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
         choose = partial(self._chooser.choose, context, title=_title(context))
+        # The worker keeps claiming while only the model that a lead has chosen is paused.
+        while_paused = Release(RELEASE_SECONDS_MAX) if call_in(lease.brief).model else Release()
         if previous is not None and kept is not None:
             saved = previous
             worktree = kept
             if saved.answer is None and not await asyncio.to_thread(choose, saved):
-                return Release()
+                return while_paused
             saved.awaits_fallback = False
         else:
             author = await asyncio.to_thread(feedback.author_of, context, self._repository)
             author = author if author and is_vacant and self._can_resume(author) else None
             choice = await asyncio.to_thread(choose, author)
             if not choice:
-                return Release()  # the last account was paused while this worker was claiming
+                return while_paused  # the last account was paused while this worker was claiming
             saved, worktree, news = await asyncio.to_thread(
                 self._attempts.begin, context, previous, choice, author
             )
@@ -433,7 +435,8 @@ class TaskHandler(ABC):
         choice = self._chooser.choice_of(saved)
         assert choice is not None
         cause = error.account_error
-        has_fallback = cause is not None and limits.has_fallback(choice.scope_of(cause))
+        choices = self._chooser.choices(saved.requested_model)
+        has_fallback = cause is not None and limits.has_fallback(choice.scope_of(cause), choices)
         if cause and cause.remedy and not (cause.kind == "credit" and has_fallback):
             is_sandboxed = self._workspaces.sandbox is not None
             advice = missing_login.advice(

@@ -69,9 +69,7 @@ def _is_unused(store: Tessera, repository: Repository, worktree: Worktree, live:
     if task_id := repository.worktrees.task_of(worktree):
         return store.task(task_id).state in ("done", "dead", "cancelled")
     kind, pid, *_ = *worktree.name.split("."), ""
-    if (
-        kind in ("opened", "plan", "review") and pid.isdigit()
-    ):  # by `tessera open`, `tessera plan` or a lander
+    if kind in ("models", "opened", "plan", "review") and pid.isdigit():  # it lasts as long as that process
         return started(int(pid)) is None
     return worktree.name.startswith(listing.WORKTREE) and worktree.name not in live
 

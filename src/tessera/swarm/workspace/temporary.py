@@ -12,7 +12,9 @@ from tessera.wake.system.processes import started
 
 
 @contextmanager
-def worktree_at(workspaces: Workspaces, commit: str, prefix: str, suffix: str = "") -> Iterator[Worktree]:
+def worktree_at(
+    workspaces: Workspaces, commit: str, prefix: str, suffix: str = "", *, is_disposable: bool = False
+) -> Iterator[Worktree]:
     """Context manager that yields a temporary worktree at `commit`, and deletes it on exit.
 
     The worktree's name is `prefix`, the process id and `suffix`. Any worktrees left over from crashed
@@ -25,7 +27,7 @@ def worktree_at(workspaces: Workspaces, commit: str, prefix: str, suffix: str = 
         if old.name.startswith(prefix) and (old.name == name or started(int(pid)) is None):
             _discard(workspaces, old)
     repository.clone.import_commit(commit)
-    worktree = repository.worktrees.add(name, commit)
+    worktree = repository.worktrees.add(name, commit, is_disposable=is_disposable)
     try:
         yield worktree
     finally:

@@ -12,6 +12,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
 from tessera.core.text.safe_text import shortened
+from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.reviews.diffs import Diff
 from tessera.features.user_tasks.reviews.display import revealed
@@ -97,6 +98,15 @@ def of_earlier_commits(chain: Chain[TaskView], verdicts: dict[Landed, Verdict]) 
     if commits := ", ".join(each.commit[:COMMIT_CHARS_SHOWN] for each in earlier if each.commit):
         yield f"Earlier commits of this task, which have landed: {commits}."
     yield from (f"An earlier commit of this task {each.detail}." for each in earlier if not each.commit)
+
+
+def of_models(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
+    """Yield a line on the models that ran a task, if its lead has chosen one. A fallback may have another."""
+    if chosen := call_in(chain.tasks[0].brief).model:
+        saved = (lenient.convert(store.handover(task.task_id).checkpoint, Checkpoint) for task in chain.tasks)
+        names = (f"{each.model or 'its default'} ({each.program})" for each in saved if each and each.program)
+        if ran := ", then ".join(dict.fromkeys(names)):
+            yield f"The model that ran: {ran}. You chose {chosen}."
 
 
 def warnings(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:

@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidState
+from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, InvalidState
 from tessera.core.runtime import Runtime
 from tessera.features.user_tasks.calls import CALL, Call, Change, call_in
 from tessera.features.user_tasks.names import Cause
@@ -43,7 +43,7 @@ def send(
     `await_task` is called before a round begins, so that a crash cannot leave a result that no lead reads.
     """
     store = session.store()
-    recipient = session.starter.recipient(to) if to else ""
+    recipient, model, dropped = _destination(session, task_id, to)
     message = attributed("message", text, f"The AI agent {session.name}")
     branches = Branches(session.member.directory)
     for _ in range(TRIES_MAX):
@@ -52,15 +52,31 @@ def send(
         is_gone = change is not None and branches.is_gone(change)
         if recipient or current.task.state not in UNFINISHED or (is_gone and current.task.state == "ready"):
             call = _options(session, current, text, None if is_gone else branches.target_of(change))
+            call = replace(call, model=model)
             await_task()
             if _begin_round(current, text, message, call, recipient):
-                return [_MOVED if to else "Sent. The conversation continues.", *started_tasks.remarks(call)]
+                sent = _MOVED + dropped if to else "Sent. The conversation continues."
+                return [sent, *started_tasks.remarks(call)]
         else:
             _require_approval_if_planning(session, change)
             with suppress(InvalidState):  # its agent has just finished
                 return [steering.tell(store, task_id, message, session.name), *([_GONE] if is_gone else [])]
         runtime.sleep(RETRY_SECONDS)
     raise InvalidState("its agent is just finishing, so the message was not sent", next="Call tell again.")
+
+
+def _destination(session: JoinedSession, task_id: str, to: str | None) -> tuple[str, str, str]:
+    """Return the next round's new recipient, its model, and a remark if that recipient lacks the task's."""
+    model = call_in(Round.newest(session.store(), task_id).task.brief).model
+    if not to:
+        return "", model, ""
+    recipient = session.starter.recipient(to)
+    if not model:
+        return recipient, "", ""
+    try:
+        return *session.starter.with_model(to, model), ""
+    except InvalidRequest:
+        return recipient, "", f" The model {model} is not available there, so it uses its own. Tell the user."
 
 
 def _options(session: JoinedSession, current: Round, text: str, target: str | None) -> Call:

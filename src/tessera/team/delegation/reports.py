@@ -155,6 +155,7 @@ class Reports:
             )
             lines += filter(None, [place])
         else:
+            lines += change_reports.of_models(store, chain)
             used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
             dollars = f"{used.dollars} at list prices" if self._starter.has_subscription else used.dollars
             amounts = (dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")

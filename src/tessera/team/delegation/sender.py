@@ -86,7 +86,7 @@ class Sender:
     def delegate(self, request: Delegate, held: Held) -> str:
         """Add a task, unless the agent still waits for an identical one."""
         session = self._session
-        recipient = self._recipient(request, held)
+        recipient, model = self._recipient(request, held)
         after = request.earlier()
         parent = new_tasks.parent_among(held, request.part_of)
         waiter = parent if parent and new_tasks.may_wait(session.store(), parent, after) else None
@@ -104,7 +104,7 @@ class Sender:
             recipient,
             after,
         ]
-        call = started_tasks.options(session, request)
+        call = started_tasks.options(session, request, model)
         started_tasks.require_order(session, after, call)
         remarks = []
         if call:
@@ -145,15 +145,20 @@ class Sender:
             lines.append(f"You keep your task {waiter.task_id} meanwhile.")
         return "\n".join(lines)
 
-    def _recipient(self, request: Delegate, held: Held) -> str | None:
+    def _recipient(self, request: Delegate, held: Held) -> tuple[str | None, str]:
+        """Return a new task's recipient, and the model that it must select, if any."""
         session = self._session
         if request.worktree:
             _require_lead(held)
-            return session.starter.recipient(request.to, session.member.program)
+            if request.model:
+                return session.starter.with_model(request.to, request.model, session.member.program)
+            return session.starter.recipient(request.to, session.member.program), ""
+        if request.model:
+            raise InvalidRequest("model: a running agent keeps its model", next="Set worktree, to start one.")
         recipient = session.roster.resolve(request.to) if request.to else None
         if recipient == session.name:
             raise InvalidRequest("to: that is your own name", next="Do the work, or name another agent.")
-        return recipient
+        return recipient, ""
 
     def _id_for(self, identity: list[Any]) -> str:
         """Return the id of an identical task that the agent still waits for, or else an unused one.

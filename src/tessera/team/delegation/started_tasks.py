@@ -27,7 +27,7 @@ def is_started(task: SentTask | TaskView) -> bool:
     return task.queue in TEAM_QUEUES and is_reserved(recipient_of(task.labels) or "")
 
 
-def options(session: JoinedSession, request: Delegate) -> Call | None:
+def options(session: JoinedSession, request: Delegate, model: str) -> Call | None:
     """Return the options of a new task on the lead's checkout, or None if it starts no agent."""
     if request.worktree != "change" and (request.review or request.ask_user):
         raise InvalidRequest(
@@ -45,7 +45,9 @@ def options(session: JoinedSession, request: Delegate) -> Call | None:
             needs_approval=request.ask_user or session.is_read_only(),
             has_default_review=not request.review,
         )
-    return replace(call, change=change, runs_after_failures=bool(request.after and not request.needs))
+    return replace(
+        call, change=change, model=model, runs_after_failures=bool(request.after and not request.needs)
+    )
 
 
 def fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
@@ -57,7 +59,7 @@ def fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
 def identity(call: Call) -> list[Any]:
     """Return what makes the same words another task, such as other files or another branch."""
     change = call.change and (call.change.target, call.change.lander, call.change.needs_approval)
-    return [call.after, change, call.runs_after_failures]
+    return [call.after, change, call.runs_after_failures, *filter(None, [call.model])]
 
 
 def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | None) -> None:

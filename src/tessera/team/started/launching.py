@@ -18,11 +18,12 @@ import msgspec
 from tessera.agent_programs import PROGRAMS
 from tessera.core.credentials.redaction import redact
 from tessera.core.text.safe_text import last_lines
+from tessera.team.started.models import Offer
 from tessera.team.started.proposal import Repair, Repaired
 from tessera.team.started.records import Start, Started
 
 ERROR_CHARS_MAX: Final = 800
-Response = TypeVar("Response", Started, Repaired)
+Response = TypeVar("Response", Started, Repaired, Offer)
 # The variables of the lead's session and terminal, with which an agent could reach the lead or pass for it.
 _PRIVATE: Final = (
     *(name for each in PROGRAMS.values() for name in (*each.session_variables, *each.marker_variables)),
@@ -43,9 +44,14 @@ def repair(request: Repair, directory: Path, environ: Mapping[str, str]) -> Repa
     return _call("repair", request, Repaired, directory, environ)
 
 
+def list_models(block: str, directory: Path, environ: Mapping[str, str]) -> Offer:
+    """Ask the program of an `[[agents]]` block for its models."""
+    return _call("models", block, Offer, directory, environ)
+
+
 def _call(
     module: str,
-    request: Start | Repair,
+    request: Start | Repair | str,
     response: type[Response],
     directory: Path,
     environ: Mapping[str, str],

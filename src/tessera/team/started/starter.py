@@ -14,8 +14,8 @@ from tessera.core.runtime import Runtime
 from tessera.features.triage.agent_list import normalized
 from tessera.features.user_tasks.calls import Call
 from tessera.library import Tessera
-from tessera.team.started import restarts
-from tessera.team.started.launching import launch, repair
+from tessera.team.started import models, restarts
+from tessera.team.started.launching import launch, list_models, repair
 from tessera.team.started.proposal import Repair
 from tessera.team.started.records import ANY, Consent, Records, Start, Startable, Worktree
 from tessera.team.started.stalls import Situation
@@ -66,7 +66,7 @@ class Starter:
         if not consent:
             return "After the user has run `tessera team`, you can start agents with delegate's worktree."
         names = ", ".join(map(_described, consent.agents))
-        return f"With worktree, delegate starts a new agent. You can start: {names}."
+        return f"With worktree, delegate starts a new agent, and takes a model. You can start: {names}."
 
     def recipient(self, to: str | None, own_program: str | None = None) -> str:
         """Return the address of the agents that `to` names. Raise an error if there are none.
@@ -76,6 +76,21 @@ class Starter:
         consent = self._consent()
         own = next((agent.program for agent in consent.agents if agent.program == own_program), ANY)
         return consent.address(_known_name(consent, "to", to or own))
+
+    def with_model(self, to: str | None, model: str, own_program: str | None = None) -> tuple[str, str]:
+        """Return the address of agents that have a model, and the value for `Call.model`.
+
+        Without `to`, any program may have it, and the lead's own is preferred. Raise `InvalidRequest`, with
+        the programs' lists, if none has.
+        """
+        consent = self._consent()
+        name = _known_name(consent, "to", to or ANY)
+        agents = [agent for agent in consent.agents if name in (ANY, agent.name, agent.program)]
+        agents.sort(key=lambda agent: agent.program != own_program)
+        found = models.select(
+            agents, model, lambda block: list_models(block, self._directory, self._environ())
+        )
+        return consent.address(found.agent.name), found.model
 
     def lander(self, review: str | None) -> str:
         """Return the address of the landings that `review` reviews. Raise an error if it cannot."""
@@ -181,9 +196,11 @@ def _known_name(consent: Consent, argument: str, wanted: str) -> str:
             if normalized(wanted) == normalized(known):
                 return known
     names = ", ".join(map(_described, consent.agents))
+    as_model = "If it is a model, pass it as delegate's `model` instead. " if argument == "to" else ""
     raise InvalidRequest(
         f"{argument}: no agent of that name can be started, only {names}",
-        next="If the user wants this one, ask them to add it to swarm.toml and run `tessera team`.",
+        next=f"{as_model}If the user wants this agent, ask them to add it to swarm.toml and run"
+        " `tessera team`.",
     )
 
 

@@ -23,6 +23,7 @@ class Delegate(Model, frozen=True):
     needs: list[KnownId] | None = None
     review: str | None = None
     ask_user: bool = False
+    model: str | None = None
 
     def earlier(self) -> list[str]:
         """Return the ids of the tasks that come first. Raise `InvalidRequest` if only some must succeed."""
@@ -79,6 +80,7 @@ _TOOLS: Final = (
         "reviews and commits its work to your branch, resolving conflicts between parallel changes. read: "
         "for an opinion or research on your files, including uncommitted changes. Its edits are discarded",
         review="with change, only if the user chose: a reviewer such as codex, or none",
+        model="with worktree, only if the user chose: such as haiku",
         ask_user="with change: the user sees the diff, and must approve it first",
     ),
     own_tool(

@@ -200,6 +200,12 @@ class Conversation:
         return None if self.run.model == self._program.name else self.run.model
 
     @property
+    def models(self) -> dict[str, str]:
+        """The display name of each model that the open session offers, by id."""
+        groups = self._model_option.options if self._model_option else ()
+        return {item.value: item.name for group in groups for item in getattr(group, "options", [group])}
+
+    @property
     def message(self) -> str:
         """The text of the agent's latest message, which may still be incomplete."""
         return "".join(self._chunks).strip()
@@ -225,7 +231,7 @@ class Conversation:
                 f"{self._program.name} offers no choice of models, so it cannot use {model!r}:"
                 " remove `model`, and select the model in the program's own arguments or settings"
             )
-        names = [item.value for group in option.options for item in getattr(group, "options", [group])]
+        names = list(self.models)
         more = f" and {len(names) - MODELS_SHOWN} more" if len(names) > MODELS_SHOWN else ""
         advice = f". Set `model` to one of: {', '.join(names[:MODELS_SHOWN])}{more}"
         request = self._connection.set_config_option(option.id, self.session_id, model)

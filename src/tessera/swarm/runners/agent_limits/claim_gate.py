@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cache
 from typing import Final
 
@@ -78,10 +78,10 @@ class AgentLimits:
             return None
         return share
 
-    def has_fallback(self, scope: str) -> bool:
-        """Return True if another choice could take over now from the account or model `scope`."""
+    def has_fallback(self, scope: str, choices: Sequence[Choice]) -> bool:
+        """Return True if one of `choices` could take over now from the account or model `scope`."""
         paused = self.accounts.paused()
-        return any(scope not in each.scopes and not each.wait_seconds(paused) for each in self.choices)
+        return any(scope not in each.scopes and not each.wait_seconds(paused) for each in choices)
 
     def failed(self, task_id: str, error: str) -> None:
         """Record a failed attempt."""

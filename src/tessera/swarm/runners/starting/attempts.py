@@ -158,6 +158,7 @@ class Attempts:
             rejected=rejected.commit if rejected else None,
             warnings=previous.warnings if previous and (rejected or interrupted) else [],
             given_up=previous.given_up if previous else [],
+            requested_model=call_in(lease.brief).model,
             continues=author.session if author and worktree.path == at else "",
         )
         saved.use(choice)

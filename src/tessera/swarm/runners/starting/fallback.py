@@ -5,34 +5,45 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from tessera.core.errors import NotFound
-from tessera.swarm.config import Agents
+from tessera.features.user_tasks.calls import call_in
+from tessera.swarm.config import FILE, Agents
 from tessera.swarm.lifecycle import tasks as landing_tasks
 from tessera.swarm.lifecycle.work import Cause, split_brief
 from tessera.swarm.runners.agent_limits import AgentLimits
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.launching.choices import Choice, choices_of, pick
-from tessera.worker import Context
+from tessera.worker import Context, Failed
 
 
 class Chooser:
     """Chooses each task's agent program and model: the worker's first choice, or a fallback."""
 
-    def __init__(self, limits: AgentLimits, resumes: Sequence[Agents], say: Callable[[str], object]) -> None:
+    def __init__(
+        self, limits: AgentLimits, block: Agents, resumes: Sequence[Agents], say: Callable[[str], object]
+    ) -> None:
         """Create a chooser for one worker.
 
         Args:
             limits: Provides the agent programs and models to choose from, and the state of their usage
                 limits.
+            block: The worker's `[[agents]]` settings.
             resumes: The `[[agents]]` settings of other workers, whose interrupted tasks this worker may
                 resume.
             say: Prints a message for the user.
         """
         self._accounts = limits.accounts
+        self._block = block
         self._own = limits.choices
         self._known = [*self._own, *(choice for block in resumes for choice in choices_of(block))]
         self._say = say
         self._has_left_first_choice = False  # because its account was paused
+
+    def choices(self, model: str) -> list[Choice]:
+        """Return the first choice and the fallbacks for a task whose lead has chosen `model`, or none."""
+        return choices_of(replace(self._block, model=model)) if model else self._own
 
     def choice_of(self, saved: Checkpoint) -> Choice | None:
         """Return the agent program and model with which to continue the attempt in `saved`.
@@ -40,7 +51,8 @@ class Chooser:
         Prefer the attempt's exact settings, and otherwise any settings with the same agent program. Return
         None if this worker is not configured for that program.
         """
-        same_program = [choice for choice in self._known if choice.name == saved.program]
+        known = self.choices(saved.requested_model) if saved.requested_model else self._known
+        same_program = [choice for choice in known if choice.name == saved.program]
         exact = [choice for choice in same_program if choice.key == saved.choice]
         return next(iter(exact or same_program), None)
 
@@ -49,18 +61,28 @@ class Chooser:
 
         To continue an attempt, pass its checkpoint as `resumed`. The attempt keeps its program and model if
         they are still usable. The choice is recorded in `resumed`.
+
+        Raise `Failed` if the task's lead has chosen a model, and the settings no longer allow that.
         """
+        model = call_in(context.lease.brief).model
+        if model and (self._block.command or self._block.model not in (None, model)):
+            raise Failed(
+                f"the model {model} cannot be used, because {FILE} now sets this agent's `model` or"
+                " `command`. To continue without it, call tell with `to`",
+                retry=False,
+            )
+        own = self.choices(model)
         paused = self._accounts.paused()
         current = None if resumed is None else self.choice_of(resumed)
         if resumed is not None and current is not None and not current.wait_seconds(paused):
             resumed.use(current)
             return current
         retries = self._retries(context)
-        chosen = pick(self._own, retries, paused)
-        planned = pick(self._own, retries, {})
+        chosen = pick(own, retries, paused)
+        planned = pick(own, retries, {})
         if chosen is None or planned is None:
             return None
-        first = self._own[0]
+        first = own[0]
         if resumed is not None:
             self._say(f"switching from {current or resumed.program} to {chosen}: {title} (usage limit)")
             # A session keeps its model, so only a new one returns to the program's default.

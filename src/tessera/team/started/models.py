@@ -1,0 +1,79 @@
+"""Find the agents that can run the model that a lead asks for.
+
+Why: docs/decisions/team.md#a-lead-chooses-from-the-programs-own-models
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from tessera.core.errors import InvalidRequest
+from tessera.team.started.records import Startable
+
+MODELS_SHOWN_MAX: Final = 30  # of each program
+_CHOOSE: Final = (
+    "If a listed model is the one that the user means, call again with it, and its agent as `to`. Otherwise"
+    " tell the user, and choose no other model for them."
+)
+
+
+class Offer(msgspec.Struct, frozen=True):
+    """The models that a lead may choose for an `[[agents]]` block."""
+
+    problem: str = ""  # why there are none
+    models: dict[str, str] = {}  # the display name of each id
+
+
+class Selection(NamedTuple):
+    """A block, and the program's id of a model. The id is empty if the block's own `model` applies."""
+
+    agent: Startable
+    model: str
+
+
+def select(agents: Sequence[Startable], wanted: str, offer_of: Callable[[str], Offer]) -> Selection:
+    """Return the first of `agents` that has the model `wanted`. `offer_of` takes the name of a block.
+
+    Raise `InvalidRequest` with what each of them offers instead.
+    """
+    for agent in agents:
+        if agent.model and _key(agent.model, agent) == _key(wanted, agent):
+            return Selection(agent, "")
+    lines = []
+    for agent in agents:
+        fixed = f"the user's swarm.toml sets its model to {agent.model}, which cannot be overridden"
+        offer = Offer(fixed) if agent.model else offer_of(agent.name)
+        if model := _find(offer, wanted, agent):
+            return Selection(agent, model)
+        lines.append(f"{agent.name}: {offer.problem or _listed(offer, wanted)}")
+    raise InvalidRequest("\n".join([f"model: {wanted} is not available.", *lines]), next=_CHOOSE)
+
+
+def _find(offer: Offer, wanted: str, agent: Startable) -> str | None:
+    """Return the only model with this id or display name. A part of a name selects nothing."""
+    if wanted in offer.models:
+        return wanted
+    key = _key(wanted, agent)
+    found = [each for each, name in offer.models.items() if key in (_key(each, agent), _key(name, agent))]
+    return found[0] if len(found) == 1 else None
+
+
+def _key(name: str, agent: Startable) -> list[str]:
+    """Return the words of a name without that of its program: "claude-opus-5-5" is like "Opus 5.5"."""
+    return [word for word in _words(name) if word != agent.program]
+
+
+def _words(name: str) -> list[str]:
+    return re.findall(r"[^\W_]+", name.casefold())
+
+
+def _listed(offer: Offer, wanted: str) -> str:
+    """List the ids, with those first that share the most letters with `wanted` in whole words."""
+    words = set(_words(wanted))
+    ids = sorted(offer.models, key=lambda each: -len("".join(words.intersection(_words(each)))))
+    more = f" and {len(ids) - MODELS_SHOWN_MAX:,} more" if len(ids) > MODELS_SHOWN_MAX else ""
+    return ", ".join(ids[:MODELS_SHOWN_MAX]) + more
