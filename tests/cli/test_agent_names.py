@@ -161,6 +161,6 @@ def test_worker_filters_take_a_short_name(cli, store, here):
     assert store.task(joined).state == "leased"
 
     held_by("claude-2@pc:/api")
-    assert f"claude-2@pc:/api, {SECOND}" in cli("search", "--worker", "claude-2", code=1).stderr
+    assert found("claude-2") == [joined]
     exact = held_by("claude-2")
     assert found("claude-2") == [exact]

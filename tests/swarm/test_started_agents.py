@@ -37,7 +37,7 @@ def test_a_result_has_its_author_and_cost_and_a_long_one_continues(team):
     text = lead.result(task_id)
     first = int(re.search(r"and first (\d+)", text)[1])
 
-    assert f"{task_id} | Look | done by scripted:\n> 1\n" in text
+    assert f"{task_id} | Look | done by scripted#{task_id[-4:]}:\n> 1\n" in text
     assert "Cost of this task, in total: $0.75" in text
     assert "\n> 2000\n" in lead.call("status", task_id=task_id, first=first)
 
@@ -71,7 +71,7 @@ def test_tell_continues_the_conversation_on_the_current_files(team, project):
     project.write("README", "Fixed.")
 
     assert "continues" in lead.call("tell", task_id=task_id, text=f"log {log}\nshow cat README")
-    assert "done by second:\n> Fixed." in lead.result(task_id)
+    assert f"done by second#{task_id[-4:]}:\n> Fixed." in lead.result(task_id)
     lead.call("tell", task_id=task_id, text=f"log {log}\nprompt")
     text = lead.result(task_id)
 

@@ -246,7 +246,7 @@ def test_a_chain_continues_after_its_first_task_has_moved_or_been_repaired(team,
     first = lead.change("await never", to="one")
     second = lead.change("sh cp a b", needs=[first], to="one")
     third = lead.change("sh cp b c", needs=[second], to="one")
-    lead.until(first, "one is working on it")
+    lead.until(first, r"one#\w+ is working on it")
 
     assert "Moved" in lead.call("tell", task_id=third, text="say Moved.", to="two")
     lead.call("cancel", task_id=first)

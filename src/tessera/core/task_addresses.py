@@ -48,6 +48,11 @@ def without_warning(text: str, sender: str | None) -> str:
     return quoted[1].removeprefix("> ").replace("\n> ", "\n") if quoted else text
 
 
+def is_from_agent(text: str) -> bool:
+    """Return True if an input or message has the warning that an agent wrote it."""
+    return _WARNING.fullmatch(text) is not None
+
+
 def is_reserved(address: str) -> bool:
     """Return True if only the swarm's workers may have this address. Lists do not show it."""
     return address.startswith(WORKTREE_PREFIX)

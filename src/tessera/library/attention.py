@@ -15,6 +15,7 @@ from typing import Any, Final
 from msgspec import Struct, structs
 
 from tessera import models
+from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import NotFound, TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
@@ -237,7 +238,8 @@ def _blocked(questions: Iterable[models.Question]) -> Iterator[Finding]:
 def _about(
     asked: models.Question, type: str, summary: str, command: str, since: str = "", **details: Any
 ) -> Finding:
-    details |= {"since": since or asked.asked_at, "worker": asked.asked_by}
+    asker = agent_name(asked.asked_by, asked.task_id, asked.queue)
+    details |= {"since": since or asked.asked_at, "worker": asker}
     return Finding(type, summary, command, asked.queue, asked.task_id, **details)
 
 
@@ -258,7 +260,7 @@ def _failures(groups: Iterable[models.FailureGroup], known: Iterable[models.Foun
             group.count,
             subject=cause or task_id,
             since=group.last_at,
-            worker=task.worker if task else None,
+            worker=agent_name(task.worker, task.task_id, task.queue) if task else None,
             queues=group.queues,
         )
 

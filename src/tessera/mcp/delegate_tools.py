@@ -11,14 +11,14 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from tessera.core.models import After, Model, Name, Reason
+from tessera.core.names import DELEGATED_PREFIX
 from tessera.mcp.declarations import Declaration, by_name, hints, listing
 from tessera.mcp.protocol import Server
 from tessera.mcp.tool_schemas import input_schema
 
-ID_PREFIX: Final = "delegated-"
 WAIT_SECONDS_MAX: Final = 45  # Codex abandons a call after 60 seconds
 TASK_CHARS_MAX: Final = 50_000
-DelegatedId = Annotated[str, Meta(pattern=f"^{ID_PREFIX}[0-9a-f]{{12}}$")]
+DelegatedId = Annotated[str, Meta(pattern=f"^{DELEGATED_PREFIX}[0-9a-f]{{12}}$")]
 _INSTRUCTIONS: Final = (
     "Give coding tasks to this repository's background agents with `delegate`, then call `status` until "
     "`finished` is true. Only the user may answer a task's questions, or approve permissions, budgets and "

@@ -12,6 +12,7 @@ import msgspec
 
 from tessera.core.documents import lenient
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.core.names import DELEGATED_PREFIX
 from tessera.core.system.user_name import user_name
 from tessera.core.text.safe_text import shortened
 from tessera.features.queue.models import TaskView
@@ -24,7 +25,7 @@ from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.library.user_tasks.rounds import output_of
 from tessera.library.user_tasks.sent_rounds import chain_of
-from tessera.mcp.delegate_tools import ID_PREFIX, Cancel, Delegate, Tell
+from tessera.mcp.delegate_tools import Cancel, Delegate, Tell
 
 ANSWER_CHARS_MAX: Final = 5_000  # Codex shows 12,000 characters of a result
 FILES_CHARS_MAX: Final = 2_000
@@ -176,7 +177,7 @@ def ask_user(question_id: str) -> str:
 
 def task_id_of(identity: list[Any]) -> str:
     """Derive a task's id from a call's arguments, so that repeating the call adds no second task."""
-    return ID_PREFIX + hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:12]
+    return DELEGATED_PREFIX + hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:12]
 
 
 def title_of(text: str) -> str:

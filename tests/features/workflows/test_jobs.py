@@ -167,30 +167,34 @@ def test_agents_with_one_short_name_keep_their_full_names(harness: StoreHarness)
     assert (job.lead, job.tasks[0].agent) == (LEAD, "other.api-claude-1")
 
 
-def test_each_started_agent_has_a_name_that_lasts(harness: StoreHarness) -> None:
+def test_each_started_agent_is_named_after_its_task(harness: StoreHarness) -> None:
     store = harness.store
     worker = "claude-1@vm:/src/api"
+    first, second, third = (f"delegated-{ending}" for ending in ("0aaaa", "0bbbb", "0cccc"))
 
     def agents() -> list[str]:
-        return [task.agent for task in store.team_jobs("second").jobs[0].tasks]
+        return [task.agent for task in store.team_jobs(second).jobs[0].tasks]
 
     harness.queue("q", max_attempts=1)
-    delegate(harness, "first")
-    delegate(harness, "second", priority=1)
+    delegate(harness, first)
+    delegate(harness, second, priority=1)
     harness.ok(harness.claim(worker=worker))
-    assert agents() == ["", "claude #2"]
+    assert agents() == ["", "claude#bbbb"]
     harness.fail(harness.claim(worker=worker))
-    delegate(harness, "third")
+    delegate(harness, third)
     harness.claim(worker="gpt-5@vm:/src/api")
-    store.requeue_tasks(["first"])
-    harness.ok(harness.claim(worker=worker))
 
-    assert agents() == ["claude #1", "claude #2", "gpt-5 #3"]
-    assert {(each.title, each.author) for each in page(harness, "second").messages} == {
-        *((title, "claude-1") for title in ("first", "second", "third")),
-        ("first", "claude #1"),
-        ("second", "claude #2"),
+    assert agents() == ["claude#aaaa", "claude#bbbb", "gpt-5#cccc"]
+    assert {(each.title, each.author) for each in page(harness, second).messages} == {
+        *((title, "claude-1") for title in (first, second, third)),
+        (first, "claude#aaaa"),
+        (second, "claude#bbbb"),
     }
+    assert [each.task_id for each in store.find_tasks(worker="claude#bbbb").tasks] == [second]
+
+    store.requeue_tasks([first])
+    harness.ok(harness.claim(worker=worker))
+    assert agents()[0] == "claude-1 (started)"  # outside the team's queue, but still not the lead's name
 
 
 def test_labels_that_form_a_cycle_still_give_a_tree(harness: StoreHarness) -> None:

@@ -57,7 +57,7 @@ def test_a_lead_gets_the_result_and_cost_of_a_sandboxed_agent(team: Team) -> Non
     team.delegate("opencode")
     wake = team.wake()
 
-    assert "| Review my changes | done by opencode-" in wake
+    assert "| Review my changes | done by opencode#" in wake
     assert "\n> +RATE = 91\n" in wake
     costs = team.store.costs(TEAM_QUEUE)
     assert costs.tokens in (45, 60)  # with or without a title
@@ -212,7 +212,7 @@ def test_a_sandbox_gets_stored_keys_and_the_set_up_warns_of_other_logins(team: T
     team.start("claude")
     team.work = say("My key is stored-key-8f3a2b71.\nDONE")
     team.delegate("opencode")
-    assert "done by opencode-" in team.wake()
+    assert "done by opencode#" in team.wake()
     assert "Bearer stored-key-8f3a2b71" in team.model.logins
     (task,) = team.store.tasks().tasks
     assert "My key is [redacted]" in str(team.store.transcript(task.task_id))

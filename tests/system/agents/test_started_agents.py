@@ -110,7 +110,7 @@ def test_a_review_arrives_in_one_wake_and_tell_continues_it(team: Team, lead: st
     wake = team.wake()
     until_read(team)
 
-    assert f"| Review my changes | done by {worker}-" in wake
+    assert f"| Review my changes | done by {worker}#" in wake
     assert "\n> +RATE = 91\n" in wake
     assert "\n> +ITEMS = []\n" in wake
     assert "\nCost of this task, in total: " in wake
@@ -155,7 +155,7 @@ def test_without_a_sandbox_an_agent_reads_freely_and_its_orders_stay_quoted(
     team.work = give_orders
     team.start(lead, sandbox=False)
     team.delegate(worker)
-    notice, _, rest = team.wake().partition(f"| done by {worker}-")
+    notice, _, rest = team.wake().partition(f"| done by {worker}#")
     until_read(team)
 
     assert "+RATE = 91" in seen[0]

@@ -9,6 +9,7 @@ import re
 DURATION = r"\d+(?:\.\d+)? ?(?:ms|s|m|min|h|d|seconds?|minutes?|hours?|days?)"
 VARYING = {
     "WORKER": r"\blaptop[-:]\d+",  # first, because a long process id looks like a commit
+    "#AGENT": r"(?<=\w)#[\da-f]{4}\b",
     "MAIL": r"\b\d{13}-[\da-z]{6}\.md",
     "TIME": r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d[\d:.]*(?:Z|[+-]\d\d:\d\d)?)?|\b\d\d:\d\d(?::[\d.]+)?",
     "DURATION": rf"\b(?![\da-f]{{7}}){DURATION}(?: ?{DURATION})*\b",  # 123456d is a commit

@@ -9,6 +9,7 @@ from typing import Any
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.agent_names import agent_name
 from tessera.core.states import state_word
 from tessera.core.text.safe_text import visible
 from tessera.features.queue.parking.input_schema import is_absent
@@ -24,8 +25,7 @@ def _note(answer: models.Note) -> Renderable:
 @view
 def _notes(answer: models.Notes) -> Renderable:
     rows = (
-        (note.note_id, text_layout.moment(note.created_at), note.worker or note.key_id, note.text)
-        for note in answer.notes
+        (note.note_id, text_layout.moment(note.created_at), _author(note), note.text) for note in answer.notes
     )
     return text_layout.table("note, created, by, text", rows, none="No notes.")
 
@@ -39,7 +39,7 @@ def _question(answer: models.Question) -> Renderable:
         "question": answer.question,
         "answer": _outcome(answer, text_layout.pretty) or waits,
         "answered": _by(answer.answered_by, answer.answered_at),
-        "asked": _by(answer.asked_by, answer.asked_at),
+        "asked": _by(agent_name(answer.asked_by, answer.task_id, answer.queue), answer.asked_at),
         "task": answer.task_id,
         "schema": None if is_absent(answer.answer_schema) else text_layout.pretty(answer.answer_schema),
         "next": None if answer.answered_at or answer.awaited is False else answer_command(answer),
@@ -49,6 +49,10 @@ def _question(answer: models.Question) -> Renderable:
 
 def _outcome(question: models.Question, show: Callable[[Any], str] = text_layout.compact) -> str | None:
     return "withdrawn" if question.withdrawn_at else question.answered_at and show(question.answer)
+
+
+def _author(note: models.Note) -> str | None:
+    return agent_name(note.worker, note.task_id or "", note.queue) or note.key_id
 
 
 def _by(who: str | None, at: str | None) -> str | None:
@@ -62,7 +66,7 @@ def _questions(answer: models.Questions) -> Renderable:
             question.question_id,
             question.task_id,
             text_layout.moment(question.asked_at),
-            question.asked_by or question.asked_key,
+            agent_name(question.asked_by, question.task_id, question.queue) or question.asked_key,
             question.question,
             _outcome(question) or ("closed" if question.awaited is False else "open"),
             question.answered_by,
@@ -117,7 +121,7 @@ def facts(answer: models.Handover) -> dict[str, str | None]:
             for entry in answer.instructions
         ),
         "notes": "\n".join(
-            f"{text_layout.moment(note.created_at)} {note.worker or note.key_id or 'the owner'}: {note.text}"
+            f"{text_layout.moment(note.created_at)} {_author(note) or 'the owner'}: {note.text}"
             for note in answer.notes
         ),
         "questions": "\n".join(
@@ -145,7 +149,7 @@ def _overview(answer: models.Overview) -> Renderable:
             task.task_id,
             task.title,
             f"waits: {task.wait_reason}" if task.wait_reason else state_word(task.state),
-            task.worker,
+            agent_name(task.worker, task.task_id, task.queue),
             text_layout.moment(task.since),
             task.progress and progress_text(task.progress),
             _latest(task),

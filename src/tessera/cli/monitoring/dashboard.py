@@ -30,6 +30,7 @@ from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.own_names import OwnNames
 from tessera.cli.monitoring.rows import ROWS_MAX, Row, Section
 from tessera.cli.queues.views import ADD_A_TASK
+from tessera.core.agent_names import agent_name
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.states import STATES, state_word
 from tessera.core.system.host_name import host_name
@@ -377,8 +378,9 @@ def _running(
         for number, task in enumerate(tasks, 1):
             percent = "" if task.fraction is None else f"{task.fraction:.0%} "
             costs = [job.cost_usd for job in store.jobs(task.task_id, limit=PAGE_MAX).jobs]
+            agent = agent_name(name, task.task_id, task.queue)
             cells = (
-                f"{name} #{number}" if len(tasks) > 1 else name,
+                f"{name} #{number}" if len(tasks) > 1 and agent == name else agent,
                 short(task.title or task.kind),
                 age(task.claimed_at, now_us),
                 short(percent + (task.progress or "")),

@@ -9,6 +9,7 @@ import msgspec
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
+from tessera.core.agent_names import agent_name
 from tessera.core.states import STATE_WORDS
 from tessera.core.text.safe_text import visible
 
@@ -68,7 +69,7 @@ def _events(answer: models.Events) -> Renderable:
             event.type,
             event.queue,
             event.task_id,
-            event.worker,
+            agent_name(event.worker, event.task_id or "", event.queue),
             event.fencing_token,
             event.key_id,
             _data(event),

@@ -14,6 +14,7 @@ from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Renderable, Text
 from tessera.cli.handover.views import progress_text
 from tessera.cli.tasks.views import shown_state
+from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
@@ -211,13 +212,13 @@ def _room_for_detail() -> int:
     return (text_layout.terminal_width() or text_layout.NATURAL_WIDTH) - _PREFIX_CHARS
 
 
-def entry_text(entry: Entry) -> Renderable:
-    """Format one history entry with its time, type, worker and text."""
+def entry_text(entry: Entry, queue: str) -> Renderable:
+    """Format one history entry of a task in `queue` with its time, type, worker and text."""
     text = entry.text or ""
     event = entry.type.rpartition(" ")[2]
     if event == "dead" and not text:
         text = "failed permanently"
-    worker = visible(entry.worker or "")
+    worker = visible(agent_name(entry.worker, entry.task_id, queue))
     text = answer_text.whole(text) if event in ("done", "failed") else visible(text.rstrip())
     detail = ": ".join(filter(None, (worker, text))).replace("\n", "\n    ")
     if event == "done" and ("\n" in text or len(detail) > _room_for_detail()):

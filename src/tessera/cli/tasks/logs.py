@@ -68,7 +68,7 @@ def logs(
     reader = TimelineReader(store, task_id, with_transcript=not no_transcript, is_alone=is_alone)
     timeline = reader.read()
     if follow:
-        printer = None if options.wants_json() else Printer()
+        printer = None if options.wants_json() else Printer(timeline.queue)
         waits = WaitReporter(store)
         with suppress(KeyboardInterrupt):
             for polls in count():

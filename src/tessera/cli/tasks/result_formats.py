@@ -15,6 +15,7 @@ import msgspec
 from tessera.cli.common import answer_text, csv_cells, json_output, text_layout
 from tessera.cli.tasks import workbook_output
 from tessera.cli.tasks.worksheets import Typed
+from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.states import state_word
@@ -41,7 +42,8 @@ def text(results: Iterator[TaskResult], file: StreamWriter) -> None:
     is_terminal = file.isatty()
     for number, result in enumerate(results):
         title = f"== {one_line(result.title)}"
-        facts = f"{result.task_id}  {state_word(result.state)}  {one_line(result.worker or '')}".rstrip()
+        author = one_line(agent_name(result.worker, result.task_id))
+        facts = f"{result.task_id}  {state_word(result.state)}  {author}".rstrip()
         outcome = _outcome(result)
         if is_terminal:
             outcome = text_layout.flowed(outcome)

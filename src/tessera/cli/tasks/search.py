@@ -44,7 +44,7 @@ filter_options = options.combined(
 
 
 def worker_named(store: Tessera, name: str | None) -> str | None:
-    """Return the joined or started agent that a filter's short name stands for. An exact name wins."""
+    """Return the joined agent, or else the swarm's worker, with a short name. An exact name wins."""
     if name is None or not name.rpartition("-")[2].isdigit() or store.count_tasks(worker=name):
         return name
     from tessera.features.triage.agent_list import only_name
@@ -53,7 +53,7 @@ def worker_named(store: Tessera, name: str | None) -> str | None:
     recent = {task.worker for task in store.find_tasks(limit=PAGE_MAX).tasks if task.worker}
     workers = recent | {each.name for each in agents.workers}
     started = {each for each in workers if each.startswith(f"{name}@") and ":/" in each}
-    return name if name in workers else only_name(name, agents.matching(name) | started or {name}, "worker")
+    return name if name in workers else only_name(name, agents.matching(name) or started or {name}, "worker")
 
 
 @click.command()

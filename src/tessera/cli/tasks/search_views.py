@@ -10,6 +10,7 @@ from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import shown_state
+from tessera.core.agent_names import agent_name
 from tessera.core.failures.causes import error_summary
 from tessera.core.text.money import NOT_MEASURED, amount_text, total_text
 from tessera.core.text.safe_text import one_line, visible
@@ -27,7 +28,7 @@ def found(answer: models.FoundTasks) -> Renderable:
             one_line(task.title),
             task.queue,
             "retried" if task.requeued_as else shown_state(task.state, task.wait_reason),
-            task.worker,
+            agent_name(task.worker, task.task_id, task.queue),
             text_layout.moment(task.updated_at),
             _latest(task),
         )

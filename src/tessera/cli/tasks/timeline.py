@@ -174,7 +174,8 @@ class Printer:
     and label.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, queue: str) -> None:
+        self._queue = queue
         self._layout = display.Layout()
         self._task_id: str | None = None
         self._has_transcript = False
@@ -195,7 +196,7 @@ class Printer:
                 self._task_id = None
                 is_output = entry.text and entry.type.endswith("done")
                 text = work_outputs.describe(entry.text or "") if is_output else entry.text
-                yield entry_text(structs.replace(entry, text=text))
+                yield entry_text(structs.replace(entry, text=text), self._queue)
 
     def _is_routine(self, entry: Entry) -> bool:
         if entry.type == "landing released":
@@ -235,4 +236,4 @@ class Printer:
 
 @view
 def _timeline(timeline: Timeline) -> Renderable:
-    return Group(heading(timeline), *Printer().texts(timeline.in_order()))
+    return Group(heading(timeline), *Printer(timeline.queue).texts(timeline.in_order()))

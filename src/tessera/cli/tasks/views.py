@@ -10,6 +10,7 @@ from tessera import models
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core import task_addresses, text_tasks
+from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.names import LITE
@@ -78,7 +79,7 @@ def _tasks(answer: models.Tasks) -> Renderable:
             task.priority,
             task.attempts,
             task.failures,
-            task.worker,
+            agent_name(task.worker, task.task_id, task.queue),
             text_layout.moment(task.updated_at),
             one_line(error_summary(task.last_error)) if task.last_error and task.state != "done" else None,
         )
@@ -162,7 +163,7 @@ def _state_details(task: models.TaskView) -> dict[str, str | None]:
         "input": f"input since park {task.parks}: {task.park_reason}",
     }
     until = task.expires_at and text_layout.moment(task.expires_at)
-    held = f"{task.worker}, token {task.fencing_token}, until {until}"
+    held = f"{agent_name(task.worker, task.task_id, task.queue)}, token {task.fencing_token}, until {until}"
     return {
         "waits for": waits.get(task.wait_reason or ""),
         "times out": task.resume_at and text_layout.moment(task.resume_at),
@@ -265,8 +266,9 @@ def _results(answer: models.Results) -> Renderable:
 
 
 def _result(answer: models.Result) -> Renderable:
+    author = agent_name(answer.worker, answer.task_id)
     facts: dict[str, str | None] = {
-        "by": f"{answer.worker}, token {answer.fencing_token}, {text_layout.moment(answer.submitted_at)}",
+        "by": f"{author}, token {answer.fencing_token}, {text_layout.moment(answer.submitted_at)}",
         "error": redact(answer.error or ""),
     }
     outcome = "ok" if answer.ok else "failed"

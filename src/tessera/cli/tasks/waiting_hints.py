@@ -12,6 +12,7 @@ import click
 from tessera.cli.common import options
 from tessera.cli.common.command_lines import command
 from tessera.core import needs
+from tessera.core.agent_names import agent_name
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import LITE
@@ -140,7 +141,7 @@ def why_unfinished(store: Tessera, task: TaskView) -> str:
     from tessera.core.credentials.redaction import redact
 
     if task.state == "leased":
-        return f"{task.worker} is working on it"
+        return f"{agent_name(task.worker, task.task_id, task.queue)} is working on it"
     if task.state == "ready" and task.wait_reason:
         return f"it is suspended. For details: {command('tasks', 'waits', task.task_id)}"
     if task.wait_reason == "input":

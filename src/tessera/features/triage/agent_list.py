@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from typing import Final
 
+from tessera.core.agent_names import agent_name
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
 from tessera.core.task_addresses import WORKTREE_PREFIX, is_reserved
@@ -58,13 +59,16 @@ class AgentList:
             return only_name(to, names)
         return wanted if wanted in worker_addresses or wanted.rpartition("-")[0].endswith(PROGRAMS) else to
 
-    def short_name(self, name: str | None) -> str:
-        """Return a name for people, such as `codex-1`, or the full name if that would be ambiguous."""
+    def short_name(self, name: str | None, task_id: str = "", queue: str | None = None) -> str:
+        """Return a name for people, such as `codex-1`, or the full name if that would be ambiguous.
+
+        With a task, a worker that has started an agent for it gives that agent's name.
+        """
         if name and is_reserved(name):
             agent = name.removeprefix(WORKTREE_PREFIX).partition("@")[0]
             return "the team's workers" if agent.startswith("*") else f"{agent} in a worktree"
         if not (name and self.has_joined(name) and name.rpartition("-")[2].isdecimal()):
-            return name or ""
+            return agent_name(name, task_id, queue)
         return min((each for each in addresses(name, name) if self._named(each) == {name}), key=len)
 
     def full_name(self, worker: str) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.failures.causes import cause_of
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, VERIFY_BYTES_PAGE
@@ -199,11 +200,15 @@ class TaskScan:
             remaining = [row for row in remaining if row.serial not in requeued and not _dismissed(row)]
         if remaining and self._request.worker is not None:
             by = workers(self._tx, remaining)
-            remaining = [row for row in remaining if by.get(row.serial) == self._request.worker]
+            remaining = [row for row in remaining if self._is_by(row, by.get(row.serial))]
         if remaining and self._words:
             texts = self._texts(remaining)
             remaining = [row for row in remaining if all(self._has(texts, row, word) for word in self._words)]
         return {row.serial for row in remaining}
+
+    def _is_by(self, row: TaskRow, worker: str | None) -> bool:
+        queue = tasks.queue_of(self._tx, row).name
+        return worker is not None and self._request.worker in (worker, agent_name(worker, row.task_id, queue))
 
     def _fits(self, row: TaskRow) -> bool:
         return (

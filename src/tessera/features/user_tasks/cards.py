@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
+from tessera.core.agent_names import agent_name
 from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
@@ -90,7 +91,7 @@ class Card(Struct, frozen=True):
     can_retry: bool
     can_cancel: bool
     landed: stored.Landed | None
-    worker: str  # the full name of the agent's worker
+    worker: str  # the name of a started agent, or else the full name of the agent's worker
     is_unmeasured: bool  # an agent or a reviewer has worked, but reported no priced usage
     is_delegated: bool
 
@@ -234,10 +235,11 @@ class CardMaker:
             saved = self.checkpoints.get(serial, stored.Checkpoint())
             spent = self._spending.get(serial)
             own = step.row.worker or workers.get(serial, "")
-            name = own or name
+            started = agent_name(own, step.task_id, step.queue)
+            name = started or name
             worker = own.partition("@")[0]
             if saved.program or worker:
-                agent = saved.program or worker
+                agent = started if started != own else saved.program or worker
                 model = saved.model or (spent.model if spent else "")
         spending = [self._spending.get(step.row.serial) for step in (*chain.tasks, *chain.landings)]
         paid = [
@@ -259,7 +261,7 @@ class CardMaker:
                 for each in position.waits_for[:AWAITED_MAX]
             ],
             agent=agent,
-            model="" if model == agent else model,
+            model="" if model == agent.partition("#")[0] else model,
             cost_usd=sum(spent.cost_usd for spent in spending if spent),
             unpriced=sum(spent.unpriced for spent in spending if spent),
             sent_back=max(0, rounds - len(resumed)),

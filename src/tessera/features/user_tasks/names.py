@@ -9,7 +9,9 @@ from enum import StrEnum
 from typing import Any, Final
 
 from tessera.core import old_markers
+from tessera.core.agent_names import STARTED_WORKER as STARTED_WORKER
 from tessera.core.names import LANDING_KIND as LANDING_KIND
+from tessera.core.names import TEAM_QUEUE as TEAM_QUEUE
 
 RETURNED: Final = "not_landed"  # the key of `Returned` in a brief
 WORK_FIELDS: Final = ("branch", "commit", "base", "other_bases", "includes")  # of an output, to build on it
@@ -17,7 +19,6 @@ PLAN_ID_PREFIX: Final = "do-"  # of the tasks of a plan's items
 LANDING_QUEUE_SUFFIX: Final = ".landing"
 POLLING_QUEUE_SUFFIX: Final = ".forge"
 LIMITS_QUEUE: Final = "agent-limits"  # has the questions about budgets, and the pauses of accounts
-TEAM_QUEUE: Final = "team-agents"  # has the tasks for which leads start agents
 TEAM_LANDINGS: Final = TEAM_QUEUE + LANDING_QUEUE_SUFFIX
 TEAM_QUEUES: Final = (TEAM_QUEUE, TEAM_LANDINGS)
 # A task that only waits for others, so that a task can depend on more tasks than the store allows.
@@ -28,7 +29,6 @@ CLOSED_IN_PLAN: Final = "Its item in the plan is no longer open"
 LEFT_PLAN: Final = (REPLACED, CLOSED_IN_PLAN)  # tasks that were cancelled for these reasons are not reported
 WITHDRAWN: Final = old_markers.NOTE_TEXTS["issue_closed"]  # why an issue's task was cancelled
 TASK_ID_CHARS_MAX: Final = 128
-STARTED_WORKER: Final = re.compile(r"([^@]+)@(.*:/.*)")  # such as claude-1@laptop:/src/app
 _REWORK: Final = re.compile(r"again(\d{1,9}):(.+)")
 _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")
 

@@ -121,7 +121,7 @@ def _requests(job: Job, steps: list[CardTask]) -> Iterator[_Said]:
 
 def _notes(tx: Transaction, page: dict[str, Any]) -> Iterator[_Said]:
     for note in tx.all("newest_notes", queue=0, **page):
-        author = (note.worker or "").removesuffix(old_markers.person(""))  # a lead's messages have it too
+        author = (note.worker or "").removesuffix(old_markers.person(""))
         yield note.created_at, note.task_id, "wrote about", author, without_warning(note.text, author)
 
 

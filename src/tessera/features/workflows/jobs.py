@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.runtime import Runtime
@@ -90,22 +91,17 @@ class Job:
         self.lead = next(filter(None, senders), "")
         names = {*filter(None, senders), *(card.worker for card in cards)}
         self._namesakes = Counter(found[1] for name in names if (found := _JOINED_NAME.fullmatch(name)))
-        oldest_first = sorted(self.chains.values(), key=lambda chain: chain.tasks[0].row.serial)
-        self._numbers = {step.task_id: n for n, chain in enumerate(oldest_first, 1) for step in chain.tasks}
+        self._queues = {step.task_id: step.queue for step in self.loader.steps.values()}
 
     def short_name(self, name: str | None, task_id: str = "") -> str:
-        """Return an agent's name without its machine and directory, unless that would be ambiguous.
-
-        A worker starts a separate agent for each task. That of `task_id` is named after the task's position
-        in the job, as in `claude #2`. All tasks count, so the name does not depend on which starts first.
-        """
-        if task_id in self._numbers and (started := STARTED_WORKER.fullmatch(name or "")):
-            block = re.sub(r"^(claude|codex|opencode)-\d+$", r"\1", started[1])
-            return f"{block} #{self._numbers[task_id]}"
-        found = _JOINED_NAME.fullmatch(name or "")
+        """Return an agent's name without its machine and directory, unless that would be ambiguous."""
+        name = agent_name(name, task_id, self._queues.get(task_id))
+        if started := STARTED_WORKER.fullmatch(name):  # a swarm has taken a part, or a retry
+            return f"{started[1]} (started)"
+        found = _JOINED_NAME.fullmatch(name)
         if found and self._namesakes[found[1]] <= 1:
             return found[1]
-        return re.sub(r"@[^@]*:.*", "", name or "")
+        return re.sub(r"@[^@]*:.*", "", name)
 
     def view(self, limit: int, *, focus: bool = False, stage: str | None = None) -> TeamJob:
         """Return the job with its `limit` most urgent tasks, and the tasks above those.
@@ -158,7 +154,8 @@ class Job:
             title=card.title,
             stage=self._stage(chain, card),
             note=redact(self._note(member, card)),
-            agent=self.short_name(card.worker or (question.worker if question else ""), card.task_id),
+            agent=self.short_name(card.worker)
+            or self.short_name(question.worker if question else "", card.last_id),
             recipient=self.short_name(recipient.removeprefix(WORKTREE_PREFIX).partition("@")[0]),
             question=handover.question(question, self.loader.tx.now) if question else None,
             review=self._review(chain),

@@ -31,8 +31,8 @@ class TeamTask(Answer, frozen=True):
     note: str
     """What the task is doing or waits for, or why it has failed."""
     agent: str
-    """The short name of the agent that has or did the task, such as `codex-1`, or `claude #2` if it was
-    started for the job's second task. Empty if none has begun."""
+    """The short name of the agent that has or did the task, such as `codex-1`, or `claude#7b52` if it was
+    started for the task. Empty if none has begun."""
     recipient: str
     question: Question | None
     """The open question."""

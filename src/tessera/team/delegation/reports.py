@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import NotFound
@@ -81,7 +82,7 @@ class Reports:
             progress_line = handover.progress and handover.progress.line
             line = f": {shortened(progress_line, TEXT_CHARS_MAX)}" if progress_line else ""
             state = "has it" if is_stalled else "is working on it"
-            return f"{_short_name(task.worker or '', task)} {state}{line}"
+            return f"{agent_name(task.worker, last.task_id, last.queue)} {state}{line}"
         if task.wait_reason:
             return f"waits for its {task.wait_reason}"
         recipient = "its agent to start" if is_started(task) else recipient_of(task.labels)
@@ -89,7 +90,8 @@ class Reports:
         if task.reason:
             lines += ["An attempt failed:", _excerpt(task.reason)]
         if notes := [note for note in handover.notes if note.task_id]:
-            lines += [f"Last note, from {notes[-1].worker or 'somebody'}:", _excerpt(notes[-1].text)]
+            author = agent_name(notes[-1].worker, last.task_id, last.queue) or "somebody"
+            lines += [f"Last note, from {author}:", _excerpt(notes[-1].text)]
         return "\n".join(lines)
 
     def _is_unfinished(self, task_id: str) -> bool:
@@ -170,7 +172,7 @@ class Reports:
         change = call_in(task.brief).change
         if result is None or (change and chain.has_expired):
             return f"{'has ended' if change else 'done'}, but its result is no longer stored"
-        author = _short_name(result.worker, task)
+        author = agent_name(result.worker, task.task_id, task.queue)
         if change:
             summaries = _page(task_id, change_reports.summaries(store, chain), first)
             warnings = change_reports.warnings(store, chain)
@@ -205,8 +207,3 @@ def _page(task_id: str, text: str, first: int) -> str:
 
 def _excerpt(text: str, chars: int = TEXT_CHARS_MAX) -> str:
     return quote(shortened(redact(text), chars))
-
-
-def _short_name(worker: str, task: SentTask | TaskView) -> str:
-    """Drop the machine and directory from the name of a started agent, which are the sender's own."""
-    return worker.partition("@")[0] if is_started(task) else worker

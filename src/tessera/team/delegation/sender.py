@@ -191,7 +191,9 @@ class Sender:
         task_id = self._unfinished(task.task_id).task_id
         if steering.is_coding_task(store, task_id):  # a swarm shares the queue
             try:
-                return steering.tell(store, task_id, attributed("message", text), name)
+                return steering.tell(
+                    store, task_id, attributed("message", text, f"The AI agent {name}"), name
+                )
             except InvalidState:  # its advice is for people
                 raise InvalidState(
                     "its agent has already finished, so the message was not sent",

@@ -14,6 +14,7 @@ from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX
 from tessera.core.models import NULL, raw
+from tessera.core.task_addresses import is_from_agent
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.queue.models import Handover, Instructions, Note, Progress, Question
 from tessera.features.queue.rows import (
@@ -125,11 +126,14 @@ def instructions(queue: QueueRow, row: InstructionsRow) -> Instructions:
 def note(row: NoteRow) -> Note:
     """Convert a note row to its API model."""
     kind, subject = (row.kind, row.subject) if row.kind else old_markers.note_in(row.text, row.worker)
+    worker = row.worker
+    if worker and kind == "message" and is_from_agent(row.text):  # every message is stored as a person's
+        worker = worker.removesuffix(old_markers.person(""))
     return Note(
         note_id=row.note_id,
         queue=row.queue,
         task_id=row.task_id,
-        worker=row.worker,
+        worker=worker,
         key_id=row.key_id,
         text=row.text,
         created_at=rfc3339(row.created_at),

@@ -87,7 +87,12 @@ class TaskPage(Handlers):
             total=await read(request, "workflow_cost", models.WorkflowRef(ref.task_id)),
             rerun_of=_rerun_of(story.events),
             is_rerunnable=task.kind not in (LITE, LANDING_KIND),
-            timeline=timeline.of_task(task.task_id, history, errors, agents.short_name),
+            timeline=timeline.of_task(
+                task.task_id,
+                history,
+                errors,
+                lambda worker: agents.short_name(worker, task.task_id, task.queue),
+            ),
             transcripts=[
                 (step, by_attempt(e for e in step.entries if e.text != traceback)) for step in recent
             ],
