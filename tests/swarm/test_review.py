@@ -309,6 +309,8 @@ def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProc
 
     swarm.sections["review"] = {"person": True}
     project.store.release("land:last", held.fencing_token)
+    assert "whose landing was cancelled: tessera/unlanded/1" in swarm.land(strategy="squash")
+    cli.run("answer", "last", "allow")
     swarm.land(strategy="squash")
     review = review_of(project, "last")
     shown = cli.run("review", "show", "last")
@@ -329,7 +331,8 @@ def test_the_diff_is_what_would_land(project: Project, swarm: Swarm, cli: InProc
 
     cli.run("review", "approve", "last")
     project.git("reset", "--quiet", "--hard", "main~")
-    assert "whose landing was cancelled: tessera/unlanded/1" in swarm.land(strategy="squash")
+    swarm.land(strategy="squash")
+    assert "unlanded.txt" in project.files()
 
 
 def test_work_that_lands_with_another_branch_needs_no_second_review(

@@ -139,9 +139,8 @@ def test_a_review_shows_the_change_and_its_verdict_names_the_commit(store, lead)
     question_id = park_for_review(store, "code", "fix")
     message = form(lead, question_id)["message"]
 
-    assert message.startswith(
-        f"Review {COMMIT[:12]} (4 files, +903 -5): Fix the parser\nFiles: src/parser.py, "
-    )
+    assert message.startswith(f"Review {COMMIT[:12]} (4 files, +903 -5): Fix the parser\n")
+    assert "\nFiles: src/parser.py, " in message
     for text in ("\n-    header = lines[0]\n", "This diff is truncated", "binary, content not shown"):
         assert text in message
     refusal = reply(lead, question_id, answer="request-changes")

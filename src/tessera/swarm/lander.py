@@ -23,12 +23,14 @@ from tessera.swarm.forges.model import Forge
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing import called_checks, destinations, substance
+from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.merge_queue import MergeQueue
 from tessera.swarm.landing.pipeline import Hold, MergeTarget, Pipeline, Stage
 from tessera.swarm.landing.repair_order import Repairs
 from tessera.swarm.landing.stages import FetchWork
 from tessera.swarm.landing.turns import POLL_SECONDS, Turns
 from tessera.swarm.lifecycle import sharing, tasks, workflow_budget
+from tessera.swarm.lifecycle.outcomes import Outcome
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.review import unchecked
 from tessera.swarm.review.loader import review_stage
@@ -185,11 +187,13 @@ def _lane(
         target: MergeTarget = PullRequestTarget(
             spec, forge, repository, checker, destination, review, comments, say, runtime
         )
-    elif comments is not None:
-        stages += [partial(substance.hold, repository), comments.hold_early, review]
-        target = MergeQueue(repository, checker, destination, turns, hold, say, runtime, comments.hold)
     else:
-        stages += [partial(substance.hold, repository), review]
-        target = MergeQueue(repository, checker, destination, turns, hold, say, runtime)
+
+        def last_stage(candidate: Candidate) -> Outcome | None:
+            unread = comments.hold(candidate) if comments else None
+            return unread or (review(candidate) if candidate.awaits_approval() else None)
+
+        stages += [partial(substance.hold, repository), *([comments.hold_early] if comments else []), review]
+        target = MergeQueue(repository, checker, destination, turns, hold, say, runtime, last_stage)
     pipeline = Pipeline(repository, stages, target, say, attester.record, hold, quiet=quiet)
     return _Lane(pipeline, checker, repairs)

@@ -42,6 +42,8 @@ def rows(review: Review, drafts: Sequence[Comment] = (), *, whole: bool = False)
     diff = (revision or review).diff
     yield from _text(display.one_line(review.title), "bold")
     yield from _text(f"{review.branch} into {review.into}, commit {review.short_commit}, {review.diff.size}")
+    for label, fact in review.facts.items():
+        yield from _text(f"{label}: {fact}")
     warning = diff.truncation and f"{diff.truncation} In the repository, run: {review.git_command}"
     includes = "\n".join(map(display.one_line, review.includes))
     for heading, text, style in (
@@ -81,6 +83,9 @@ def document(pending: Pending) -> dict[str, Any]:
         "branch",
         "into",
         "onto",
+        "author",
+        "check",
+        "attempt",
         "summary",
         "includes",
         "reviewer",

@@ -45,6 +45,7 @@ class Change(Struct, frozen=True, omit_defaults=True):
     )
     has_default_review: bool = False  # its lead has neither named a reviewer nor declined one
     ignored: tuple[str, ...] = ()  # the ignored files that the task names, and that its agent lacks
+    attempts: tuple[str, ...] = ()  # the ids of this change and its rivals, of which only one may land
 
 
 class Call(Struct, frozen=True, omit_defaults=True):
@@ -64,6 +65,11 @@ class Call(Struct, frozen=True, omit_defaults=True):
     def has_lead(self) -> bool:
         """True if a lead has started an agent for this task."""
         return bool(self.snapshot or self.change)
+
+    @property
+    def is_attempt(self) -> bool:
+        """True if this change competes with others."""
+        return bool(self.change and self.change.attempts)
 
 
 def call_in(brief: Any) -> Call:

@@ -187,10 +187,9 @@ class Stages:
             return Position(
                 Stage.CHECKING, since, f'lands after "{saved.lands_after}", which changes the same files'
             )
-        if saved and (not saved.review.approvers if saved.review else saved.awaits_reviewer):
-            idle = (
-                "the verdict is in" if saved.review and saved.review.was_asked else "waiting for a reviewer"
-            )
+        review = saved.review if saved else None
+        if saved and (not (review.approvers or review.awaits_check) if review else saved.awaits_reviewer):
+            idle = "the verdict is in" if review and review.was_asked else "waiting for a reviewer"
             return Position(Stage.IN_REVIEW, since, line or idle)
         if saved and saved.pull_request and (awaited := saved.pull_request.waiting_for):
             stage = Stage.IN_REVIEW if awaited in (Awaited.REVIEW, Awaited.MERGE) else Stage.CHECKING

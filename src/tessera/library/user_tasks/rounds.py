@@ -13,6 +13,7 @@ from typing import Any, Final
 from tessera.core.errors import InvalidState
 from tessera.core.task_addresses import recipient_of
 from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.attempts import DROPPED
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.names import (
@@ -110,6 +111,11 @@ class Round:
                 f"{self.original_id} is part of the workflow {task.parent_id}, which decides what happens"
                 " to its work. Steer it with `tessera tell`, or repeat the workflow with"
                 " `tessera retry TASK --copy`"
+            )
+        if any(each.cancel_reason == DROPPED for each in (*self.earlier, self.last)):
+            raise InvalidState(
+                f"{self.original_id} was dropped, because another attempt has landed. Continue that one, or"
+                " delegate a new change"
             )
         if self.has_pull_request and self.last.state != "done" and cause is not Cause.RESUMED:
             raise InvalidState(

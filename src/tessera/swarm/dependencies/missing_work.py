@@ -31,7 +31,7 @@ def require_none(context: Context, repository: Repository, task: TaskView) -> No
     rounds = landing_tasks.lineage_of(store, task)
     needed: dict[landed.TaskIds, Landed] = {}
     for task_id in sorted({task_id for each in rounds for task_id in each.depends_on}):
-        chain = landing_tasks.chain_of(store, task_id)
+        chain = landing_tasks.needed_chain(store, task_id)
         for _, outcome in landed_rounds(store, chain) if chain else ():
             needed[outcome.landed, task_id] = outcome
     verdicts = {}

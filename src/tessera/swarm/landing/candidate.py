@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from tessera.core.purposes import Subject
 from tessera.features.queue.models import TaskView
+from tessera.features.user_tasks.reviews.verdicts import Review, review_in
 from tessera.features.user_tasks.stored import REMOVES_FILES
 from tessera.swarm.dependencies import own_change
 from tessera.swarm.git.repository import Repository
@@ -39,6 +40,7 @@ class Candidate:
     context: Context  # of the landing task
     is_redundant: bool = False  # the target branch got the same changes in another way
     reply: Reply | None = None
+    checked: Checked | None = None  # set once its merge has passed the check, if there is one, and the gates
 
     @property
     def is_unchanged(self) -> bool:
@@ -56,6 +58,16 @@ class Candidate:
         if returned is None:
             return ()
         return (Cause.MERGE_QUEUE,) * (returned.times - len(returned.causes)) + returned.causes
+
+    def saved_review(self) -> Review | None:
+        """Read the review of the branch's commit. Return None if none has begun."""
+        review = review_in(self.context.store.handover(self.context.lease.task_id).checkpoint)
+        return review if review and review.commit == self.work.commit else None
+
+    def awaits_approval(self) -> bool:
+        """Return True if the review has begun, and has not ended in an approval."""
+        review = self.saved_review()
+        return review is not None and not review.approvers
 
     def removed_files(self, repository: Repository, before: str, after: str) -> list[str]:
         """Return the paths that its merge changes, if the agent has deleted files and untracked none."""

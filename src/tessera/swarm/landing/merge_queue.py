@@ -12,7 +12,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import msgspec
@@ -29,7 +29,7 @@ from tessera.swarm.gates import verdicts
 from tessera.swarm.git import provenance
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.landing import advances, blame, gating, judging, migrations, protection
+from tessera.swarm.landing import advances, attempts, blame, gating, judging, migrations, protection
 from tessera.swarm.landing.branch_check import BranchCheck
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.destinations import Base, Destination
@@ -42,7 +42,7 @@ from tessera.swarm.landing.ticks import Ticks
 from tessera.swarm.landing.turns import Turns
 from tessera.swarm.levels import Detail
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.lifecycle.outcomes import Landed, NeedsChanges, Outcome, Postponed, Redundant
+from tessera.swarm.lifecycle.outcomes import Checked, Landed, NeedsChanges, Outcome, Postponed, Redundant
 from tessera.worker import Failed, Stopped
 
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
@@ -77,7 +77,7 @@ class MergeQueue:
         hold: Hold,
         say: Callable[[str], object],
         runtime: Runtime,
-        last_stage: Stage = lambda _: None,
+        last_stage: Stage,
     ) -> None:
         self._repository = repository
         self._checker = checker
@@ -218,7 +218,8 @@ class MergeQueue:
         """Merge each branch in `group` onto `base` in turn, and return the resulting batch.
 
         A branch is left out if it conflicts, needs approval or would overwrite the user's local changes, for
-        example.
+        example. One that a person has yet to review is checked alone, so that the result is its own.
+        So is an attempt, which must not land together with a rival.
         """
         if len(self._merged) > MERGES_KEPT_MAX:
             self._merged.clear()
@@ -229,14 +230,19 @@ class MergeQueue:
             try:
                 added = tip if candidate in self._unticked else self._add(batch, tip, candidate)
                 if isinstance(added, str):
-                    is_alone = candidate in self._suspects or judging.must_be_alone(
-                        self._repository, candidate, tip, added
+                    awaits_person = candidate.awaits_approval()
+                    is_alone = (
+                        awaits_person
+                        or attempts.group_of(candidate)
+                        or candidate in self._suspects
+                        or judging.must_be_alone(self._repository, candidate, tip, added)
                     )
                     if is_alone and batch.tips:
                         continue
                     added = self._ticks.add(tip, added, candidate)
                     removed = batch.removed.union(candidate.removed_files(self._repository, tip, added))
-                    self._destination.require_clear(base.commit, added, removed)
+                    if not awaits_person:  # who need not clear the way for work that they may reject
+                        self._destination.require_clear(base.commit, added, removed)
                     batch.removed = removed
                     batch.tips[candidate] = tip = added
                     if is_alone:
@@ -256,6 +262,8 @@ class MergeQueue:
         """
         git = self._repository.clone.git
         work = candidate.work
+        if dropped := attempts.drop_if_overtaken(git, candidate, batch.base.commit):
+            return dropped
         if held := self._hold(candidate, ()) or hold_for_approval(
             self._repository, candidate, batch.base.commit
         ):
@@ -288,7 +296,7 @@ class MergeQueue:
             self._passes(batch, chosen) and self._passes_gates(batch) and self._is_protected(batch)
         ):
             return
-        if all(map(self._passes_last_stage, group)):
+        if all(self._passes_last_stage(candidate, batch) for candidate in group):
             self._advance(batch)
 
     def _passes_gates(self, batch: _Batch) -> bool:
@@ -317,10 +325,16 @@ class MergeQueue:
         self._merged = {key: commit for key, commit in self._merged.items() if key[1] not in outdated}
         return not outdated
 
-    def _passes_last_stage(self, candidate: Candidate) -> bool:
+    def _passes_last_stage(self, candidate: Candidate, batch: _Batch) -> bool:
+        if candidate in self._unticked:
+            return True
+        checked = Checked("", batch.tip)
+        if batch.result and candidate.awaits_approval():
+            tested = protection.report(self._repository, batch.base.commit, batch.tip, batch.result)
+            checked = Checked(self._repository.landing.tests or "", batch.tip, tested=tested)
         result: Outcome | Exception | None
         try:
-            result = None if candidate in self._unticked else self._last_stage(candidate)
+            result = self._last_stage(replace(candidate, checked=checked))
         except (Blocked, Failed) as error:
             result = error
         if result is not None:

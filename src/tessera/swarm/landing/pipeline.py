@@ -16,13 +16,14 @@ from tessera.core.text.money import amount_text, total_text
 from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.features.user_tasks.names import RETURNED, derived_id
+from tessera.library.user_tasks.attempts import Attempts
 from tessera.swarm import blocked_hosts, blockers
 from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked
 from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import name_of
-from tessera.swarm.landing import advances, failure_line, included, replies, worth_reading
+from tessera.swarm.landing import advances, attempts, failure_line, included, replies, worth_reading
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import checkpoint, delivery, listing, resolution, tasks
 from tessera.swarm.lifecycle.outcomes import (
@@ -123,6 +124,8 @@ class Pipeline:
         state = self._repository.clone.state
         blocked_hosts.apply_answers(context, state)
         try:
+            if dropped := attempts.drop_if_lost(candidate):
+                return self._conclude(candidate, dropped)
             if candidate.is_unchanged:
                 return self._conclude(candidate, self._accept(candidate))
             if postponed := self._hold(candidate, ()):
@@ -198,6 +201,7 @@ class Pipeline:
                 self._say(f"will not land: {candidate.title}: {outcome.why}")
             case Landed() if not candidate.is_unchanged:
                 task_ids = resolution.landed_with(candidate.context.store, candidate.task)
+                Attempts(candidate.context.store, candidate.task).drop_rivals()
                 self._clean_up(candidate, outcome, task_ids)
                 if candidate.work.includes and not outcome.left_out:
                     included.withdraw_reviews(candidate)

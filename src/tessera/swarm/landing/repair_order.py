@@ -25,6 +25,7 @@ from tessera.core.text.safe_text import shortened
 from tessera.core.times.timestamps import instant_us
 from tessera.features.user_tasks.calls import call_in
 from tessera.library import Tessera
+from tessera.swarm.landing import attempts
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.schedule import Place, ahead_of
 from tessera.swarm.lifecycle import checkpoint, tasks
@@ -64,7 +65,9 @@ class Repairs:
             own = self._line.get(task_id) or Place(
                 self._runtime.now_us(), task_id, shortened(candidate.title, 60)
             )
-            own = replace(own, conflicts=_hashed(conflicts) | own.conflicts)
+            own = replace(
+                own, conflicts=_hashed(conflicts) | own.conflicts, attempts=attempts.group_of(candidate)
+            )
             own = replace(own, files=_hashed(candidate.output.get("files") or ()) | own.conflicts)
             ahead = ahead_of(own, self._line.values(), self._is_advancing)
             if ahead or own.conflicts:

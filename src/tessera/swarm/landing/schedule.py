@@ -34,6 +34,7 @@ class Place:
     title: str = ""
     conflicts: frozenset[int] = frozenset()  # hashes of file names
     files: frozenset[int] = frozenset()  # all that it changes
+    attempts: str = ""  # shared by competing attempts, of which only one lands
 
 
 def ahead_of(own: Place, line: Iterable[Place], is_advancing: Callable[[str], bool]) -> Place | None:
@@ -42,7 +43,8 @@ def ahead_of(own: Place, line: Iterable[Place], is_advancing: Callable[[str], bo
     That is an earlier one, if either of the two changes a file in which the other has a conflict.
     """
     earlier = (each for each in sorted(line) if each.task_id != own.task_id and each < own)
-    rivals = (each for each in earlier if each.conflicts & own.files or each.files & own.conflicts)
+    others = (each for each in earlier if not own.attempts or each.attempts != own.attempts)
+    rivals = (each for each in others if each.conflicts & own.files or each.files & own.conflicts)
     return next((each for each in rivals if is_advancing(each.task_id)), None)
 
 

@@ -81,7 +81,7 @@ class Dependency:
 
 def resolve(store: Tessera, task_id: str) -> Dependency | None:
     """Return the state of a dependency, or None if it was removed or the API key cannot read it."""
-    chain = landing_tasks.chain_of(store, task_id)
+    chain = landing_tasks.needed_chain(store, task_id)
     if chain is None:
         return None
     state = _FINAL.get(chain.status, State.LANDING if chain.landing else State.UNFINISHED)
@@ -163,7 +163,9 @@ def results(store: Tessera, lease: Lease) -> Iterator[Outcome]:
     `Outcome.output` is None if the dependency failed or could not be merged.
     """
     given = {outcome.task_id: outcome for outcome in lease.dependencies}
-    for dependency in of_lease(store, lease):
+    # Competing attempts all lead to the same task.
+    distinct = {(each.task or each).task_id: each for each in of_lease(store, lease)}
+    for dependency in distinct.values():
         task = dependency.task
         if task is None:
             if dependency.task_id in given:

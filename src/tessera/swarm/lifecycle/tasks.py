@@ -23,6 +23,7 @@ from tessera.features.user_tasks.names import RETURNED, derived_id
 from tessera.features.user_tasks.related_tasks import Lookups
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.library import Tessera
+from tessera.library.user_tasks import attempts
 from tessera.library.user_tasks.rounds import addressing, output_of
 from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle.work import Cause, Returned, split_brief, stored_output
@@ -114,6 +115,12 @@ def pass_on_cancellation(context: Context, round_id: str) -> None:
 def chain_of(store: Tessera, task_id: str) -> chains.Chain[TaskView] | None:
     """Follow an agent's task to its newest round. Return None if it was removed or cannot be read."""
     return chains.follow(_records(store), task_id)
+
+
+def needed_chain(store: Tessera, task_id: str) -> chains.Chain[TaskView] | None:
+    """Follow a dependency. For a competing attempt, this leads to the one that has landed or still may."""
+    chain = chain_of(store, task_id)
+    return chain and attempts.for_dependents(store, chain)
 
 
 def _records(store: Tessera) -> Lookups:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tessera.features.user_tasks.reviews.verdicts import review_in
-
 if TYPE_CHECKING:
     from tessera.swarm.landing.candidate import Candidate
 
@@ -15,6 +13,5 @@ def of(candidate: Candidate) -> list[str]:
 
     A reviewer agent is listed before a person. Approvals of the task's earlier commits do not count.
     """
-    context = candidate.context
-    review = review_in(context.store.handover(context.lease.task_id).checkpoint)
-    return list(review.approvers) if review and review.commit == candidate.work.commit else []
+    review = candidate.saved_review()
+    return list(review.approvers) if review else []

@@ -54,7 +54,8 @@ def review_stage(
         blocks = _reviewers(spec, candidate, change)
         if change and not blocks:
             checkpoint.save(candidate.context, "why_unreviewed", _why_unreviewed(spec, change))
-        if not (settings.person or blocks or lacks_check or review_in(candidate.context.handover.checkpoint)):
+        has_begun = candidate.checked or review_in(candidate.context.handover.checkpoint)
+        if not (settings.person or blocks or lacks_check or has_begun):
             return None
         with loading:
             if (settings, blocks) not in loaded:

@@ -8,9 +8,12 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+from tessera.core.agent_names import agent_name
 from tessera.core.runtime import Runtime
+from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.reviews import diffs
 from tessera.features.user_tasks.reviews.verdicts import Review
+from tessera.library.user_tasks.attempts import Attempts
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates import excerpts
 from tessera.swarm.gates.findings import Rule, places
@@ -25,6 +28,7 @@ from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
 from tessera.swarm.lifecycle.work import Cause, fitted, split_brief
 from tessera.swarm.review import history
+from tessera.swarm.runners.committing import authorship
 from tessera.swarm.runners.committing.commit_message import body_of, summary_of
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace import temporary
@@ -33,7 +37,7 @@ from tessera.swarm.workspace.workspaces import Workspaces
 SUMMARY_BYTES_MAX: Final = 2_000
 AUTHORS_CHARS_MAX: Final = 3_000
 INCLUDES_MAX: Final = 10
-_REPAIRS: Final = (Cause.MERGE_QUEUE, Cause.CONFLICT)
+AUTHOR_BYTES_MAX: Final = 200
 
 
 @dataclass(frozen=True)
@@ -83,7 +87,7 @@ def merged(
         if len(unlanded) > INCLUDES_MAX:
             includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
         summary = summary_of(str(candidate.output.get("answer") or ""))
-        if candidate.causes and candidate.causes[-1] in _REPAIRS:  # the answer describes only the repair
+        if candidate.causes:  # the answer describes only the last round
             summary = body_of(work.message) or summary
         if edits := excerpts.changes_of_tests(judging.inspection_of(repository, candidate), onto, tip):
             names = ", ".join(places([edit.finding(Rule.EXPECTATION) for edit in edits]))
@@ -102,8 +106,28 @@ def merged(
             includes=tuple(includes),
             is_repeat=any(cause != Cause.REVIEWER for cause in candidate.causes),
             revision=baseline.revision if baseline else None,
+            author=_author(candidate),
+            attempt=_attempt(candidate),
         )
         yield Preview(worktree, tip, diff, history.completed(review, candidate, diff, changes))
+
+
+def _author(candidate: Candidate) -> str:
+    """Return the agents and models that have written the change, as its lead, if any, knows them."""
+    store = candidate.context.store
+    task = candidate.task
+    parts = authorship.contributions(store, task, candidate.output)
+    first, continued_by, _ = authorship.roles(parts)
+    names = [first.name, *continued_by]
+    if call_in(task.brief).change and parts[-1].agent:
+        worker = next((each.worker for each in store.results(task.task_id) if each.ok), None)
+        names = [parts[-1]._replace(agent=agent_name(worker, task.task_id, task.queue)).name]
+    return fitted(", ".join(filter(None, names)), AUTHOR_BYTES_MAX)
+
+
+def _attempt(candidate: Candidate) -> str:
+    attempts = Attempts(candidate.context.store, candidate.task)
+    return f"{attempts.number} of {attempts.count}" if attempts.number and not attempts.has_won else ""
 
 
 def _earlier_rounds(candidate: Candidate) -> set[str | None]:

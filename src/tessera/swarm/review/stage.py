@@ -1,5 +1,7 @@
 """The review stage: first the reviewer agent decides, then a person.
 
+The merge queue runs the stage before its check, and again after it if a person has yet to decide.
+
 Each commit is merged by its own task, which also stores the review: the diff, the agent's verdict and the
 approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
 approval carries over, unless the agent has only replied to a comment (see `landing.replies`).
@@ -26,7 +28,6 @@ from tessera.features.user_tasks.reviews.verdicts import (
     REJECT,
     Review,
     Verdict,
-    review_in,
 )
 from tessera.library import Tessera
 from tessera.swarm import blockers
@@ -36,7 +37,7 @@ from tessera.swarm.git import provenance
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.lifecycle import checkpoint
-from tessera.swarm.lifecycle.outcomes import NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
+from tessera.swarm.lifecycle.outcomes import Checked, NeedsApproval, NeedsChanges, Outcome, Postponed, Refused
 from tessera.swarm.lifecycle.work import Cause, fitted
 from tessera.swarm.read_only.agent import AgentError
 from tessera.swarm.review import feedback, history, preview, unchecked
@@ -49,6 +50,8 @@ from tessera.worker import Context
 FAILURES_MAX: Final = 3  # of the reviewer agent on one commit; then a person decides
 RETRY_SECONDS: Final = 10.0  # after each such failure
 ESCALATION_BYTES_MAX: Final = 600
+CHECK_BYTES_MAX: Final = 800
+COMMAND_CHARS_MAX: Final = 100
 
 
 class ReviewStage:
@@ -78,12 +81,14 @@ class ReviewStage:
         self._reviewers = [Reviewer(block, spec, store, workspaces, say, runtime) for block in blocks]
 
     def __call__(self, candidate: Candidate) -> Outcome | None:
-        """Get the branch `candidate` reviewed. Return None if it is approved or already merged.
+        """Get the branch `candidate` reviewed. Return None if it is approved, merged or due for its check.
 
         Otherwise return the outcome that stops the merge, such as `NeedsChanges` or `NeedsApproval`. Raise
         `Blocked` if the review cannot run, for example because the reviewer agent does not start.
         """
-        review = _saved(candidate)
+        review = candidate.saved_review()
+        if review and candidate.checked:
+            return self._decide(candidate, replace(review, check=_result_text(candidate.checked)))
         work = candidate.work
         onto = self._target()
         if provenance.landed_as(self._git, work.commit, onto, *work.bases):
@@ -166,7 +171,7 @@ class ReviewStage:
                 self._say(f"{reviewer.name} cannot review, so another program does: {cause}")
             else:
                 blockers.resolve(candidate.context)
-                return _saved(candidate) or review
+                return candidate.saved_review() or review
         if preferred and (seconds := self._delay_of(last, candidate)):
             return Postponed(seconds)
         return self._ask_last(last, candidate, new, review)
@@ -201,7 +206,7 @@ class ReviewStage:
             escalation = fitted(f"The reviewer failed {failures} times: {cause}", ESCALATION_BYTES_MAX)
             _save(context, replace(review, escalation=escalation))
         blockers.resolve(context)
-        return _saved(candidate) or review
+        return candidate.saved_review() or review
 
     def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
         needs_person = self._settings.person or self._lacks_check
@@ -227,9 +232,12 @@ class ReviewStage:
         if answer is not None and answer[0].decision == APPROVE:
             self._approve(candidate, review, [*approvers, answer[1]])
             return None
+        if not (candidate.checked or self._workspaces.repository.uses_pull_requests):
+            _save(candidate.context, replace(review, awaits_check=True))
+            return None
         if self._lacks_check and not (self._settings.person or review.was_asked):
             review = replace(review, lacks_check=True)
-        _save(candidate.context, replace(review, was_asked=True))
+        _save(candidate.context, replace(review, was_asked=True, awaits_check=False))
         command = questions.command_for(review.authors[0])
         notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"
         if review.why_person:
@@ -262,8 +270,17 @@ class ReviewStage:
         return NeedsChanges(why, Cause.PERSON)
 
     def _approve(self, candidate: Candidate, review: Review, approvers: list[str]) -> None:
-        _save(candidate.context, replace(review, approvers=tuple(approvers)))
+        _save(candidate.context, replace(review, approvers=tuple(approvers), awaits_check=False))
         self._say(f"approved by {shortened(' and '.join(approvers), 300)}: {candidate.title}")
+
+
+def _result_text(checked: Checked) -> str:
+    """Describe a check that has passed, with what it does not show. Return "" if nothing was checked."""
+    if not checked.name:
+        return ""
+    tested = checked.tested
+    result = f"`{shortened(checked.name, COMMAND_CHARS_MAX)}` {tested.result}: {tested.summary}"
+    return fitted(recording.current().redact(". ".join([result, *tested.gaps])), CHECK_BYTES_MAX)
 
 
 def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
@@ -272,8 +289,3 @@ def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
 
 def _save(context: Context, review: Review) -> None:
     checkpoint.save(context, CHECKPOINT_KEY, review)
-
-
-def _saved(candidate: Candidate) -> Review | None:
-    review = review_in({CHECKPOINT_KEY: checkpoint.read(candidate.context, CHECKPOINT_KEY)})
-    return review if review and review.commit == candidate.work.commit else None

@@ -11,6 +11,7 @@ from tessera.core.states import ENDED_STATES
 from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
 from tessera.models import Lease, SentTask
 from tessera.team.delegation import attention
+from tessera.team.delegation.attempts import Contests
 from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.result_wakes import REPORTS_BYTES_MAX, ResultWakes, Shown
 from tessera.team.delegation.sent_list import SentList
@@ -32,6 +33,7 @@ class Reporter:
         self._list = sent
         self._runtime = runtime
         self._stalls = Stalls(session)
+        self._contests = Contests(session.store)
         self._wakes = ResultWakes(session)
         self._has_result_wakes = False  # set-ups without `tessera team` keep their short wakes
         self._woken: dict[str, SentTask] = {}  # ended tasks that a wake has shown, and `status` has not
@@ -66,6 +68,7 @@ class Reporter:
         for shown in self._wakes.confirmed(self._list.tasks):
             self._mark_shown(shown)
             self._woken |= {task.task_id: task for task in shown.tasks if task.state in ENDED_STATES}
+        self._contests.refresh(self._list.tasks.values())
         self._stalls.refresh(self._list.tasks.values(), self._seen, self._runtime.now_us())
 
     def forget(self) -> None:
@@ -116,7 +119,7 @@ class Reporter:
         for task in sorted(tasks.values(), key=urgency, reverse=True):
             if is_wake and not any(urgency(task)):
                 break
-            text = self._describe(task)
+            text = self._describe(task, is_listed=True)
             room -= len(text.encode())
             if room < 0 and shown:
                 break
@@ -140,10 +143,10 @@ class Reporter:
         self._mark_shown(self._shown([sent], held))
         return text if sent.state in ENDED_STATES else f"{text}\n{self.how_to_wait()}"
 
-    def _describe(self, task: SentTask, first: int = 0) -> str:
+    def _describe(self, task: SentTask, first: int = 0, *, is_listed: bool = False) -> str:
         stall = self._stalls.explain(task)
         try:
-            text = Reports(self._session).of_sent(task, first, is_stalled=bool(stall))
+            text = Reports(self._session).of_sent(task, first, is_stalled=bool(stall), is_listed=is_listed)
         except NotFound:
             return f"{task.task_id} | {task.title} | has been removed from the store"
         return "\n".join(filter(None, [text, stall]))
@@ -173,7 +176,8 @@ class Reporter:
         found = attention.reasons(
             list(self._list.tasks.values()), held, self._stalls.task_ids, self._runtime.now_us()
         )
-        return {subject: reason for subject, reason in found.items() if subject not in self._seen}
+        quiet = self._seen | self._contests.without_news(self._list.tasks.values())
+        return {subject: reason for subject, reason in found.items() if subject not in quiet}
 
 
 def _subjects(task: SentTask) -> list[str]:

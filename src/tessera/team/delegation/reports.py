@@ -23,7 +23,7 @@ from tessera.library.user_tasks.sent_rounds import chain_of, reason_of, state_of
 from tessera.library.user_tasks.usage import used_by
 from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
 from tessera.models import SentTask, TaskView
-from tessera.team.delegation import change_reports
+from tessera.team.delegation import attempts, change_reports
 from tessera.team.delegation.branches import Branches
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
@@ -50,13 +50,15 @@ class Reports:
         self._checkouts = session.checkouts
         self._branches = Branches(session.member.directory)
 
-    def of_sent(self, task: SentTask, first: int = 0, *, is_stalled: bool = False) -> str:
-        """Describe a task that is on its sender's list."""
+    def of_sent(
+        self, task: SentTask, first: int = 0, *, is_stalled: bool = False, is_listed: bool = False
+    ) -> str:
+        """Describe a task that is on its sender's list. Set `is_listed` if others are shown with it."""
         heading = f"{task.task_id} | {task.title}"
         if task.state in ENDED_STATES:
             return f"{heading} | {self._ending(task.task_id, task.state, task.reason, first)}"
         if task.question_id:
-            return f"{heading} | {self._question(task, task.question_id, first)}"
+            return f"{heading} | {self._question(task, task.question_id, first, is_listed)}"
         if task.queue.endswith(LANDING_QUEUE_SUFFIX):
             return f"{heading} | its agent has finished, but the work has not landed. {self._landing(task)}"
         return f"{heading} | {self._progress(task, is_stalled)}"
@@ -108,7 +110,7 @@ class Reports:
         found = Delegation(self._store, [], is_running=True).progress(task.task_id)
         return f"It waits for {' '.join(filter(None, (found.waits_for, found.pull_request)))}"
 
-    def _question(self, task: SentTask, question_id: str, first: int) -> str:
+    def _question(self, task: SentTask, question_id: str, first: int, is_listed: bool) -> str:
         asked = self._store.question(question_id)
         question = _excerpt(task.question or "", QUESTION_CHARS_MAX)
         if asked.subject == MISSING_WORK:
@@ -126,9 +128,13 @@ class Reports:
         if asked.purpose == "review" and (
             review := review_in(self._store.handover(asked.task_id).checkpoint)
         ):
+            question += f"\n{_excerpt(review.escalation)}" if review.escalation else ""
+            if review.attempt and is_listed:  # their diffs would keep the attempts from fitting side by side
+                cost = self._cost(chain_of(self._store, task.task_id))
+                lines = [question, cost, *attempts.how_to_pick(task.task_id, question_id)]
+                return "\n".join(["is ready to be picked:", *filter(None, lines)])
             diff = _page(task.task_id, change_reports.diff_text(review.diff), first)
-            reason = f"\n{_excerpt(review.escalation)}" if review.escalation else ""
-            question += f"{reason}\nThe diff, which `{review.git_command}` also prints:\n{diff}"
+            question += f"\nThe diff, which `{review.git_command}` also prints:\n{diff}"
         if asked.subject.get("action") == START_ANYWAY:
             question += f"\n{REPAIR}"
         return f"waits for the user's answer:\n{question}\n{relay(question_id)}"
@@ -142,6 +148,8 @@ class Reports:
         else:
             ending = "failed, and is not retried again" if state == "dead" else "was cancelled"
             lines = [f"{ending}:\n{_excerpt(reason or 'No reason was given.')}"]
+            if attempts.is_dropped(state, reason):
+                lines = ["was dropped, because the user has picked another attempt."]
             if change:
                 target = self._branches.target_of(change)
                 lines.append(change_reports.of_unlanded(store, chain, target, self._starter.has_branch))
@@ -158,12 +166,16 @@ class Reports:
             lines += filter(None, [place])
         else:
             lines += change_reports.of_models(store, chain)
-            used = used_by(store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
-            dollars = f"{used.dollars} at list prices" if self._starter.has_subscription else used.dollars
-            amounts = (dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
-            if cost := ", ".join(filter(None, amounts)):
-                lines.append(f"\nCost of this task, in total: {cost}.")
+            if cost := self._cost(chain):
+                lines.append(f"\n{cost}")
         return "\n".join(lines)
+
+    def _cost(self, chain: Chain[TaskView]) -> str:
+        used = used_by(self._store, *(task.task_id for task in (*chain.tasks, *chain.landings)))
+        dollars = f"{used.dollars} at list prices" if self._starter.has_subscription else used.dollars
+        amounts = (dollars if used.usd else "", f"{used.tokens:,} tokens" if used.tokens else "")
+        cost = ", ".join(filter(None, amounts))
+        return cost and f"Cost of this task, in total: {cost}."
 
     def _result(self, task_id: str, chain: Chain[TaskView], first: int) -> str:
         store = self._store

@@ -12,6 +12,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of, sender_of
 from tessera.features.queue.state import removed_tasks
+from tessera.features.user_tasks.attempts import ids_for
 from tessera.library.briefing.untrusted import attributed, quote_note
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.cancelling import Canceller
@@ -20,7 +21,7 @@ from tessera.mcp import delegation
 from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
 from tessera.team.claims.neighbours import Neighbours
-from tessera.team.delegation import attention, follow_ups, new_tasks, started_tasks
+from tessera.team.delegation import attempts, attention, follow_ups, new_tasks, started_tasks
 from tessera.team.delegation.reporter import Held, Reporter
 from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.sent_list import SentList
@@ -84,9 +85,10 @@ class Sender:
                 canceller.cancel(part.task_id)
 
     def delegate(self, request: Delegate, held: Held) -> str:
-        """Add a task, unless the agent still waits for an identical one."""
+        """Add a task or its attempts, unless the agent still waits for identical ones."""
         session = self._session
-        recipient, model = self._recipient(request, held)
+        agents = [self._recipient(each, held) for each in attempts.requests_in(request)]
+        recipient, model = agents[0]
         after = request.earlier()
         parent = new_tasks.parent_among(held, request.part_of)
         waiter = parent if parent and new_tasks.may_wait(session.store(), parent, after) else None
@@ -115,16 +117,22 @@ class Sender:
             fields["needs"] = fields.pop("depends_on")
             identity.append("needs")
         self.reporter.move_on()
-        task_id = self._id_for(identity)
-        if task_id in self._list.tasks:
-            lines = [f"Already delegated as {task_id}.", *remarks]
+        task_ids = self._ids_for([*identity, *agents[1:]], len(agents))
+        task_id = task_ids[0]
+        if request.attempts:
+            remarks.append(attempts.PICKING)
+        if not self._list.tasks.keys().isdisjoint(task_ids):
+            lines = [f"Already delegated as {', '.join(task_ids)}.", *remarks]
         else:
             new_tasks.require_room(session.store(), origin, is_task=waiter is not None)
             if not call:
                 session.checkouts.note(task_id, session.name, "sent")
-            session.store().enqueue(task_id=task_id, **fields)
+            if call and request.attempts:
+                session.store().enqueue_batch(attempts.tasks_for(fields, call, task_ids, agents))
+            else:
+                session.store().enqueue(task_id=task_id, **fields)
             self.reporter.refresh()
-            lines = [f"Delegated as {task_id}.", *remarks]
+            lines = [f"Delegated as {', '.join(task_ids)}.", *remarks]
         absence = (
             None if request.worktree else session.roster.absence(fields["queue"], recipient, session.name)
         )
@@ -160,21 +168,25 @@ class Sender:
             raise InvalidRequest("to: that is your own name", next="Do the work, or name another agent.")
         return recipient, ""
 
-    def _id_for(self, identity: list[Any]) -> str:
-        """Return the id of an identical task that the agent still waits for, or else an unused one.
+    def _ids_for(self, identity: list[Any], size: int) -> list[str]:
+        """Return the ids of `size` identical tasks that the agent still waits for, or else unused ones.
 
-        Once its result has been read, the same words ask for the work to be done again.
+        Once their results have been read, the same words ask for the work to be done again.
         """
         for repetition in count():
-            task_id = delegation.task_id_of([*identity, repetition])
-            try:
-                task_id = self._session.store().task(task_id, follow=True).task_id
-            except NotFound as error:
-                if not removed_tasks.was_removed(error):
-                    break
-            if task_id in self._list.tasks:
+            base = delegation.task_id_of([*identity, repetition])
+            task_ids = ids_for(base, size) if size > 1 else [base]
+            used = list(filter(None, map(self._newest_id, task_ids)))
+            if not used or not self._list.tasks.keys().isdisjoint(used):
                 break
-        return task_id
+        return used or task_ids
+
+    def _newest_id(self, task_id: str) -> str | None:
+        """Return the id of a task's latest retry, or None if the id has never been used."""
+        try:
+            return self._session.store().task(task_id, follow=True).task_id
+        except NotFound as error:
+            return task_id if removed_tasks.was_removed(error) else None
 
     def tell(self, request: Tell, held: Held) -> str:
         """Pass a correction to the agent of a task, or continue the conversation of a started agent."""
@@ -183,6 +195,7 @@ class Sender:
         task = self._own(request.task_id)
         text = steering.checked(request.text)
         if started_tasks.is_started(task):
+            attempts.require_not_lost(store, task)
             return self._tell_started(task.task_id, text, request.to, held)
         if request.to:
             raise InvalidRequest(

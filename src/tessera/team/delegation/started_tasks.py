@@ -42,7 +42,7 @@ def options(session: JoinedSession, request: Delegate, model: str) -> Call | Non
         change = replace(
             change,
             lander=lander,
-            needs_approval=request.ask_user or session.is_read_only(),
+            needs_approval=request.ask_user or bool(request.attempts) or session.is_read_only(),
             has_default_review=not request.review,
         )
     return replace(

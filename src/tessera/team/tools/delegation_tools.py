@@ -24,6 +24,7 @@ class Delegate(Model, frozen=True):
     review: str | None = None
     ask_user: bool = False
     model: str | None = None
+    attempts: list[str] | None = None
 
     def earlier(self) -> list[str]:
         """Return the ids of the tasks that come first. Raise `InvalidRequest` if only some must succeed."""
@@ -82,6 +83,8 @@ _TOOLS: Final = (
         review="with change, only if the user chose: a reviewer such as codex, or none",
         model="with worktree, only if the user chose: such as haiku",
         ask_user="with change: the user sees the diff, and must approve it first",
+        attempts="with change, instead of to: agents that each try it, such as [codex, claude:haiku]. "
+        "The user picks one",
     ),
     own_tool(
         "status",

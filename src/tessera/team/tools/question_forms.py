@@ -8,6 +8,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, get_args
 
+from msgspec.structs import replace
+
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials import redaction
 from tessera.core.errors import InvalidRequest
@@ -104,11 +106,24 @@ def _label(value: Any) -> str:
     return value if is_plain else display.one_line(json_text(value))
 
 
+def _results(review: Review) -> str:
+    """Return the results and the author in few words, because the smallest dialog has one line for them."""
+    check = "Check passed" if review.check else "Not checked" if review.author else ""
+    verdict = f"reviewer {review.verdict.verb}" if review.verdict else ""
+    return ", ".join(filter(None, (check, verdict, review.author and f"by {review.author}")))
+
+
 def _review_lines(review: Review, width: int) -> Iterator[str]:
     """Yield a review's text, beginning with what matters most if it is cut."""
     diff = review.diff
-    title = redaction.for_process().redact(review.title)  # a shortened secret may not be recognized
-    yield shortened(f"Review {review.short_commit} ({diff.size}): {title}", width)
+    redact = redaction.for_process().redact  # before shortening, which could disguise a secret
+    subject = f"Pick attempt {review.attempt}," if review.attempt else "Review"
+    yield shortened(f"{subject} {review.short_commit} ({diff.size}): {redact(review.title)}", width)
+    if results := _results(review):
+        yield shortened(display.one_line(results), width)
+    if review.summary:
+        yield questions.summary_line(replace(review, summary=redact(review.summary)), width)
+    yield from (f"{label}: {fact}" for label, fact in review.facts.items())
     yield "Files: " + ", ".join(display.one_line(file.path) for file in diff.files)
     yield from filter(None, (diff.truncation, display.one_line(review.why_person)))
     if review.includes:

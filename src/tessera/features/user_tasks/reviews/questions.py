@@ -12,6 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from tessera.core.purposes import Subject
+from tessera.core.text.safe_text import shortened
 from tessera.features.user_tasks.reviews.display import one_line
 from tessera.features.user_tasks.reviews.verdicts import (
     APPROVE,
@@ -25,12 +26,24 @@ from tessera.features.user_tasks.reviews.verdicts import (
 )
 
 PREFIX: Final = "Needs review: "
+FACT_CHARS_MAX: Final = 500
 
 
 def text_for(review: Review) -> str:
     """Return the text of the question that asks a person to decide `review`."""
-    text = f"{PREFIX}{one_line(review.title)} ({review.diff.size}, commit {review.short_commit})"
-    return f"{text}\n{NO_CHECK}" if review.lacks_check else text
+    lines = [
+        f"{PREFIX}{one_line(review.title)} ({review.diff.size}, commit {review.short_commit})",
+        NO_CHECK if review.lacks_check else "",
+        *(f"{label}: {shortened(text, FACT_CHARS_MAX)}" for label, text in review.facts.items()),
+        summary_line(review, FACT_CHARS_MAX),
+    ]
+    return "\n".join(filter(None, lines))
+
+
+def summary_line(review: Review, width: int) -> str:
+    """Return the start of the author's summary as one line, or "" if there is none."""
+    words = one_line(" ".join(review.summary.split()))
+    return words and shortened(f"Summary: {words}", width)
 
 
 def subject_for(review: Review) -> Subject:

@@ -132,6 +132,21 @@ class Review(Struct, frozen=True, omit_defaults=True):
     earlier_comments: tuple[str, ...] = ()  # why each earlier round was sent back, oldest first
     revision: Revision | None = None
     lacks_check: bool = False  # a person was asked because no check is set, and need not be once one is
+    author: str = ""  # the agent, with its model
+    awaits_check: bool = False  # a person is asked once the check has passed
+    check: str = ""  # what it has shown, if it ran before a person was asked
+    attempt: str = ""  # such as "1 of 2", if only one of several attempts may land
+
+    @property
+    def facts(self) -> dict[str, str]:
+        """What a person should know before reading the diff, by its label."""
+        facts = {
+            "Attempt": self.attempt and f"{self.attempt}. Approving it drops the others.",
+            "Author": self.author,
+            "Check": self.check,
+            "Reviewer": f"{self.reviewer} {self.verdict.verb}" if self.verdict else "",
+        }
+        return {label: one_line(text) for label, text in facts.items() if text}
 
     @property
     def why_person(self) -> str:

@@ -16,6 +16,7 @@ from tessera.features.queue.models import Lease
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.library import Tessera
 from tessera.library.admin_check import is_admin
+from tessera.library.user_tasks import attempts
 from tessera.swarm.dependencies import blocked
 from tessera.swarm.lifecycle import delivery, resolution
 from tessera.swarm.lifecycle import tasks as landing_tasks
@@ -82,7 +83,8 @@ class Gate:
         """
 
         async def guarded(lease: Lease, context: Context) -> Any:
-            if lease.dependencies or (lease.children and self._pull_requests) or lease.kind == JOIN_KIND:
+            may_wait = lease.dependencies or (lease.children and self._pull_requests)
+            if may_wait or lease.kind == JOIN_KIND or call_in(lease.brief).is_attempt:
                 try:
                     outcome = await asyncio.to_thread(self._decide, context)
                 except (Unavailable, RateLimited):
@@ -122,6 +124,10 @@ class Gate:
           agent.
         """
         lease = context.lease
+        call = call_in(lease.brief)
+        if call.is_attempt and attempts.Attempts(self._store, self._store.task(lease.task_id)).has_lost:
+            attempts.drop(self._store, lease.task_id)
+            return Release()
         is_paid = _is_paid(context)
         for child in lease.children if self._pull_requests and not is_paid else ():
             subtask = resolution.resolve(self._store, child.task_id)
@@ -131,7 +137,6 @@ class Gate:
             return None
         dependencies = resolution.of_lease(self._store, lease)
         failed = next((each for each in dependencies if each.state is State.FAILED), None)
-        call = call_in(lease.brief)
         if failed and not (call.runs_after_failures or blocked.may_run_anyway(context.handover.questions)):
             return self._block(context, failed)
         # A list, so that a person gets all questions together.
