@@ -2,12 +2,18 @@
 
 import re
 
+import msgspec
 import pytest
 
 from tessera.features.user_tasks.attempts import DROPPED
+from tessera.features.user_tasks.calls import CALL, Call, Change
+from tessera.library.user_tasks.attempts import Attempts
 from tessera.library.user_tasks.sent_rounds import chain_of
+from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.landing.destinations import Destination
 from tests.support.waiting import until
 from tests.swarm.agent_dialogue import prompts
+from tests.swarm.landings import files, finish, land
 from tests.swarm.started_team import ASKS, SCRIPTED, question_id
 
 pytestmark = pytest.mark.costly
@@ -147,3 +153,87 @@ def test_attempts_that_cannot_compete_are_refused(project, lead):
     assert "List every agent" in error(attempts=["scripted"] * 2, to="scripted")
     assert "no agent of that name" in error(attempts=["scripted", "other"])
     assert project.store.sent_tasks().tasks == []
+
+
+def test_the_job_shows_the_attempts_side_by_side(team, project, lead):
+    first, second = ready(lead, OWN_FILE, "say Exports <rows>.", agents=["scripted", "scripted:small"])
+
+    page = team.web_ui().http.get(f"/admin/tasks/{first}/workflow").text
+    table = page.partition('class="attempts"')[2].partition("</table>")[0]
+
+    for fact in ("Exports &lt;rows&gt;.", "</code> passed", "1 file, +1 -0", "0.25", "Review and pick"):
+        assert table.count(fact) == 2
+    assert f"tessera try {second}" in table
+    assert project.run("show", first).count("1 file, +1 -0, check passed") == 2
+    assert f"Author: scripted#{second[-4:]} (small)" in lead.call("status")
+
+
+def test_an_attempt_hears_of_no_rival_and_a_dependent_outlasts_one_that_fails(team, project, lead):
+    other = lead.change("await go", "write other other", title="Unrelated work")
+    first, second = attempt(lead, f"sh echo x > {team.sessions}/$TESSERA_TASK_ID", "await go", OWN_FILE)
+    dependent = lead.change("sh cat export-2 > used", title="Use it", needs=[first])
+    until(lambda: all((team.sessions / each).exists() for each in (first, second)), 60)
+    lead.call("cancel", task_id=first)
+    (team.sessions / "go").touch()
+
+    lead.until(second, ASKS)
+    assert "waits for" in lead.call("status", task_id=dependent)
+    project.run("answer", second, "approve")
+
+    assert "It has landed" in lead.result(dependent)
+    assert "- Add the export" not in prompts(project, second)[0]
+    assert "- Unrelated work" in prompts(project, second)[0]
+    assert "It has landed" in lead.result(other)
+
+
+def approved_rivals(project, **branches):
+    """Finish two attempts that need no further approval."""
+    branches = branches or {"a": {"a.txt": "text"}, "b": {"b.txt": "text"}}
+    brief = {CALL: msgspec.to_builtins(Call(change=Change("main", attempts=("a", "b"))))}
+    finish(project, branches, briefs=dict.fromkeys(branches, brief))
+
+
+def test_rivals_in_one_batch_do_not_both_land(project, swarm):
+    approved_rivals(project)
+
+    land(project)
+
+    assert (files(project), is_dropped(project, "b")) == ({"a.txt"}, True)
+
+
+def test_an_attempt_that_has_landed_wins_before_it_can_report_that(project, swarm, monkeypatch):
+    def interrupted(_):
+        raise Blocked(Kind.SETUP, "The lander has stopped.")
+
+    approved_rivals(project)
+    with monkeypatch.context() as patch:
+        patch.setattr(Attempts, "drop_rivals", interrupted)
+        swarm.land()
+
+    assert (project.store.task("land:a").state, is_dropped(project, "b")) == ("ready", True)
+    assert "landed: Do a" in swarm.land()
+    assert files(project) == {"a.txt"}
+
+
+def test_an_attempt_loses_if_another_lander_moves_the_target_first(project, swarm, monkeypatch):
+    advance = Destination.advance
+
+    def overtaken(*arguments):
+        monkeypatch.setattr(Destination, "advance", advance)
+        swarm.land()
+        return advance(*arguments)
+
+    approved_rivals(project)
+    monkeypatch.setattr(Destination, "advance", overtaken)
+    monkeypatch.setattr(Attempts, "drop_rivals", lambda _: None)
+
+    swarm.land()
+
+    assert (files(project), is_dropped(project, "a")) == ({"b.txt"}, True)
+
+
+def test_rivals_do_not_wait_for_each_others_repairs(project, swarm):
+    approved_rivals(project, a={"shared": "a"}, b={"shared": "b"})
+    project.commit("shared", "The user's.")
+
+    assert swarm.land().count("sent back to an agent") == 2

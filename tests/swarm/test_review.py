@@ -7,14 +7,16 @@ import random
 import shlex
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import tessera
 from tessera.core.errors import Forbidden, InvalidRequest
+from tessera.features.user_tasks.calls import CALL, Call, Change
 from tessera.features.user_tasks.reviews.verdicts import Review, review_in
 from tessera.swarm.review import stage
 from tests.swarm.cli_runner import InProcess, advice_in
-from tests.swarm.landings import LANDINGS, files, finish, outcome, predicates
+from tests.swarm.landings import LANDINGS, files, finish, land, outcome, predicates
 from tests.swarm.project import AGENT, Project
 from tests.swarm.reports import report_lines
 from tests.swarm.scripted_reviewer import APPROVE, Reviewer, changes
@@ -421,3 +423,41 @@ def test_the_notice_says_why_a_person_has_to_decide(project: Project, swarm: Swa
     finish(project, {"one": {"a": "text"}})
 
     assert "no readable verdict in 3 answers: the reviewer's message does not end with a JSON" in swarm.land()
+
+
+def test_a_person_is_asked_only_about_work_that_passes(project, swarm, cli, tmp_path):
+    Reviewer(swarm, tmp_path, APPROVE, APPROVE, person=True)
+    swarm.task("one", "touch a broken; echo Adds a.", "rm broken; echo Repaired.")
+    runs = tmp_path / "runs"
+    check = {"check": f"test ! -e broken && echo >> {runs}"}
+
+    assert swarm.drain(**check).count("needs review") == 1
+
+    assert project.store.questions("land:one").questions == []
+    (asked,) = project.store.questions(open=True).questions
+    for text in (asked.question, cli.run("review", "show", "one")):
+        for fact in (
+            "Author: sh",
+            "Check: `test ! -e broken",
+            "` passed",
+            "Reviewer: sh approved",
+            "Adds a.",
+        ):
+            assert fact in text
+    checks = runs.read_text()
+    cli.run("answer", "one", "approve", "--commit", asked.subject["commit"])
+    assert "landed: Do one" in swarm.land(**check)
+    assert runs.read_text() == checks
+
+
+def test_a_branch_that_awaits_a_person_is_checked_without_the_rest_of_its_batch(project, swarm):
+    branches = {name: {name: "text"} for name in ("library", "caller", "plain")}
+    asking = {CALL: msgspec.to_builtins(Call(change=Change("main", needs_approval=True)))}
+    finish(project, branches, briefs={"library": asking, "caller": asking, "plain": {}})
+    (project.path / "library").write_text("The user's.")
+
+    messages = land(project, check="test -e library || test ! -e caller")
+
+    assert [asked.task_id for asked in project.store.questions(open=True).questions] == ["land:library"]
+    assert "sent back to an agent: Do caller" in messages
+    assert "plain" in project.files()

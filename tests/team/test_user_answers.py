@@ -4,18 +4,22 @@ import asyncio
 import json
 import os
 import sys
+from types import SimpleNamespace
 
 import pytest
 from mcp import Client, StdioServerParameters, types
 from mcp.client.stdio import stdio_client
+from msgspec.structs import replace
 
 import tessera
 from tessera.core.system.user_name import user_name
+from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.mcp import protocol
 from tessera.mcp.answer_authors import attributed
 from tessera.mcp.protocol import Caller, FormReply, Result, Server
 from tessera.team import ask_rules
 from tessera.team.sessions import joined_session
+from tessera.team.tools.question_forms import QuestionForm
 from tests.support.reviews import COMMIT, park_for_review
 from tests.team.joined_agents import ignores, machine, store  # noqa: F401
 
@@ -213,3 +217,15 @@ def test_an_unknown_client_that_fills_in_forms_gets_the_command(tmp_path):
 
         assert f"`tessera answer {question_id} ANSWER` in a terminal" in asyncio.run(answer(question_id))
         assert store.question(question_id).answered_at is None
+
+
+def test_the_smallest_dialog_has_the_results_the_author_and_the_summary(store):
+    facts = {"author": "claude#52-1", "check": "`pytest` passed: 3 passed", "attempt": "1 of 2"}
+    asked = store.question(park_for_review(store, "code", "fix"))
+    question = QuestionForm(asked, replace(review_in(store.handover(asked.task_id).checkpoint), **facts))
+
+    lines = question.form(SimpleNamespace(message_lines=4, message_width=50))["message"].split("\n")
+
+    assert lines[0].startswith(f"Pick attempt 1 of 2, {COMMIT[:12]}")
+    assert lines[1] == "Check passed, reviewer approved, by claude#52-1"
+    assert lines[2].startswith("Summary: An empty file no longer raises")

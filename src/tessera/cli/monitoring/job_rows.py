@@ -77,12 +77,13 @@ def _row(task: TeamTask) -> Row:
     is_review = bool(question and question.purpose == "review")
     commits = (commit[:COMMIT_CHARS_SHOWN] for commit in task.commits)
     note = redact(description_in(question.question)[1]) if question and not is_review else task.note
+    details = (*commits, task.size, task.check and "check passed", task.review, note)
     cells = (
         _stage(task.stage),
-        branch + one_line(task.title),
+        branch + "attempt: " * bool(task.attempt_of) + one_line(task.title),
         task.agent or (task.recipient and f"for {task.recipient}"),
         cost if task.cost_usd is not None or task.is_unmeasured else "",
-        shortened(one_line(", ".join(filter(None, (*commits, task.review, note)))), _DETAILS_CHARS_MAX),
+        shortened(one_line(", ".join(filter(None, details))), _DETAILS_CHARS_MAX),
     )
     return Row(
         f"job {task.task_id}",

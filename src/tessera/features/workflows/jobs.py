@@ -12,6 +12,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
@@ -24,7 +26,7 @@ from tessera.features.access.grants import Caller
 from tessera.features.queue.leasing import handover
 from tessera.features.queue.models import TaskRef
 from tessera.features.queue.state import label_index, tasks
-from tessera.features.user_tasks import stored
+from tessera.features.user_tasks import attempts, stored
 from tessera.features.user_tasks.cards import Card, CardMaker
 from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.loading import CardTask, Loader, swarm_queues
@@ -147,7 +149,7 @@ class Job:
         outcomes = [self.loader.outcomes.get(each.task_id) for each in chain.landings]
         landed = [each for each in outcomes if isinstance(each, stored.Landed)]
         recipient = value_of(chain.tasks[-1].row.labels, RECIPIENT) or ""
-        return TeamTask(
+        node = TeamTask(
             task_id=member.task_id,
             parent_id=member.parent.task_id if member.parent else None,
             depth=len(member.ancestors),
@@ -165,6 +167,16 @@ class Job:
             cost_usd=card.cost_usd if self.maker.has_prices(chain) else None,
             is_unmeasured=card.is_unmeasured,
         )
+        return self._with_attempt(node, chain)
+
+    def _with_attempt(self, node: TeamTask, chain: Chain[CardTask]) -> TeamTask:
+        """Add what the user compares, if a task is a competing attempt. Only its newest round counts."""
+        group = attempts.group_of(chain.tasks[0].task_id)
+        review = self.maker.checkpoints.get(chain.last.row.serial, stored.Checkpoint()).review
+        if not (group and review):
+            return replace(node, attempt_of=group)
+        summary = redact(review.summary)
+        return replace(node, attempt_of=group, summary=summary, check=review.check, size=review.diff.size)
 
     def _stage(self, chain: Chain[CardTask], card: Card) -> str:
         if card.position.stage is Stage.UNCHANGED and chain.outcome in (None, stored.Accepted(None)):

@@ -46,6 +46,14 @@ class TeamTask(Answer, frozen=True):
     """True if the cost leaves out work that reported no usage, or that has no price."""
     branch: str = ""
     """The branch in which its last commit has landed. Empty if there is none, or if it was pushed."""
+    attempt_of: str = ""
+    """A name that competing attempts share. Empty for other tasks, as are `summary`, `check` and `size`."""
+    summary: str = ""
+    """The author's description of the attempt."""
+    check: str = ""
+    """The result of the check that the attempt has passed."""
+    size: str = ""
+    """The attempt's numbers of files and lines, in words."""
 
 
 class TeamJob(Answer, frozen=True):

@@ -16,7 +16,7 @@ from tessera.library import Tessera
 from tessera.library.user_tasks.cancelling import Canceller
 from tessera.library.user_tasks.rounds import landed_rounds
 from tessera.library.user_tasks.sent_rounds import chain_of, state_of
-from tessera.models import TaskView
+from tessera.models import Lease, TaskView
 
 
 class Attempts:
@@ -72,6 +72,12 @@ class Attempts:
 
     def _has_landed(self, chain: Chain[TaskView]) -> bool:
         return chain.status is Status.LANDED or bool(landed_rounds(self._store, chain))
+
+
+def rivals_of(store: Tessera, lease: Lease) -> set[str]:
+    """Return the ids of all rounds and landings of a leased task's rivals, which are kept from its agent."""
+    rivals = Attempts(store, store.task(lease.task_id)).rivals if call_in(lease.brief).is_attempt else []
+    return {each.task_id for chain in rivals for each in (*chain.tasks, *chain.landings)}
 
 
 def for_dependents(store: Tessera, chain: Chain[TaskView]) -> Chain[TaskView]:

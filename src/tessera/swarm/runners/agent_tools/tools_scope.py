@@ -15,8 +15,10 @@ from tessera import models
 from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
+from tessera.core.names import TOMBSTONES
 from tessera.features.user_tasks.calls import CALL, call_in
 from tessera.features.user_tasks.names import RETURNED
+from tessera.library.user_tasks.attempts import rivals_of
 from tessera.mcp import held_tools
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.tasks import is_held
@@ -83,7 +85,7 @@ def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
         if is_held(context):
             raise Unavailable(definite=True) from None  # the worker has just renewed the lease
         raise
-    return _visible_part(context.lease, response)
+    return _without_rivals(context, _visible_part(context.lease, response))
 
 
 def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) -> dict[str, Any]:
@@ -133,6 +135,19 @@ def _check_child(lease: models.Lease, child: Any, place: str) -> None:
                 f"{place}.brief: a subtask's input cannot have a field named `{name}`, which is reserved",
                 next="Rename the field.",
             )
+
+
+def _without_rivals(context: Context, response: Any) -> Any:
+    """Remove the attempts that compete with the agent's own from a list of tasks or of search results."""
+    if not isinstance(response, models.Overview | models.Recalled | models.Nouns):
+        return response
+    rivals = rivals_of(context.store, context.lease)
+    if isinstance(response, models.Overview):
+        return structs.replace(response, tasks=[t for t in response.tasks if t.task_id not in rivals])
+    if isinstance(response, models.Recalled):
+        return structs.replace(response, warnings=[w for w in response.warnings if w.task_id not in rivals])
+    failures = {f"{TOMBSTONES}/{task_id}" for task_id in rivals}
+    return structs.replace(response, nouns=[each for each in response.nouns if each.ref not in failures])
 
 
 def _visible_part(lease: models.Lease, response: Any) -> Any:

@@ -13,6 +13,7 @@ from tessera.core.errors import TesseraError
 from tessera.features.queue.models import Lease
 from tessera.library import Tessera
 from tessera.library.briefing import failures, lessons
+from tessera.library.user_tasks.attempts import rivals_of
 
 _ADVICE: Final = "For a whole entry, use the `read_noun` tool or `tessera documents read REF`."
 
@@ -20,11 +21,14 @@ _ADVICE: Final = "For a whole entry, use the `read_noun` tool or `tessera docume
 def sections(store: Tessera, lease: Lease, title: str) -> list[str]:
     """Return both sections for a leased task. One that has nothing to say is an empty string."""
     failed: list[failures.Failure] = []
+    rivals: list[str] = []
     with suppress(TesseraError):
+        rivals += rivals_of(store, lease)
         failed += failures.of_related(store, lease.children, lease.dependencies)
+    omitted = [*failed, failures.Failure("a competing attempt", rivals, "")]
     return [
         _headed("Why related tasks failed", failures.quoted(failed)),
-        section(store, lease.queue, *lessons.subject_of(title, lease.kind, lease.brief), known=failed),
+        section(store, lease.queue, *lessons.subject_of(title, lease.kind, lease.brief), known=omitted),
     ]
 
 

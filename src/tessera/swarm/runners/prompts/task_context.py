@@ -49,9 +49,13 @@ def earlier_rounds(context: Context) -> list[str]:
 
 
 def other_tasks(context: Context) -> str:
-    """Return the prompt's section on the other tasks of the queue whose work may land first."""
+    """Return the prompt's section on the other tasks of the queue whose work may land first.
+
+    One with the same title is left out: it is another attempt at this very task.
+    """
     queue = context.lease.queue
     own = tasks.original_id(context.lease.task_id)
+    own_title = _title(context.handover.title)
     items = []
     for name, state, label in (
         (queue, "leased", "running"),
@@ -60,12 +64,18 @@ def other_tasks(context: Context) -> str:
     ):
         with suppress(Forbidden, NotFound, ScopeDenied):
             items += [
-                f"{shortened(task.title.removeprefix(tasks.TITLE_PREFIX), TITLE_CHARS)} ({label})"
+                f"{_title(task.title)} ({label})"
                 for task in context.store.overview(name, state, limit=TASKS_PER_STATE_MAX).tasks
-                if tasks.original_id(task.task_id) != own and _shares_target(context, task.task_id)
+                if tasks.original_id(task.task_id) != own
+                and _title(task.title) != own_title
+                and _shares_target(context, task.task_id)
             ]
     # In some agent programs, `@` attaches a file.
     return section("Other tasks, which are not yours to do", dict.fromkeys(items)).replace("@", "")
+
+
+def _title(title: str) -> str:
+    return shortened(title.removeprefix(tasks.TITLE_PREFIX), TITLE_CHARS)
 
 
 def _shares_target(context: Context, task_id: str) -> bool:
