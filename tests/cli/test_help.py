@@ -33,6 +33,7 @@ WITHOUT_JSON = {
     "tessera tell",
     "tessera redo",
     "tessera take-over",
+    "tessera try",
     "tessera top",
     "tessera init",
     "tessera plan",

@@ -75,7 +75,7 @@ def test_the_user_compares_the_attempts_and_picks_one(team, project, lead):
             "$0.25",
         ):
             assert fact in report
-        assert f"`tessera try {task_id}`" in report
+        assert f"tessera try {task_id}" in report
     assert "forbidden" in lead.call("answer", question_id=asked, answer={"decision": "approve"})
     assert exports(project) == []
 

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -60,6 +61,16 @@ MANAGERS = {
         (".yarnrc.yml", "npmRegistryServer: https://mirror.test\nnpmAuthToken: a-dummy-secret"),
     ),
 }
+# How the user runs the project from their own shell.
+REQUIRE = "node -e 'require(\"greeting\")'"
+USES = {
+    "pip": ". .venv/bin/activate && python -c 'import greeting' && pip check",
+    "uv": "uv run --offline python -c 'import greeting'",
+    "npm": f"npm ls && {REQUIRE}",
+    "pnpm": f"pnpm exec {REQUIRE}",
+    "yarn": f"yarn {REQUIRE}",
+    "yarn-berry": f"yarn {REQUIRE}",
+}
 
 
 @pytest.mark.parametrize("has_mirror", [False, True], ids=["public", "mirror"])
@@ -93,6 +104,9 @@ def test_an_install_and_a_listening_test_pass_unedited(project, tmp_path, monkey
         project.store.define_queue("tasks")
         project.store.enqueue(queue="tasks", kind="code", brief={}, task_id="a")
         output = project.run("up", "--drain")
+        tried = project.run("try", "a").splitlines()[0]
+        shutil.rmtree(project.state / "caches")  # which agents can write
+        subprocess.run(["sh", "-c", USES[manager]], cwd=tried, env=project.env, check=True)
 
     assert "result" in project.files(), output
     assert ("mirror.test" in internet.reached, bool(internet.reached)) == (has_mirror, True)

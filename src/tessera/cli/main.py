@@ -70,6 +70,7 @@ COMMANDS: Final[Headings] = {
         "open": ("workers.swarm", "Attach to a running agent, or reopen a task's conversation."),
         "redo": ("workers.steering", "Have an agent do a finished task again, with your comment."),
         "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
+        "try": ("workers.steering", "Prepare a directory in which you can run a task's change."),
         "review": ("review.commands", "Review agents' branches: approve, reject or request changes."),
         "accept": ("review.commands", "Accept a coding task that changed nothing."),
         "signing-key": (

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from tessera.agent_programs import PROGRAMS, opencode
 from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.locations import git_layout
 from tessera.core.locations.worktree_owner import git_directory_of_owner
 from tessera.core.runtime import Runtime
 from tessera.swarm import config
@@ -48,7 +49,8 @@ def root_of(directory: Path) -> Path | None:
 
     Otherwise return None.
     """
-    directory = git_directory_of_owner(directory) or directory
+    if owner := git_directory_of_owner(directory):
+        directory = git_layout.checkout_of(owner)
     candidates = (directory, *directory.parents)
     for path in candidates:
         if (path / CONTROL_DIRECTORY / ".gitignore").exists():

@@ -17,7 +17,7 @@ TOPIC_COMMANDS = {
     "backup", "restore", "export", "import", "migrate-store", "retention", "verify", "signing-key",
     "new-epoch", "reap", "sign-in", "key-approvals", "replay", "take-over", "enqueue-batch", "review list",
     "review show", "questions always", "questions revoke", "instructions", "wake", "lite",
-    "upgrade-store", "purge", "queues", "schedules", "limits", "top", "steps", "alerts",
+    "upgrade-store", "purge", "queues", "schedules", "limits", "top", "steps", "alerts", "try",
     "doctor", "plan", "down", "open", "keys", "search", "mcp", "tasks", "retry", "records", "init", "up",
 }  # fmt: skip
 TAUGHT = TOPIC_COMMANDS.union(*MAIN_COMMANDS.values())

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 _CANDIDATES_MAX: Final = 10
-_GENERATED: Final = re.compile("t_[0-9a-f]{32}")
+_GENERATED: Final = re.compile("t_[0-9a-f]{32}|(delegated|do)-[0-9a-f]{12}")
 
 
 def expand_params(store: Tessera, values: dict[str, Any], id_type: object) -> dict[str, Any]:

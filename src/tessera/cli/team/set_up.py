@@ -140,14 +140,17 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
     is_in_use = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
     location = repository_store.default_location(records.repository)
     records.remove()
+    runtime = real_runtime()
     if is_own and records.belongs(root) and not is_in_use:
-        runtime = real_runtime()
         checkout = Checkout(root, runtime)
         if not checkout.git.succeeds("ls-files", "--error-unmatch", config.FILE):
             (root / config.FILE).unlink()
         undo.clear(checkout, config.Workspace(), "", [], click.echo, runtime)
-    elif (root / config.FILE).exists():
-        click.echo(f"kept: {config.FILE}. To remove it and the agents' worktrees: tessera down --undo")
+    else:
+        if records.belongs(root):
+            undo.remove_tried(Checkout(root, runtime), click.echo, runtime)
+        if (root / config.FILE).exists():
+            click.echo(f"kept: {config.FILE}. To remove it and the agents' worktrees: tessera down --undo")
     kept = options.without_password(location)
     click.echo(f"Removed. Restart any running agents. Tasks and results stay in {kept}.")
 

@@ -88,3 +88,35 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
             f"The task is yours. To work on it: git switch {intervention.take_over(current, repository)}\n"
             f"When you have committed and switched back: tessera take-over {task_id} --done"
         )
+
+
+@click.command("try")
+@options.task
+@options.takes_swarm_store
+def try_(store: Tessera, task_id: str) -> None:
+    """Prepare a directory in which you can run a task's change.
+
+    The command prints only the path. The directory has the newest version of the change, whether that waits,
+    has failed or has landed. The `setup` command installs its dependencies in the sandbox, but what you run
+    there is not sandboxed. If the setup fails, you still get the path, and the exit code is 1.
+
+    Run the command again to get a later version. A directory is removed after 7 days, but never one with
+    your edits, new files or commits. Those do not become part of the change.
+
+    \b
+    Example:
+      tessera try do-3f9c2a61b07e
+    """
+    from tessera.core.errors import InvalidState
+    from tessera.core.runtime import real_runtime
+    from tessera.swarm import trying
+
+    person()
+    try:
+        current = Round.newest(store, task_id)
+    except InvalidState:
+        raise InvalidState(f"{task_id} is not a coding agent's task, so it has no change to try") from None
+    prepared = trying.prepare(current, Path.cwd(), real_runtime(), lambda line: click.echo(line, err=True))
+    click.echo(prepared.path)
+    if prepared.failure:
+        raise click.ClickException(f"the dependencies may be missing, because {prepared.failure}")

@@ -8,7 +8,7 @@ from typing import Final
 
 from tessera.core.locations.repository_store import STATE, recorded, repository_of
 from tessera.core.locations.store_paths import DEFAULT_STORE
-from tessera.core.locations.worktree_owner import git_directory_of_owner
+from tessera.core.locations.worktree_owner import git_directory_of_owner, is_tried
 
 _SWARM_FILE: Final = "swarm.toml"
 
@@ -26,11 +26,13 @@ def of_repository() -> str | None:
     except OSError:  # the current directory was deleted
         return None
     repository = repository_of(here)
-    if repository is None or git_directory_of_owner(here):  # a swarm's agent controls its worktree's files
+    is_agents = git_directory_of_owner(here) and not is_tried(here)  # it controls its worktree's files
+    if repository is None or is_agents:
         return None
     location = recorded(repository)
     of_swarm = repository.root / DEFAULT_STORE
-    if location and os.path.lexists(of_swarm) and os.path.exists(repository.root / _SWARM_FILE):
+    has_swarm = os.path.lexists(of_swarm) and os.path.exists(repository.root / _SWARM_FILE)
+    if has_swarm and (location or is_tried(here)):
         return os.path.realpath(of_swarm)
     return location
 

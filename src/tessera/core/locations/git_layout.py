@@ -64,6 +64,14 @@ def home_of(common_dir: Path) -> Path:
     return common_dir.parent if common_dir.name == ".git" else common_dir
 
 
+def checkout_of(git_dir: Path) -> Path:
+    """Return the working tree of a git directory, which may be that of a linked worktree."""
+    try:
+        return _resolved(git_dir / _read_text(git_dir / "gitdir")).parent
+    except OSError:
+        return home_of(git_dir)
+
+
 def _read_layout(root: Path) -> Layout | None:
     marker = root / ".git"
     git_dir = _resolved(marker)

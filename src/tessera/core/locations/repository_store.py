@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations import git_layout
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
+from tessera.core.locations.worktree_owner import git_directory_of_owner, is_tried
 
 STATE: Final = "tessera"  # Tessera's directory inside a git directory
 SET_UP: Final = "agents.json"  # in that directory; what `tessera mcp install --queue` has set up
@@ -32,9 +33,10 @@ class Repository(NamedTuple):
 def repository_of(directory: Path) -> Repository | None:
     """Return the repository that contains `directory`, or None. One that another user owns is ignored.
 
-    A submodule or a nested repository is a repository of its own.
+    A submodule or a nested repository is a repository of its own. A directory of `tessera try` is not.
     """
-    layout = git_layout.layout_of(directory)
+    owner = git_directory_of_owner(directory) if is_tried(directory) else None
+    layout = git_layout.layout_of(git_layout.checkout_of(owner) if owner else directory)
     if layout is None:
         return None
     return Repository(layout.root, git_layout.main_of(layout), layout.common_dir / STATE)

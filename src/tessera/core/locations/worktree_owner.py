@@ -13,6 +13,7 @@ from typing import Final
 REPOSITORIES: Final = "repositories"  # in Tessera's state directory, with one directory for each checkout
 VISIBLE_HOME: Final = "tessera-worktrees"  # also has one for each checkout, if the state directory is hidden
 OWNER_FILE: Final = "checkout"  # in each of those; contains the path of the checkout's git directory
+TRY_DIRECTORY: Final = "try"  # likewise; has the worktrees that `tessera try` has given to the user
 
 
 def is_agents_process() -> bool:
@@ -24,8 +25,14 @@ def is_agents_process() -> bool:
     if os.environ.get("TESSERA_WORKTREE"):
         return True
     with suppress(OSError):  # the current directory was deleted
-        return git_directory_of_owner(Path.cwd()) is not None
+        return git_directory_of_owner(Path.cwd()) is not None and not is_tried(Path.cwd())
     return False
+
+
+def is_tried(directory: Path) -> bool:
+    """Return True if `directory` is in a worktree that `tessera try` has prepared for the user."""
+    areas = (parent.parent for parent in directory.parents if parent.name == TRY_DIRECTORY)
+    return any(map(_is_area, areas))
 
 
 def git_directory_of_owner(directory: Path) -> Path | None:
@@ -34,7 +41,11 @@ def git_directory_of_owner(directory: Path) -> Path | None:
     Return None if `directory` is not inside an agent's worktree.
     """
     for parent in directory.parents:
-        if parent.parts[-3:-1] == ("tessera", REPOSITORIES) or parent.parent.name == VISIBLE_HOME:
+        if _is_area(parent):
             with suppress(OSError):
                 return Path(os.fsdecode((parent / OWNER_FILE).read_bytes()))
     return None
+
+
+def _is_area(directory: Path) -> bool:
+    return directory.parts[-3:-1] == ("tessera", REPOSITORIES) or directory.parent.name == VISIBLE_HOME

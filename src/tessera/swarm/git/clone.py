@@ -57,6 +57,7 @@ class Clone:
         format_settings: The settings that describe the repository's format and its file system.
         inherited_config: A config file that passes the checkout's repository-specific git settings on to
             agents.
+        config_files: The files with the checkout's settings, adapted so that git runs no file of a worktree.
         lfs_store: The user's Git LFS directory.
     """
 
@@ -81,6 +82,7 @@ class Clone:
             self.git_dir, None, checkout.git.env, self.remove_stale_locks, runtime=runtime, facts={}
         )
         self.inherited_config = self.git_dir / (_PUBLIC_CONFIG if hides_credentials else _INHERITED_CONFIG)
+        self.config_files = (self.git_dir / _INHERITED_CONFIG, self.git_dir / _OWN_CONFIG)
         with locked(self.state / "clone.lock") as lock:
             if not self.git_dir.exists():
                 say(Detail(f"agents work in a private clone of this repository, in {self.areas[0]}"))

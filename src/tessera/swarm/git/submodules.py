@@ -64,7 +64,7 @@ def check_out(worktree: Worktree, commit: str, base: str) -> str | None:
         return None
     worktree.reset(commit)
     git = worktree.git
-    names = _submodules(worktree.git)
+    names = paths(worktree.git)
     for name in names:
         for entry in untrusted_files.names(worktree.path, name):
             untrusted_files.remove(worktree.path, f"{name}/{entry}")
@@ -98,7 +98,7 @@ def _hand_over(worktree: Worktree, name: str) -> None:
     untrusted_files.remove(agent.path, place)
     _lend(worktree, source, place)
     untrusted_files.write(worktree.path, f"{name}/.git", b"gitdir: " + bytes(agent.path / place) + b"\n")
-    for nested in _submodules(Git(source, worktree.path / name, worktree.git.env)):
+    for nested in paths(Git(source, worktree.path / name, worktree.git.env)):
         _hand_over(worktree, f"{name}/{nested}")
 
 
@@ -126,7 +126,8 @@ def _borrowing_files(source: Path) -> dict[str, bytes]:
     }
 
 
-def _submodules(git: Git) -> list[str]:
+def paths(git: Git) -> list[str]:
+    """Return the paths of the submodules in a repository's index."""
     entries = git.fields("ls-files", "--stage", "-z")
     return [entry.partition("\t")[2] for entry in entries if entry.startswith(_GITLINK)]
 
@@ -135,9 +136,9 @@ def _nested(worktree: Worktree) -> Iterator[str]:
     """Yield the paths of submodules and nested repositories that contain files."""
     entries = worktree.git.fields("ls-files", "-t", "--stage", "--others", "--exclude-standard", "-z")
     tagged = [(entry[0], entry[2:]) for entry in entries]
-    paths = [rest.partition("\t")[2] for tag, rest in tagged if tag != "?" and rest.startswith(_GITLINK)]
-    paths += [rest.removesuffix("/") for tag, rest in tagged if tag == "?" and rest.endswith("/")]
-    return (path for path in paths if untrusted_files.names(worktree.path, path))
+    found = [rest.partition("\t")[2] for tag, rest in tagged if tag != "?" and rest.startswith(_GITLINK)]
+    found += [rest.removesuffix("/") for tag, rest in tagged if tag == "?" and rest.endswith("/")]
+    return (path for path in found if untrusted_files.names(worktree.path, path))
 
 
 def _git_dir(worktree: Worktree, name: str) -> Path | None:

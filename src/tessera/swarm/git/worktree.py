@@ -15,6 +15,7 @@ from typing import Final
 
 import msgspec
 
+from tessera.core.locations.worktree_owner import TRY_DIRECTORY
 from tessera.core.system.atomic_write import write_atomically
 from tessera.swarm import untrusted_files
 from tessera.swarm.git import changelogs, exchange, ref_files, state_directory
@@ -30,6 +31,7 @@ SIGNING_SECONDS: Final = 60.0  # a signer may be waiting for a passphrase
 GENERATED_FILES_MAX: Final = 20
 SCANNED_BYTES_MAX: Final = 100_000_000  # a larger file is not searched for conflict markers
 CHECK_WORKTREE: Final = "landing"  # where branches are merged and checked; holds no work
+TRY_WORKTREE: Final = f"{TRY_DIRECTORY}."  # followed by the task for which the user has run `tessera try`
 COMPLETE: Final = "tessera-complete"  # exists only while all of the worktree's files exist
 DISPOSABLE: Final = "tessera-disposable"  # exists if the worktree is a copy of a lead's checkout
 # Git starts another git in each nested repository, for example to see if it has changes. That one would obey
@@ -75,7 +77,10 @@ class Worktree:
         is_with_state = any((clone.state / kind / name).exists() for kind in ("worktrees", "private"))
         self.area = clone.state if is_with_state else clone.areas[0]
         self.path = self.area / "worktrees" / name
-        if name == CHECK_WORKTREE and not os.path.lexists(self.path / ".git"):  # an earlier release's has one
+        if is_tried := name.startswith(TRY_WORKTREE):
+            self.path = self.area / TRY_DIRECTORY / name.removeprefix(TRY_WORKTREE)
+        # The check worktree of an earlier release has its files one level higher.
+        if is_tried or (name == CHECK_WORKTREE and not os.path.lexists(self.path / ".git")):
             self.path /= clone.checkout.root.name.lstrip(".") or name  # tests may expect this name
         self.git_dir = clone.git_dir / "worktrees" / name
         self.private = self.area / "private" / name
@@ -240,7 +245,7 @@ class Worktree:
         """Return a digest of the files changed since `base`, committed or not. It is empty if none are."""
         staged = self.git.fields("diff-index", "--cached", "--name-only", "--no-renames", "-z", base, "--")
         names = sorted({*staged, *self._untracked(), *set(self._modified()).difference(self._untouched())})
-        files = b"".join(os.fsencode(name) + _fingerprint(self.path, name) for name in names)
+        files = b"".join(os.fsencode(name) + fingerprint(self.path, name) for name in names)
         return hashlib.sha256(files).hexdigest() if names else ""
 
     def stage(self, *, new_files: bool = True) -> None:
@@ -328,7 +333,7 @@ class Worktree:
         if not (self.git_dir / _EARLIER_WORK).exists() or self.is_empty():
             return
         work = set(os.fsdecode((self.git_dir / _EARLIER_WORK).read_bytes()).split("\0")[:-1])
-        generated = {name: _fingerprint(self.path, name) for name in self._modified() if name not in work}
+        generated = {name: fingerprint(self.path, name) for name in self._modified() if name not in work}
         (self.git_dir / _GENERATED).write_bytes(msgspec.msgpack.encode(_by_bytes(generated)))
         files = self._untracked()
         ignored = []
@@ -396,7 +401,7 @@ class Worktree:
         return self._unnormalized(modified) + [
             name
             for name in modified
-            if (before := generated.get(os.fsencode(name))) and before == _fingerprint(self.path, name)
+            if (before := generated.get(os.fsencode(name))) and before == fingerprint(self.path, name)
         ]
 
     def _unnormalized(self, modified: list[str]) -> list[str]:
@@ -421,7 +426,8 @@ def _by_bytes(by_name: dict[str, bytes]) -> dict[bytes, bytes]:
     return {os.fsencode(name): value for name, value in by_name.items()}
 
 
-def _fingerprint(root: Path, name: str) -> bytes:
+def fingerprint(root: Path, name: str) -> bytes:
+    """Return a digest of a file's mode and content, or of a link's target."""
     status = untrusted_files.status(root, name)
     digest = hashlib.sha256(b"%d\0" % (status.st_mode if status else 0))
     with suppress(OSError):

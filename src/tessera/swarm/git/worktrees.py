@@ -26,7 +26,7 @@ from tessera.swarm.git.command import GitError
 from tessera.swarm.git.exchange import BRANCH_FILE
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import CHECK_WORKTREE as CHECK_WORKTREE
-from tessera.swarm.git.worktree import COMPLETE, DISPOSABLE, Worktree
+from tessera.swarm.git.worktree import COMPLETE, DISPOSABLE, TRY_WORKTREE, Worktree
 
 PLAN_WORKTREE: Final = "plan."  # followed by the process id of `tessera plan`; holds no work
 REVIEW_WORKTREE: Final = "review."  # followed by the process id of a lander; holds no work
@@ -61,6 +61,10 @@ class Worktrees:
         """Return all complete worktrees except the merge queue's check worktree, sorted by name."""
         found = (self.find(name) for name in self._names() if name != CHECK_WORKTREE)
         return [worktree for worktree in found if worktree]
+
+    def tried(self) -> list[Worktree]:
+        """Return the worktrees of `tessera try`, including incomplete ones. No other method lists them."""
+        return [Worktree(self._clone, name) for name in self._names(is_tried=True)]
 
     def of_task(self, task_id: str) -> list[Worktree]:
         """Return the remaining worktrees of all attempts at a task."""
@@ -279,9 +283,10 @@ class Worktrees:
             worktree.git_dir.rename(partial)
         remove_tree(partial)
 
-    def _names(self) -> list[str]:
+    def _names(self, *, is_tried: bool = False) -> list[str]:
         directory = self._clone.git_dir / "worktrees"
-        return sorted(os.listdir(directory)) if directory.is_dir() else []
+        names = os.listdir(directory) if directory.is_dir() else []
+        return sorted(name for name in names if name.startswith(TRY_WORKTREE) == is_tried)
 
 
 @contextmanager

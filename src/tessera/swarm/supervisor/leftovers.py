@@ -29,6 +29,7 @@ from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.processes import strays
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor.advice import LINES_MAX
+from tessera.swarm.workspace import try_directories
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.wake.system.processes import started
 
@@ -61,6 +62,7 @@ def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> N
         with suppress(NotFound, Forbidden, GitError):  # it is another store's, or damaged: `report` lists it
             if _is_unused(store, repository, worktree, live):
                 workspaces.remove(worktree, f"Unfinished: {worktree.name}")
+    try_directories.remove_unused(workspaces)
     with suppress(Forbidden, GitError, ScopeDenied):
         unlanded.delete_abandoned(store, repository)
 

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 
+from tessera.core.errors import InvalidRequest
 from tessera.core.locations.store_paths import DEFAULT_STORE
+from tessera.core.locations.worktree_owner import TRY_DIRECTORY
 from tessera.core.runtime import Runtime
+from tessera.swarm import config
 from tessera.swarm.attestation import archive
 from tessera.swarm.config import FILE, Workspace
 from tessera.swarm.dependencies.task_status import UserTask
@@ -16,6 +20,7 @@ from tessera.swarm.git.remote import FETCHED_REFS, WORK_REFS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.supervisor import console, leftovers
+from tessera.swarm.workspace import try_directories
 from tessera.swarm.workspace.workspaces import Workspaces
 
 
@@ -38,12 +43,16 @@ def clear(
     if state_directory.find(checkout) or any((control / name).exists() for name in ("worktrees", "landing")):
         repository = Repository(checkout, runtime)  # adopts the worktrees of earlier releases
         # Each teardown runs in the sandbox that its worktree has recorded.
-        _remove_worktrees(repository, Workspaces(repository, workspace, say))
+        workspaces = Workspaces(repository, workspace, say)
+        _remove_worktrees(repository, workspaces)
+        try_directories.remove_all(workspaces, say)
         repository.clone.import_commit(head)
         leftovers.delete_merged(repository, head)
         for name in (console.LOG, console.OLDER_LOG):
             (repository.clone.state / name).unlink(missing_ok=True)
-        has_worktrees = bool(repository.worktrees.all())
+        has_worktrees = bool(repository.worktrees.all()) or any(
+            (area / TRY_DIRECTORY).exists() for area in repository.clone.areas
+        )
     if not has_worktrees:
         state_directory.remove(checkout)
     state_directory.remove_tree(control)
@@ -66,6 +75,15 @@ def clear(
     elif settings.exists():
         say(f"removed {FILE}, which was:\n{settings.read_text(errors='replace')}")
         settings.unlink()
+
+
+def remove_tried(checkout: Checkout, say: Callable[[str], object], runtime: Runtime) -> None:
+    """Remove only the directories of `tessera try`, unless they have edits."""
+    if state_directory.find(checkout):
+        workspace = Workspace()
+        with suppress(InvalidRequest):  # without valid settings, there is no teardown
+            workspace = config.read(checkout.root / FILE).workspace
+        try_directories.remove_all(Workspaces(Repository(checkout, runtime), workspace, say), say)
 
 
 def _remove_worktrees(repository: Repository, workspaces: Workspaces) -> None:

@@ -178,6 +178,16 @@ class Workspaces:
         if self.sandbox is not None:
             self.sandbox.backend.release(worktree.path)
 
+    def stop(self, worktree: Worktree) -> bool:
+        """End a worktree's processes, but leave its teardown for later. Return True if it had servers."""
+        preparation = _read(worktree)
+        servers = preparation.servers if preparation else ()
+        self.launcher(worktree).end_processes()
+        strays.end_scope(worktree.path, strays.SERVERS, self.repository.runtime, also=servers)
+        if self.sandbox is not None:
+            self.sandbox.backend.release(worktree.path)
+        return bool(servers)
+
     def remove(self, worktree: Worktree, message: str) -> None:
         """Delete `worktree`, after stopping its processes and committing any changes with `message`.
 

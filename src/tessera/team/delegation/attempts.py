@@ -69,7 +69,7 @@ def tasks_for(
 def how_to_pick(task_id: str, question_id: str) -> list[str]:
     """Return the lines that end the report on an attempt that is ready."""
     return [
-        f"The user can run it first: `tessera try {task_id}`. For its diff, call status with its task_id.",
+        f"For its diff, call status with task_id {task_id}.",
         _CHOICE.format(question_id=question_id),
     ]
 

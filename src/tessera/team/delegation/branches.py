@@ -34,6 +34,12 @@ class Branches:
             return self.git is not None and ref not in self.git.refs(ref)
         return False
 
+    def is_checked_out(self, change: Change) -> bool:
+        """Return True if the lead's checkout is on the branch in which a change lands."""
+        with suppress(Unreadable):
+            return self.git is not None and self.git.head()[1] == self.target_of(change)
+        return False
+
     def verdicts(self, store: Tessera, chain: Chain[TaskView]) -> dict[Landed, landed.Verdict]:
         """Look for the commit of each round of a task that has landed, oldest first."""
         task_ids = [task.task_id for task in chain.tasks]

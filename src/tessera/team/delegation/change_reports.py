@@ -128,8 +128,14 @@ def of_unlanded(
         branch = output_of(store, task.task_id).get("branch") or attempt
         if branch and has_branch(branch):
             command = shlex.join(["git", "diff", f"{target}...{branch}"])
-            return f"This work has not landed. It is on the branch {branch}: {command}"
+            offer = how_to_try(chain.tasks[0].task_id)
+            return f"This work has not landed. It is on the branch {branch}: {command}\n{offer}"
     return "This work has not landed, and no branch has it."
+
+
+def how_to_try(task_id: str) -> str:
+    """Return a sentence on running a change that the user's checkout does not have."""
+    return f'Offer the user to run it, with its dependencies: cd "$(tessera try {shlex.quote(task_id)})"'
 
 
 def diff_text(diff: Diff) -> str:

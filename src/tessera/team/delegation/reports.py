@@ -58,7 +58,9 @@ class Reports:
         if task.state in ENDED_STATES:
             return f"{heading} | {self._ending(task.task_id, task.state, task.reason, first)}"
         if task.question_id:
-            return f"{heading} | {self._question(task, task.question_id, first, is_listed)}"
+            has_change = is_started(task) and task.queue.endswith(LANDING_QUEUE_SUFFIX)
+            offer = f"\n{change_reports.how_to_try(task.task_id)}" if has_change else ""
+            return f"{heading} | {self._question(task, task.question_id, first, is_listed)}{offer}"
         if task.queue.endswith(LANDING_QUEUE_SUFFIX):
             return f"{heading} | its agent has finished, but the work has not landed. {self._landing(task)}"
         return f"{heading} | {self._progress(task, is_stalled)}"
@@ -155,6 +157,8 @@ class Reports:
                 lines.append(change_reports.of_unlanded(store, chain, target, self._starter.has_branch))
             if state == "dead" and is_started(chain.tasks[0]):
                 lines.append("To try again, call tell. Set its `to` if another program should take over.")
+        if change and isinstance(chain.outcome, Landed) and not self._branches.is_checked_out(change):
+            lines.append(change_reports.how_to_try(task_id))
         if change:
             lines += change_reports.of_earlier_commits(chain, self._branches.verdicts(store, chain))
         if not is_started(chain.tasks[0]):
