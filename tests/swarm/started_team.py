@@ -90,7 +90,9 @@ class Lead(McpClient):
         return "\n".join(line[2:] for line in text.splitlines() if line.startswith(">"))
 
     def error(self, tool, **arguments):
-        document = json.loads(self.call(tool, **arguments))
+        response = self.call(tool, **arguments)
+        assert response.startswith("{"), response
+        document = json.loads(response)
         return f"{document['detail']} {document.get('next', '')}"
 
     def send(self, tool, **arguments):

@@ -27,7 +27,9 @@ def test_each_change_lands_where_its_lead_was(team, project, tmp_path):
     files = {name: project.files(name) for name in ("main", "other", "linked")}
     assert files == {"main": ["README", "a"], "other": ["README", "b", "d"], "linked": ["README", "c"]}
     assert (linked / "c").exists()
-    assert "was for the branch main, but other is" in lead.error("tell", task_id=first, text="More")
+    lead.call("tell", task_id=first, text="More\nwrite f f")
+    assert "landed in main" in lead.result(first)
+    assert (project.files("main"), (project.path / "f").exists()) == (["README", "a", "f"], False)
 
 
 @pytest.mark.costly

@@ -23,6 +23,7 @@ from tessera.swarm.git.checkout_files import CheckoutFiles
 from tessera.swarm.git.command import GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.target_branch import TargetBranch
+from tessera.swarm.git.uncommitted_files import UncommittedFiles
 from tests.swarm.landings import LANDINGS, finish, land, outcome, problem
 from tests.system.agents.waiting import until
 
@@ -47,6 +48,9 @@ class Update:
         repository.clone.git.fetch(work, self.after)
         self.checkout = repository.checkout
         self.target = TargetBranch(self.checkout, repository.clone, "main", real_runtime())
+
+    def without_commit(self):
+        self.target = UncommittedFiles(self.checkout, self.target.clone, "main", real_runtime())
 
     def run(self):
         return self.target.fast_forward(self.before, self.after)
@@ -457,6 +461,42 @@ def test_an_interrupted_update_is_reported_and_undone(project, update, step):
     assert (is_clean(project), update.incomplete()) == (True, "")
     assert not (project.path / "m").exists()
     assert update.run()
+
+
+@pytest.mark.parametrize("step", [(CheckoutFiles, "place", 3), (UncommittedFiles, "_save")])
+def test_an_interrupted_update_without_a_commit_is_undone(project, update, step):
+    update.without_commit()
+    index = (project.path / ".git/index").read_bytes()
+    with killed_at(project, *step), pytest.raises(Killed):
+        update.run()
+    assert project.status()
+
+    update.recover()
+
+    assert (is_clean(project), update.incomplete()) == (True, "")
+    assert update.run()
+    assert project.status() == ["M a", "D gone", "M z", "?? m/"]
+    assert (project.path / ".git/index").read_bytes() == index
+
+
+def test_an_update_without_a_commit_has_finished_once_it_can_be_undone(project, update):
+    update.without_commit()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(checkout_recovery, "settle", lambda *_: None)
+        update.run()
+
+    update.recover()
+
+    assert project.status() == ["M a", "D gone", "M z", "?? m/"]
+    shell(project, update.target.undo_command(update.after))
+    assert is_clean(project)
+
+
+def test_a_submodule_does_not_change_without_a_commit(project, reshaping):
+    reshaping.without_commit()
+
+    assert "submodule, to-submodule cannot change without a commit" in reshaping.obstacle()
+    assert is_clean(project)
 
 
 def test_an_update_is_undone_after_the_user_has_committed(project, update):

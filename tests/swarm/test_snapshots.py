@@ -8,10 +8,11 @@ from unittest import mock
 
 import pytest
 
+from tessera.core.credentials.redaction import Redactor
 from tessera.core.runtime import real_runtime
 from tessera.swarm.config import Landing
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.on_demand import snapshots
+from tessera.swarm.uncommitted import snapshots
 from tessera.team.delegation import started_tasks
 from tests.swarm import git_crypt
 from tests.swarm.started_team import users_files
@@ -93,7 +94,7 @@ class Checkout:
         before = users_files(self.swarm.checkout), users_files(self.path)
         with mock.patch.dict(os.environ, self.project.env, clear=True):
             repository = Repository(self.swarm.checkout, real_runtime(), Landing(**self.landing))
-            call = snapshots.take(repository, self.path, [], "")
+            call = snapshots.take(repository, self.path, Redactor([]), "")
         output = self.project.path.with_name("sessions") / "output"
         self.swarm.scripts("look", f"({script}) > {output}; echo Seen.")
         brief = started_tasks.fields({}, call)["brief"]

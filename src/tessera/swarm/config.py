@@ -292,6 +292,8 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
         junit: Glob patterns for the JUnit XML files that the check writes, relative to a command's directory.
             Needed only for test runners whose results Tessera cannot read directly.
         into: The target branch, which is created if it is missing. Default: the checked-out branch.
+        branch_per_change: Commit each of a lead's changes to a new branch, as for a pull request, unless the
+            lead names a branch. `tessera up` does not apply it to its own tasks.
         push: The name or URL of a remote to fetch the target branch from and push it to.
         force: Force-push the target branch after you rewrite its history. Only commits that were once on
             your local branch can be overwritten. Needs `push`.
@@ -325,6 +327,7 @@ class Landing(Struct, frozen=True, forbid_unknown_fields=True):
     tick: bool = False
     gates: bool = True
     junit: tuple[NonBlank, ...] = ()
+    branch_per_change: bool = False
 
     def __post_init__(self) -> None:
         if self.force and self.push is None:

@@ -14,6 +14,11 @@ from tessera.cli.common import options
     "--no-sandbox", is_flag=True, help="Run agents with all of your permissions, as in a container."
 )
 @click.option("--open-network", is_flag=True, help="Let sandboxed agents reach any server.")
+@click.option(
+    "--branch-per-change/--no-branch-per-change",
+    default=None,
+    help="Commit each change to a new branch, as for a pull request, or else to your current one.",
+)
 @options.keep_settings
 @click.option("--verify", is_flag=True, help="Run the check again, and exit with 1 if it cannot run.")
 @options.accept_failures

@@ -39,6 +39,7 @@ from tessera.team.started import restarts, stalls
 from tessera.team.started.proposal import Proposal
 from tessera.team.started.records import Consent, Records
 
+_BRANCHES: Final = "landing.branch_per_change"
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"
 
 
@@ -51,6 +52,7 @@ class Answers(NamedTuple):
     keep_settings: bool
     verify: bool
     accept_failures: bool
+    branch_per_change: bool | None
 
 
 def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -> None:
@@ -102,6 +104,8 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
             records.discard_proposal()
             click.echo("The proposal was discarded.", err=True)
         raise
+    if earlier is None and _prefers_branches(checkout, swarm, answers):
+        chosen = {**chosen, _BRANCHES: True}
     if earlier and not is_here:
         relocation.end_supervisor(records)
     swarm = edits.applied(source.swarm, chosen)
@@ -167,6 +171,14 @@ def _offered(records: Records, swarm: config.Swarm, answers: Answers) -> dict[st
     return {}
 
 
+def _prefers_branches(checkout: Checkout, swarm: config.Swarm, answers: Answers) -> bool:
+    """Ask where changes land, if the repository has a remote on which pull requests could be opened."""
+    is_decided = answers.yes or answers.branch_per_change is not None or swarm.landing.branch_per_change
+    if is_decided or swarm.landing.into or not (plan_prompt.is_possible() and checkout.git.text("remote")):
+        return False
+    return click.confirm("Commit each change to a new branch instead, for a pull request?", default=False)
+
+
 def _require_user() -> None:
     if marker := marker_in(os.environ):
         raise Forbidden(
@@ -206,10 +218,12 @@ def _proposal(
     checkout: Checkout, swarm: config.Swarm, answers: Answers
 ) -> tuple[edits.Edits, confinement.Proposal]:
     """Return the edits that the flags request, and what is left for the user to decide."""
-    requested = {
+    requested: dict[str, object] = {
         **(confinement.NO_SANDBOX if answers.no_sandbox else {}),
         **(confinement.OPEN_NETWORK if answers.open_network else {}),
     }
+    if answers.branch_per_change is not None:
+        requested[_BRANCHES] = answers.branch_per_change or None
     is_decided = answers.keep_settings or answers.no_sandbox  # without a sandbox, the rest protects nothing
     unsafe = [] if is_decided else confinement.unconfirmed(checkout, swarm)
     undecided = [each for each in unsafe if each.name not in requested]

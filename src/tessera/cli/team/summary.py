@@ -65,7 +65,7 @@ def consequences(swarm: Swarm, files: list[Path], changed: list[str]) -> Rows:
     """Describe what the user agrees to besides the settings, and the `files` that the set-up edits."""
     return {
         "privacy": "the providers of these programs see your files, including uncommitted ones",
-        "changes": f"are committed to {swarm.landing.into or 'your current branch'}, and not pushed",
+        "changes": _changes(swarm),
         "edits": ", ".join(map(_short, files)),
         "changed": ", ".join(changed) and f"{', '.join(changed)} in {FILE}, since you last agreed",
     }
@@ -91,6 +91,12 @@ def state(records: Records, store: Tessera) -> Rows:
         dollars = f"{used.dollars} at list prices" if is_listed else used.dollars
         rows["today"] = measured_text(used.usd, dollars, unmeasured=True) + tokens
     return rows | {"log": _short(records.log) if records.log.exists() else "", "web UI": WEB_UI}
+
+
+def _changes(swarm: Swarm) -> str:
+    if swarm.landing.branch_per_change:
+        return "are each committed to a new branch, and not pushed"
+    return f"are committed to {swarm.landing.into or 'your current branch'}, and not pushed"
 
 
 def _budget(swarm: Swarm, blocks: list[Agents]) -> str:

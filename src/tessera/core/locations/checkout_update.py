@@ -16,9 +16,10 @@ from tessera.core.system.atomic_write import write_atomically
 from tessera.core.system.disk_sync import sync_directory
 from tessera.core.system.file_lock import try_lock
 
-# Both are in the directory `Repository.state`.
+# These are in the directory `Repository.state`.
 JOURNAL: Final = "checkout-update.json"
 LOCK: Final = "checkout-update.lock"  # held while an update runs or is undone
+PATCHES: Final = "applied"  # a directory
 _UNATTENDED: Final = (
     "Tessera undoes it when its agents next run. If they are not running, start them with `tessera team`"
     " or `tessera up`"
@@ -34,6 +35,7 @@ class Update(msgspec.Struct, frozen=True):
     git_dir: str | None = "."  # of the worktree that has the branch checked out, relative to the common one
     untouched: tuple[bytes, ...] = ()  # the changed paths whose files the update leaves alone
     problem: str = ""  # why it could not be undone, and what the user can do
+    is_uncommitted: bool = False  # only files change, and the update has finished once its `patch` exists
 
     def describe(self) -> str:
         """Report that the update is incomplete, and what to do."""
@@ -41,6 +43,11 @@ class Update(msgspec.Struct, frozen=True):
             f"the update of your checkout to commit {self.after[:7]} was interrupted, and is incomplete:"
             f" some files may hold a part of it. {self.problem or _UNATTENDED}"
         )
+
+
+def patch(state: Path, commit: str) -> Path:
+    """Return the file that has a commit's change, once that has been applied to the user's files."""
+    return state / PATCHES / f"{commit[:12]}.patch"
 
 
 def read(state: Path) -> Update | None:

@@ -35,7 +35,7 @@ class Snapshot(Struct, frozen=True):
 class Change(Struct, frozen=True, omit_defaults=True):
     """Where and how the work of a task lands, if a lead has delegated it as a change."""
 
-    target: str  # the branch that the lead had checked out
+    target: str  # the branch that the lead had checked out, or the one that it has asked for
     lander: str = ""  # the recipient of its landings, which also stands for its reviewer
     needs_approval: bool = False  # from the user, before it lands
     subdirectory: str = "."  # in which the lead works
@@ -46,6 +46,8 @@ class Change(Struct, frozen=True, omit_defaults=True):
     has_default_review: bool = False  # its lead has neither named a reviewer nor declined one
     ignored: tuple[str, ...] = ()  # the ignored files that the task names, and that its agent lacks
     attempts: tuple[str, ...] = ()  # the ids of this change and its rivals, of which only one may land
+    base: str = ""  # if Tessera has created `target`: the branch or commit from which
+    is_uncommitted: bool = False  # it continues the files on `target`, and is applied to them
 
 
 class Call(Struct, frozen=True, omit_defaults=True):

@@ -13,6 +13,7 @@ from msgspec import Struct
 from tessera.features.user_tasks.reviews.verdicts import Review
 
 BRANCH_PREFIX: Final = "tessera-pr/"
+UNCOMMITTED: Final = " (uncommitted)"  # after a branch's name, for the files on that branch as a target
 REMOVES_FILES: Final = (
     "removes_files"  # in the output of an agent's task: no deleted file was merely untracked
 )
@@ -83,6 +84,12 @@ class Landed(Struct, frozen=True, omit_defaults=True):
     left_out: str | None = None  # the task's last commit, if a person merged the pull request without it
     worth_reading: tuple[Excerpt, ...] = ()  # the tests that it changes, removes or skips
     dependency_files: tuple[str, ...] = ()  # the first manifests and lock files whose dependencies it changes
+    undo: str = ""  # the command that takes it out of the user's uncommitted files
+
+    @property
+    def is_uncommitted(self) -> bool:
+        """True if the work was applied to the user's files. No branch of theirs has the commit `landed`."""
+        return self.into.endswith(UNCOMMITTED)
 
 
 class SentBack(Struct, frozen=True):

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.features.user_tasks.stored import Landed
+from tessera.features.user_tasks.stored import UNCOMMITTED, Landed
 from tessera.library.git_history import landed
 from tessera.library.git_history.reader import Reader
 from tessera.models import TeamJob, TeamTask
@@ -36,6 +36,8 @@ def checked(job: TeamJob, git: Reader | None) -> TeamJob:
 
 
 def _checked(task: TeamTask, verdicts: list[landed.Verdict]) -> TeamTask:
+    if task.branch.endswith(UNCOMMITTED):
+        return replace(task, commits=[], note=task.note or "In your files, uncommitted")
     task = replace(task, commits=[verdict.commit for verdict in verdicts if verdict.commit])
     if verdicts and not verdicts[-1].commit and task.stage == "landed":  # a retry replaces an earlier commit
         return replace(task, stage=MISSING, note=f"It {verdicts[-1].detail}")

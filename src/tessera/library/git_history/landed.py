@@ -63,6 +63,8 @@ def in_branch(
     git_dir: Path, branch: str, landings: Landings, remote: str | None = None
 ) -> dict[TaskIds, Verdict]:
     """Look for each task's work in `branch`, which is pushed to `remote`. Raise `Unreadable` if git fails."""
+    applied = _applied(landings)
+    landings = {ids: landed for ids, landed in landings.items() if ids not in applied}
     search = _Search(Reader(git_dir), remote)
     findings = search.in_branch(branch, landings) or search.at(search.git.head()[0], landings)
     origins = search.in_own_branches(
@@ -72,7 +74,9 @@ def in_branch(
             if landed and landed.into != branch and findings[ids].commit is None
         }
     )
-    return {ids: _verdict(branch, each, findings[ids], origins.get(ids)) for ids, each in landings.items()}
+    return applied | {
+        ids: _verdict(branch, each, findings[ids], origins.get(ids)) for ids, each in landings.items()
+    }
 
 
 def in_own_branches(
@@ -84,8 +88,9 @@ def in_own_branches(
     """
     if git is None:
         return {}
-    verdicts = {}
-    for remote, group in group_by(landings, lambda ids: landings[ids].pushed_to).items():
+    verdicts = _applied(landings)
+    committed = [ids for ids in landings if ids not in verdicts]
+    for remote, group in group_by(committed, lambda ids: landings[ids].pushed_to).items():
         with suppress(Unreadable):
             search = _Search(git, remote)
             own = {ids: landings[ids] for ids in group if not remote or search.remote_tip(landings[ids].into)}
@@ -94,6 +99,11 @@ def in_own_branches(
                     verdict = _verdict(branch, own[ids], found, (branch, found))
                     verdicts[ids] = verdict._replace(moved_to="" if branch == own[ids].into else branch)
     return verdicts
+
+
+def _applied(landings: Landings) -> dict[TaskIds, Verdict]:
+    """Return the work that went into the user's files. Git has no record of what they did with it."""
+    return {ids: Verdict(each.landed) for ids, each in landings.items() if each and each.is_uncommitted}
 
 
 def _verdict(

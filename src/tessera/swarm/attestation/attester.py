@@ -57,6 +57,8 @@ class Attester:
 
         Raise `Blocked` if the statement cannot be saved.
         """
+        if landed.is_uncommitted:  # no commit of the user's history is concerned
+            return
         now = rfc3339_uncached(self._runtime.now_us())
         try:
             statement = facts.collect(self._repository, candidate, landed, now)

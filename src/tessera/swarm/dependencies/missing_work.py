@@ -36,7 +36,7 @@ def require_none(context: Context, repository: Repository, task: TaskView) -> No
             needed[outcome.landed, task_id] = outcome
     verdicts = {}
     with suppress(Unreadable):  # the next git command reports that
-        verdicts = landed.in_branch(repository.checkout.git_dir, repository.target, needed) if needed else {}
+        verdicts = landed.in_branch(repository.checkout.git_dir, repository.branch, needed) if needed else {}
     missing = [(ids[-1], each) for ids, each in verdicts.items() if not (each.commit or each.may_be_edited)]
     if missing and not _may_run(context, rounds):
         task_id, verdict = missing[0]

@@ -19,6 +19,10 @@ _HIDDEN: Final = (
     "your changes to {}, which git hides: clear that with `git update-index --no-skip-worktree` or"
     " `--no-assume-unchanged`, and stash them"
 )
+_LEFT_OUT: Final = (
+    "{}, whose content the agent did not get, as it is ignored, too large or may have a secret: move or stash"
+    " that, or cancel the task"
+)
 # Aborting one of these operations would undo a landing. Each file in a git directory marks one.
 _OF_A_BRANCH: Final = ("rebase-merge/head-name", "rebase-apply/head-name", "BISECT_START")
 _OF_A_WORKTREE: Final = {
@@ -76,6 +80,24 @@ def require_no_edits(
     untracked = [name for name in found if files.stamp(name) not in replaced]
     _refuse(untracked, "{}, which git does not track: move or delete that")
     return Clearance(kept, index)
+
+
+def require_same_files(
+    files: CheckoutFiles, objects: Git, before: str, after: str, removed: Collection[str]
+) -> Clearance:
+    """Raise `Blocked` unless each file that differs in `after` is exactly as in the snapshot `before`."""
+    changes = changes_between(objects, before, after)
+    if modules := [each.name for each in changes if not all(map(is_file, filter(None, each[1:])))]:
+        raise Blocked(
+            Kind.CHECKOUT,
+            f"the submodule {listed(modules)} cannot change without a commit: cancel this task, commit your"
+            " edits, and delegate it again",
+        )
+    needed = {name for change in changes if change.new for name in files.in_the_way(change)}
+    kept = _untracked_and_ignored(files, objects, changes, after).difference(needed, removed)
+    expected = {change.name: change.old for change in changes if change.name not in kept}
+    _refuse((expected.keys() - files.matching(expected)) | (needed - expected.keys()), _LEFT_OUT)
+    return Clearance(kept, {change.name: Indexed() for change in changes})
 
 
 def listed(names: Collection[str]) -> str:

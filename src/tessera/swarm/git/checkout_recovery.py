@@ -78,7 +78,8 @@ def settle(
     """
     stale_locks.remove(branch_locks(checkout, update.branch), checkout.directories())
     try:
-        edited = _undo(files, update) if files else ()
+        has_patch = update.is_uncommitted and checkout_update.patch(checkout.state, update.after).exists()
+        edited = _undo(files, update) if files and not has_patch else ()
     except (GitError, OSError, Edited) as error:
         raise _incomplete(checkout, update, f"Tessera could not undo it yet: {error}") from None
     problem = _EDITED.format(names=listed(edited))
@@ -134,7 +135,8 @@ def _undo(files: CheckoutFiles, update: Update) -> set[str]:
     head = git.resolve("HEAD")
     if head is None or git.is_ancestor(update.after, head):
         return set()
-    committed = set(git.changed_files(update.before, head))  # the user has decided about these since
+    # The user has decided about these since.
+    committed = set() if update.is_uncommitted else set(git.changed_files(update.before, head))
     all_changes = changes_between(git, update.after, update.before)
     changes = [change for change in all_changes if change.name not in committed]
     untouched = set(map(os.fsdecode, update.untouched))
@@ -144,7 +146,7 @@ def _undo(files: CheckoutFiles, update: Update) -> set[str]:
     stamps = {change.name: files.stamp(change.name) for change in written}
     landed = files.matching({change.name: change.old for change in written})
     index = files.indexed([change.name for change in changes])
-    entries = [change for change in changes if index[change.name].entry == change.old]
+    entries = [each for each in changes if index[each.name].entry == each.old and not update.is_uncommitted]
     edited = stamps.keys() - landed
     skipped = {name for name, each in index.items() if each.is_skipped}
     if landed or entries:
@@ -155,8 +157,9 @@ def _undo(files: CheckoutFiles, update: Update) -> set[str]:
                 edited.add(change.name)
             else:
                 files.place(change, staging, stamps[change.name])
-        files.install_index(files.prepare_index(entries, skipped))
-        files.refresh_index()
+        if not update.is_uncommitted:
+            files.install_index(files.prepare_index(entries, skipped))
+            files.refresh_index()
     files.finish_directories(changes, skipped)
     return edited
 

@@ -13,12 +13,13 @@ from msgspec.structs import replace
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
 from tessera.features.user_tasks.calls import Change
+from tessera.features.user_tasks.stored import UNCOMMITTED
 from tessera.library.git_history import renames
 from tessera.library.git_history.reader import Reader
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import FILE, Forge, Landing, forge_of, is_judged_on_forge, uses_pull_requests
 from tessera.swarm.forges import tokens
-from tessera.swarm.git import credentials, legacy_worktrees
+from tessera.swarm.git import credentials, legacy_worktrees, uncommitted_files
 from tessera.swarm.git.branches import Branches
 from tessera.swarm.git.checkout import HEADS, Checkout
 from tessera.swarm.git.clone import Clone
@@ -72,7 +73,8 @@ class Repository:
             raise InvalidRequest(problem) from error
         self.remote = Remote(checkout, clone, self.landing.push, self._forge) if self.landing.push else None
         self.lands_elsewhere = False  # True if this machine may have no merge queue for its finished work
-        self._target = self.landing.into
+        self.is_uncommitted = False  # True if the target is the user's files, and not their branch
+        self._branch = self.landing.into
         self._without_target = f"restart with another branch as `into` under [landing] in {FILE}"
 
     def toward(self, change: Change | None) -> Repository:
@@ -87,18 +89,27 @@ class Repository:
         local.landing = replace(self.landing, into=target, push=None, force=False, tick=False)
         local.remote = None
         local.uses_pull_requests = False
-        local._target = target
-        local._without_target = "switch to another branch, and have the lead move the task there with `tell`"
+        local._branch = target
+        local._without_target = "have the lead move the task with `tell`"
+        if change.is_uncommitted:
+            local.is_uncommitted = True
+            local.landing = replace(local.landing, strategy="squash", sign=False)
+            local.signs = False
         return local
 
     @property
     def target(self) -> str:
+        """The name of the target: that of `branch`, with a remark if it stands for the uncommitted files."""
+        return self.branch + UNCOMMITTED * self.is_uncommitted
+
+    @property
+    def branch(self) -> str:
         """The target branch: tasks start from it and are merged into it.
 
         The default is the branch that is checked out when this is first read.
         """
-        self._target = self._target or self.checkout.current_branch()
-        return self._target
+        self._branch = self._branch or self.checkout.current_branch()
+        return self._branch
 
     def without_tokens(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return an environment without the forge's token, for a process that an agent controls."""
@@ -123,14 +134,18 @@ class Repository:
     def local_target(self) -> str:
         """Return the commit of the target branch in the user's repository, and copy it to the clone.
 
-        Raise `Blocked` if the branch has been renamed or deleted.
+        For uncommitted files, return their latest snapshot. Raise `Blocked` if the branch has been renamed
+        or deleted.
         """
+        snapshot = self.is_uncommitted and self.clone.git.resolve(uncommitted_files.ref_of(self.branch))
+        if snapshot:
+            return snapshot
         try:
-            commit = self.checkout.commit_of(self.target)
+            commit = self.checkout.commit_of(self.branch)
         except InvalidRequest:
             raise Blocked(
                 Kind.SETUP,
-                f"the target branch {self.target} no longer exists in {self.root}. Restore it, or"
+                f"the target branch {self.branch} no longer exists in {self.root}. Restore it, or"
                 f" {self._without_target}",
             ) from None
         self.clone.import_commit(commit)
@@ -169,7 +184,7 @@ class Repository:
         git = self.checkout.git
         if git.resolve(commit) is None:
             return False
-        former = git.text("rev-list", "--walk-reflogs", HEADS + self.target, "--").split()
+        former = git.text("rev-list", "--walk-reflogs", HEADS + self.branch, "--").split()
         excluded = "".join(f"^{tip}\n" for tip in former).encode()
         return not git.run("rev-list", "-1", "--stdin", commit, stdin=excluded)
 

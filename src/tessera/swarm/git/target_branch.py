@@ -50,8 +50,7 @@ class TargetBranch:
             self._inspect(self._holder(), before, after, removed)
         except Blocked:
             holder = self._holder()
-            is_current = self.checkout.git.resolve(HEADS + self.name) == before
-            if is_current and not checkout_locks.has_writer(self._guarded(holder)):
+            if self._is_at(before) and not checkout_locks.has_writer(self._guarded(holder)):
                 self._inspect(holder, before, after, removed)  # the first look may have met a command
 
     def fast_forward(self, before: str, after: str, removed: Collection[str] = ()) -> bool:
@@ -65,10 +64,10 @@ class TargetBranch:
         staged = cache(lambda holder, *_settings: holder.stage(before, after, changes))
         try:
             with checkout_recovery.exclusive(self.checkout, self.runtime) as lock:
-                if self.checkout.git.resolve(HEADS + self.name) != before:
+                if not self._is_at(before):
                     return False
                 self.clone.export_commit(after)
-                update = Update(self.name, before, after, git_dir=None)
+                update = self._begin(before, after)
                 has_moved = checkout_locks.patiently(
                     lambda: self._try(update, removed, staged, lock), self.runtime
                 )
@@ -83,6 +82,12 @@ class TargetBranch:
             self._run_hook(before)
         return has_moved
 
+    def _is_at(self, commit: str) -> bool:
+        return self.checkout.git.resolve(HEADS + self.name) == commit
+
+    def _begin(self, before: str, after: str) -> Update:
+        return Update(self.name, before, after, git_dir=None)
+
     def _try(
         self, update: Update, removed: Collection[str], staged: Callable[..., Staging], lock: int
     ) -> bool:
@@ -93,7 +98,7 @@ class TargetBranch:
         with checkout_locks.held(self._guarded(holder), self.runtime, branch_locks):
             if self._holder() != holder or (holder and staging and holder.settings() != staging.settings):
                 raise Busy("you keep switching branches: stay on one for a moment")
-            if self.checkout.git.resolve(HEADS + self.name) != update.before:
+            if not self._is_at(update.before):
                 return False
             if holder and staging:
                 self._update_worktree(holder, update, removed, staging, lock)
@@ -113,7 +118,7 @@ class TargetBranch:
         stamps = {change.name: files.stamp(change.name) for change in changes}  # before they are inspected
         kept, index = self._inspect(files, update.before, update.after, removed)
         skipped = {name for name in stamps if index[name].is_skipped or name in staging.sparse}
-        new_index = files.prepare_index(changes, skipped)
+        end = self._prepare_ending(files, update, kept, skipped, lock)
         untouched = {*kept, *(name for name in skipped if not stamps[name])}
         checkout_update.save(self.checkout.state, self._journal(files, update, untouched))
         unplaced = set(stamps)
@@ -122,12 +127,29 @@ class TargetBranch:
                 files.place(change, staging, stamps[change.name])
                 unplaced.remove(change.name)
             files.finish_directories(changes, staging.sparse)
-            files.install_index(new_index)
-            self._move_branch(files, update, lock)
+            end()
         finally:
             checkout_recovery.settle(self.checkout, self._journal(files, update, unplaced), files)
-        with suppress(GitError, GitKilled, OSError):  # this only saves the user's next command some reading
-            files.refresh_index()
+        if not update.is_uncommitted:
+            with suppress(GitError, GitKilled, OSError):  # this saves the user's next command some reading
+                files.refresh_index()
+
+    def _prepare_ending(
+        self,
+        files: CheckoutFiles,
+        update: Update,
+        kept: Collection[str],
+        skipped: Collection[str],
+        lock: int,
+    ) -> Callable[[], None]:
+        """Return the function that finishes `update` once its files are in place."""
+        index = files.prepare_index(changes_between(self.clone.git, update.before, update.after), skipped)
+
+        def end() -> None:
+            files.install_index(index)
+            self._move_branch(files, update, lock)
+
+        return end
 
     def _move_branch(self, holder: CheckoutFiles | None, update: Update, lock: int) -> None:
         """Move the branch if it is still at `update.before`, while Tessera keeps its lock on HEAD.
@@ -165,7 +187,12 @@ class TargetBranch:
         checkout_obstacles.require_no_operation(self.name, git_dirs, holder)
         if holder is None:
             return checkout_obstacles.Clearance(set(), {})
-        return checkout_obstacles.require_no_edits(holder, self.clone.git, before, after, removed)
+        return self._clearance(holder, before, after, removed)
+
+    def _clearance(
+        self, files: CheckoutFiles, before: str, after: str, removed: Collection[str]
+    ) -> checkout_obstacles.Clearance:
+        return checkout_obstacles.require_no_edits(files, self.clone.git, before, after, removed)
 
     def _journal(self, files: CheckoutFiles, update: Update, untouched: Collection[str]) -> Update:
         git_dir = os.path.relpath(files.git_dir, self.checkout.common_dir)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from tessera.swarm.blockers import Blocked, Kind
@@ -13,10 +14,12 @@ from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.remote import PushRejected, Remote
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.target_branch import TargetBranch
+from tessera.swarm.git.uncommitted_files import UncommittedFiles
 from tessera.swarm.landing.history import History
 from tessera.swarm.lifecycle.work import Work
+from tessera.swarm.uncommitted import tracking
 from tessera.swarm.workspace.workspaces import Workspaces
-from tessera.worker import Context, Failed
+from tessera.worker import Context, Failed, Stopped
 
 
 @dataclass(frozen=True)
@@ -35,7 +38,7 @@ class Destination:
     def __init__(self, repository: Repository, say: Callable[[str], object]) -> None:
         self._repository = repository
         self._branch = TargetBranch(
-            repository.checkout, repository.clone, repository.target, repository.runtime
+            repository.checkout, repository.clone, repository.branch, repository.runtime
         )
         self._say = say
 
@@ -83,6 +86,64 @@ class Destination:
 
     def sync_checkout(self) -> None:
         """Fast-forward the user's branch to the remote's. Without a remote, this does nothing."""
+
+    def refresh(self) -> None:
+        """Bring the target up to date, if `base` does not read it every time."""
+
+    def undo_command(self, commit: str) -> str:
+        """Return the command that undoes a landing, or "" if git's usual commands do."""
+        return ""
+
+
+class FilesDestination(Destination):
+    """Applies merged commits to the user's uncommitted files.
+
+    Its base is renewed only for a new landing, or if a file that would be replaced has changed. Otherwise a
+    user who keeps saving other files would outdate every check.
+    """
+
+    _branch: UncommittedFiles
+
+    def __init__(self, repository: Repository, say: Callable[[str], object]) -> None:
+        super().__init__(repository, say)
+        self._branch = UncommittedFiles(
+            repository.checkout, repository.clone, repository.branch, repository.runtime
+        )
+
+    def refresh(self) -> None:
+        """Take a new snapshot of the user's files."""
+        tracking.follow(self._repository)
+
+    def require_clear(self, before: str, after: str, removed: Collection[str]) -> None:
+        """Raise `Stopped` if the merge must be redone, or `Blocked` if a file is in the way for good."""
+        try:
+            self._branch.require_clear(before, after, removed)
+        except Blocked:
+            if self._is_outdated(before, after):
+                raise Stopped from None
+            raise
+
+    def advance(self, base: Base, commit: str, removed: Collection[str]) -> bool:
+        """Write the files that differ in `commit`. Return False if the user has edited one since `base`."""
+        try:
+            self._branch.fast_forward(base.commit, commit, removed)
+        except Blocked:
+            if self._is_outdated(base.commit, commit):
+                return False
+            raise
+        with suppress(Blocked, GitError, GitKilled):  # the work has been applied nevertheless
+            self.refresh()
+        return True
+
+    def undo_command(self, commit: str) -> str:
+        """Return the command that takes a landing out of the user's files."""
+        return self._branch.undo_command(commit)
+
+    def _is_outdated(self, before: str, after: str) -> bool:
+        git = self._repository.clone.git
+        self.refresh()
+        edited = git.changed_files(before, self._repository.local_target())
+        return not set(edited).isdisjoint(git.changed_files(before, after))
 
 
 class RemoteDestination(Destination):
@@ -237,5 +298,5 @@ class RemoteDestination(Destination):
 def for_repository(repository: Repository, say: Callable[[str], object]) -> Destination:
     """Return the `Destination` for merged commits: the remote if one is configured, else local."""
     if repository.remote is None:
-        return Destination(repository, say)
+        return (FilesDestination if repository.is_uncommitted else Destination)(repository, say)
     return RemoteDestination(repository, repository.remote, say)

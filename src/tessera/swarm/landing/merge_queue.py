@@ -100,6 +100,7 @@ class MergeQueue:
 
     def land(self, candidate: Candidate) -> Outcome:
         """Add a branch to the merge queue, and block until its outcome is decided."""
+        self._destination.refresh()
         self._results[candidate] = None
         try:
             result = self._wait(candidate)
@@ -468,7 +469,8 @@ class MergeQueue:
             file_count = len(git.changed_files(before, commit)) if before and work.includes else None
             self._schedule = self._schedule.left(candidate.context.lease.task_id)
             self._ticks.update_file(commit, candidate)
-            self._decide([candidate], Landed(commit, target, work.branch, pushed_to, file_count))
+            undo = self._destination.undo_command(commit)
+            self._decide([candidate], Landed(commit, target, work.branch, pushed_to, file_count, undo=undo))
             before = before and commit
 
 

@@ -90,7 +90,7 @@ def hold_for_unchecked_projects(
     example = "" if directory == "." else table
     question = (
         f'May "{shortened(candidate.title, 60)}" land in {repository.target} unchecked? It changes {names},'
-        f" whose tests did not run. See: git diff {repository.target}...{candidate.work.branch}\n"
+        f" whose tests did not run. See: git diff {repository.branch}...{candidate.work.branch}\n"
         f"To run them for later changes, add their command to `check` in {config.FILE}{example}."
     )
     facts = {"branch": candidate.work.branch, "target": repository.target, "unchecked": names}

@@ -50,6 +50,7 @@ class FetchWork:
         work = candidate.work
         repository = self.repository
         self.destination.recover(candidate.context)
+        self.destination.refresh()
         if repository.obtain(work.commit):
             return None
         if provenance.landed_as(

@@ -30,7 +30,7 @@ def hold(repository: Repository, candidate: Candidate) -> NeedsApproval | Refuse
             return None
     what += (
         ". If that was the task, accept it and it lands."
-        f" See `git diff {repository.target}...{candidate.work.branch}`"
+        f" See `git diff {repository.branch}...{candidate.work.branch}`"
     )
     decision = delivery.decide(candidate.context, candidate.task, candidate.title, candidate.output, what)
     return None if isinstance(decision, Accepted) else decision

@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -20,16 +20,18 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store, store_urls, worktree_owner
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
-from tessera.swarm.config import Workspace
+from tessera.features.user_tasks.calls import Call
+from tessera.swarm.config import FILE, Swarm, Workspace
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.repository import Repository
-from tessera.swarm.on_demand import changes, named_files, snapshots
+from tessera.swarm.on_demand import changes, named_files
 from tessera.swarm.processes import known_secrets
 from tessera.swarm.supervisor import consent as consents
 from tessera.swarm.supervisor import parts, processes, progress
+from tessera.swarm.uncommitted import snapshots
 from tessera.swarm.verification import briefing
-from tessera.team.started.records import Records, Start, Started, Supervisor
+from tessera.team.started.records import Consent, Records, Start, Started, Supervisor
 from tessera.wake.reporting.presence import this_process
 
 LOG_BYTES_MAX: Final = 2_000_000  # a longer log is emptied at the next start
@@ -59,7 +61,8 @@ def main() -> None:
                 _leave_lead(records)
                 signals = _take_over(records, stack, runtime)
         except (TesseraError, GitError, OSError) as error:
-            response = Started(_described(error))
+            advice = error.extra.get("next", "") if isinstance(error, TesseraError) else ""
+            response = Started(_described(error), advice=str(advice))
         sys.stdout.buffer.write(msgspec.json.encode(response))
         sys.stdout.flush()
         if signals:
@@ -74,18 +77,24 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
         _require_permission(records, root)
     if request.worktree is None:
         return Started()
-    if request.worktree == "change":
-        ignored = named_files.lacking(Path.cwd(), request.text, swarm.workspace)
-        call = changes.describe(Path.cwd(), swarm.landing, ignored)
-        assert call.change is not None
-        baseline = briefing.for_change(records, Checkout(root), swarm, call.change.target)
-        return Started(call=call, notice=notice, baseline=baseline)
-    repository = Repository(root, runtime, swarm.landing, forge=swarm.forge)
+    if request.worktree == "read":
+        ignored = named_files.lacking(Path.cwd(), request.text, Workspace(include=()))  # a copy gets none
+        return Started(call=_snapshot(records, consent, swarm, ignored, runtime), notice=notice)
+    ignored = named_files.lacking(Path.cwd(), request.text, swarm.workspace)
+    change = changes.describe(Path.cwd(), swarm.landing, request.text, request.place, ignored)
+    if change.is_uncommitted and (snapshot := _snapshot(records, consent, swarm, (), runtime).snapshot):
+        omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
+        change = msgspec.structs.replace(change, missing=omitted)
+    baseline = briefing.for_change(records, Checkout(root), swarm, change.base or change.target)
+    return Started(call=Call(change=change), notice=notice, baseline=baseline)
+
+
+def _snapshot(
+    records: Records, consent: Consent, swarm: Swarm, ignored: Sequence[str], runtime: Runtime
+) -> Call:
+    repository = Repository(Path(consent.root), runtime, swarm.landing, forge=swarm.forge)
     secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
-    ignored = named_files.lacking(Path.cwd(), request.text, Workspace(include=()))  # a copy gets none
-    return Started(
-        call=snapshots.take(repository, Path.cwd(), secrets, consent.created, ignored), notice=notice
-    )
+    return snapshots.take(repository, Path.cwd(), redaction.Redactor(secrets), consent.created, ignored)
 
 
 def _require_permission(records: Records, root: Path) -> None:

@@ -1,16 +1,17 @@
-"""Find the ignored files that a task's text names, and that its agent will not get."""
+"""Find the files that a task's text names, and that its agent will not get."""
 
 from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
 from tessera.swarm.config import Workspace
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.on_demand.snapshots import printable
 from tessera.swarm.processes import included_files
+from tessera.swarm.uncommitted.snapshots import printable
 
 _QUOTED: Final = re.compile(r"""[`"]([^`"\n\0]{1,255})[`"]""")
 # A word counts only if it looks like a path, because "build" or "data" is usually just a word.
@@ -23,9 +24,7 @@ def lacking(directory: Path, text: str, settings: Workspace) -> list[str]:
     A path may be relative to the lead's `directory` or to its checkout.
     """
     checkout = Checkout(directory)
-    words = (word.rstrip(".!?*").lstrip("*") for word in _WORD.findall(text))
-    names = {*_QUOTED.findall(text), *(word for word in words if "/" in word or "." in word)}
-    paths = {Path(os.path.normpath(start / name)) for name in names for start in (directory, checkout.root)}
+    paths = _paths_in(text, directory, checkout.root)
     existing = sorted(
         str(path.relative_to(checkout.root))
         for path in paths
@@ -40,3 +39,19 @@ def lacking(directory: Path, text: str, settings: Workspace) -> list[str]:
         if not included_files.is_installed(name, settings)
         and not any(f"{each}/".startswith(f"{name}/") for each in copied)
     ]
+
+
+def among(files: Iterable[str], text: str, directory: Path, root: Path) -> list[str]:
+    """Return the `files` of the checkout `root` that `text` names, by their paths or by the ends of those."""
+    paths = _paths_in(text, directory, root)
+    endings = tuple(f"/{name}" for name in _names_in(text))
+    return [name for name in files if root / name in paths or f"/{name}".endswith(endings)]
+
+
+def _names_in(text: str) -> set[str]:
+    words = (word.rstrip(".!?*").lstrip("*") for word in _WORD.findall(text))
+    return {*_QUOTED.findall(text), *(word for word in words if "/" in word or "." in word)}
+
+
+def _paths_in(text: str, *starts: Path) -> set[Path]:
+    return {Path(os.path.normpath(start / name)) for name in _names_in(text) for start in starts}

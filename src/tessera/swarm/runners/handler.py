@@ -372,7 +372,8 @@ class TaskHandler(ABC):
         ]
         call = call_in(brief)
         repository = self._repository.toward(call.change)
-        failing = () if call.snapshot else known_failures.failing(repository.clone.state, repository.target)
+        branch = (call.change and call.change.base) or repository.branch  # a new one has not been checked yet
+        failing = () if call.snapshot else known_failures.failing(repository.clone.state, branch)
         return task_prompt.first(
             lease, context.handover, saved.worktree, self.rules, spec, situation, sections, failing
         )

@@ -84,7 +84,8 @@ class Gate:
 
     def _decide(self, change: Change, context: Context) -> Park | Release | None:
         own = self.workspaces
-        workspaces = Workspaces(own.repository.toward(change), own.settings, self.say, own.sandbox)
+        committed = replace(change, is_uncommitted=False)  # unfinished work is expected to fail
+        workspaces = Workspaces(own.repository.toward(committed), own.settings, self.say, own.sandbox)
         state = own.repository.clone.state
         try:
             blocked_hosts.apply_answers(context, state)

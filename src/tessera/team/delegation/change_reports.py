@@ -85,6 +85,8 @@ def _of_check(advance: Advance | None) -> Iterator[str]:
 def whereabouts(landed: Landed, verdict: Verdict) -> str:
     """Return a sentence on where a landed commit is now."""
     branch = verdict.moved_to or landed.into
+    if landed.is_uncommitted:
+        return f"It was applied to the user's files, uncommitted. To undo it: {landed.undo}"
     if verdict.commit:
         return f"It has landed in {branch} as commit {verdict.commit[:COMMIT_CHARS_SHOWN]}."
     if verdict.may_be_edited:
@@ -95,7 +97,10 @@ def whereabouts(landed: Landed, verdict: Verdict) -> str:
 def of_earlier_commits(chain: Chain[TaskView], verdicts: dict[Landed, Verdict]) -> Iterator[str]:
     """Yield lines on the commits of earlier rounds, if there are any."""
     earlier = [verdict for landed, verdict in verdicts.items() if landed != chain.outcome]
-    if commits := ", ".join(each.commit[:COMMIT_CHARS_SHOWN] for each in earlier if each.commit):
+    if undo := [each.undo for each in verdicts if each.undo and each != chain.outcome]:
+        yield "Earlier rounds were applied too. To undo them, newest first:"
+        yield from reversed(undo)
+    elif commits := ", ".join(each.commit[:COMMIT_CHARS_SHOWN] for each in earlier if each.commit):
         yield f"Earlier commits of this task, which have landed: {commits}."
     yield from (f"An earlier commit of this task {each.detail}." for each in earlier if not each.commit)
 

@@ -17,7 +17,7 @@ from tessera.library.briefing.untrusted import attributed
 from tessera.library.user_tasks import steering
 from tessera.library.user_tasks.rounds import UNFINISHED, Round
 from tessera.mcp.delegation import title_of
-from tessera.team.delegation import started_tasks
+from tessera.team.delegation import places, started_tasks
 from tessera.team.delegation.branches import Branches
 from tessera.team.sessions.joined_session import JoinedSession
 
@@ -25,8 +25,8 @@ TRIES_MAX: Final = 20  # a task is between two stages only for a moment, unless 
 RETRY_SECONDS: Final = 0.25
 _MOVED: Final = "Moved. The new agent starts from the last finished work, if there is any."
 _GONE: Final = (
-    "Its branch has been deleted, so it will be blocked once its agent has finished. Calling tell then"
-    " moves it to the branch that is checked out."
+    "Its branch has been deleted or left, so it will be blocked once its agent has finished. Calling tell"
+    " then moves it."
 )
 
 
@@ -51,8 +51,7 @@ def send(
         change = call_in(current.task.brief).change
         is_gone = change is not None and branches.is_gone(change)
         if recipient or current.task.state not in UNFINISHED or (is_gone and current.task.state == "ready"):
-            call = _options(session, current, text, None if is_gone else branches.target_of(change))
-            call = replace(call, model=model)
+            call = replace(_options(session, current, text, branches), model=model)
             await_task()
             if _begin_round(current, text, message, call, recipient):
                 sent = _MOVED + dropped if to else "Sent. The conversation continues."
@@ -79,30 +78,18 @@ def _destination(session: JoinedSession, task_id: str, to: str | None) -> tuple[
         return recipient, "", f" The model {model} is not available there, so it uses its own. Tell the user."
 
 
-def _options(session: JoinedSession, current: Round, text: str, target: str | None) -> Call:
-    """Return the options of the next round. A change keeps its reviewer, its approval and its `target`.
-
-    Without a `target`, it moves to the branch that is checked out.
-    """
+def _options(session: JoinedSession, current: Round, text: str, branches: Branches) -> Call:
+    """Return the options of the next round. A change keeps its reviewer, its approval and its place."""
     call = call_in(current.task.brief)
     if call.change is None:
         return replace(session.starter.prepare("read", text), runs_after_failures=call.runs_after_failures)
-    now = session.starter.prepare("change", text).change
+    now = session.starter.prepare("change", text, places.of_follow_up(branches, call.change)).change
     assert now is not None
-    is_here = target in (None, now.target)
-    if not is_here and current.last.state not in UNFINISHED:
-        raise InvalidState(
-            f"that change was for the branch {target}, but {now.target} is checked out",
-            next="Delegate a new change, or ask the user to switch back.",
-        )
     change = replace(
         call.change,
-        missing=(),
-        ignored=now.ignored,
+        **{name: getattr(now, name) for name in ("target", "base", "last_rename", "missing", "ignored")},
         needs_approval=call.change.needs_approval or session.is_read_only(),
     )
-    if is_here:
-        change = replace(change, target=now.target, last_rename=now.last_rename, missing=now.missing)
     return replace(call, change=change)
 
 

@@ -23,7 +23,7 @@ from tessera.library.user_tasks.sent_rounds import chain_of, reason_of, state_of
 from tessera.library.user_tasks.usage import used_by
 from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
 from tessera.models import SentTask, TaskView
-from tessera.team.delegation import attempts, change_reports
+from tessera.team.delegation import attempts, change_reports, pull_requests
 from tessera.team.delegation.branches import Branches
 from tessera.team.delegation.started_tasks import is_started
 from tessera.team.sessions.joined_session import JoinedSession
@@ -196,7 +196,8 @@ class Reports:
                 return "\n".join([f"ended without a change. {author} wrote:", summaries, *warnings])
             verdict = self._branches.verdicts(store, chain)[chain.outcome]
             landing = change_reports.of_landing(store, chain, chain.outcome, verdict)
-            return "\n".join([f"done by {author}:", summaries, *landing, *warnings])
+            draft = pull_requests.draft(self._branches.git, verdict.moved_to or chain.outcome.into)
+            return "\n".join([f"done by {author}:", summaries, *landing, *warnings, *draft])
         output = result.output
         if isinstance(output, dict) and is_started(task):
             output = output.get("answer", output)

@@ -17,6 +17,7 @@ from tessera.features.user_tasks.names import TEAM_QUEUE, TEAM_QUEUES
 from tessera.library.briefing.untrusted import quote
 from tessera.library.user_tasks.sent_rounds import chain_of, state_of
 from tessera.models import SentTask, TaskView
+from tessera.team.delegation import places
 from tessera.team.delegation.branches import Branches
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.delegation_tools import Delegate
@@ -29,14 +30,18 @@ def is_started(task: SentTask | TaskView) -> bool:
 
 def options(session: JoinedSession, request: Delegate, model: str) -> Call | None:
     """Return the options of a new task on the lead's checkout, or None if it starts no agent."""
-    if request.worktree != "change" and (request.review or request.ask_user):
+    if request.worktree != "change" and (request.review or request.ask_user or request.branch):
         raise InvalidRequest(
-            "review and ask_user apply only to a change", next='Set worktree to "change", or omit them.'
+            "review, ask_user and branch apply only to a change",
+            next='Set worktree to "change", or omit them.',
         )
     if request.worktree is None:
+        if request.uncommitted:
+            raise InvalidRequest("uncommitted applies only to a change", next='Set worktree to "change".')
         return None
     lander = session.starter.lander(request.review)
-    call = session.starter.prepare(request.worktree, request.text)
+    place = places.of_request(session, request) if request.worktree == "change" else None
+    call = session.starter.prepare(request.worktree, request.text, place)
     change = call.change
     if change:
         change = replace(
@@ -59,7 +64,8 @@ def fields(brief: dict[str, Any], call: Call) -> dict[str, Any]:
 def identity(call: Call) -> list[Any]:
     """Return what makes the same words another task, such as other files or another branch."""
     change = call.change and (call.change.target, call.change.lander, call.change.needs_approval)
-    return [call.after, change, call.runs_after_failures, *filter(None, [call.model])]
+    others = (call.model, call.change and call.change.is_uncommitted)
+    return [call.after, change, call.runs_after_failures, *filter(None, others)]
 
 
 def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | None) -> None:
@@ -81,7 +87,7 @@ def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | N
         if state_of(chain) in ENDED_STATES or first.snapshot:
             continue
         target = Branches(session.member.directory).target_of(first.change)
-        if (target and target != _target(call)) or (call and call.snapshot):
+        if (first.change and not _follows(call, first.change, target)) or (call and call.snapshot):
             advice = " To choose who reviews a change, set its review." if first.change else ""
             raise InvalidRequest(
                 f"the agent would get your files as they are now, without the changes of {task_id}",
@@ -103,9 +109,19 @@ def remarks(call: Call) -> list[str]:
 
 def _remarks_on(change: Change) -> list[str]:
     approved = ", once the user has approved its diff" if change.needs_approval else ""
-    lines = [f"Tessera commits the change to the branch {change.target}{approved}."]
+    if change.is_uncommitted:
+        lines = [
+            f"The agent continues your files. Tessera applies its change to them, uncommitted{approved}."
+        ]
+    elif change.base:
+        lines = [
+            f"Tessera commits the change to its own branch {change.target}{approved}. Do not check it out."
+        ]
+    else:
+        lines = [f"Tessera commits the change to the branch {change.target}{approved}."]
     if missing := "\n".join(change.missing):
         lines.append(f"The agent lacks your uncommitted changes to:\n{quote(missing)}")
+    if missing and not (change.base or change.is_uncommitted):
         lines.append("If it edits one of these files, its change waits until yours is committed or stashed.")
     if ignored := "\n".join(change.ignored):
         lines.append(f"The agent lacks these named files, because git ignores them:\n{quote(ignored)}")
@@ -116,5 +132,9 @@ def _remarks_on(change: Change) -> list[str]:
     return lines
 
 
-def _target(call: Call | None) -> str | None:
-    return call.change.target if call and call.change else None
+def _follows(call: Call | None, first: Change, target: str | None) -> bool:
+    """Return True if a new task starts from the change `first`, which lands in the branch `target`."""
+    change = call.change if call else None
+    if change is None or (first.is_uncommitted and not change.is_uncommitted):
+        return False
+    return target in (change.target, change.base)

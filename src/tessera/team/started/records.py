@@ -88,12 +88,24 @@ class Supervisor(msgspec.Struct, frozen=True):
     is_resting: bool = False  # every task waits, so another process may take over
 
 
+class Place(msgspec.Struct, frozen=True):
+    """Where a lead wants a change to land. By default, the user's settings decide."""
+
+    branch: str = ""
+    uncommitted: bool | None = None  # None if the lead has not decided about the user's edits
+    base: str = ""  # of a new branch, instead of the lead's own
+    needs_branch: bool = False  # a new one, even if `branch` names none
+    is_follow_up: bool = False  # `branch` is the target of an earlier round, and so may be the user's
+    request: str = ""  # its other arguments, which tell two requests with the same text apart
+
+
 class Start(msgspec.Struct, frozen=True):
     """A request to start the supervisor, unless it runs."""
 
     worktree: Worktree | None = None  # also describe the lead's checkout for such a task
     renews: bool = False  # replace one that is resting, because the caller's environment may have a new key
     text: str = ""  # of the task, which may name files
+    place: Place = Place()
 
 
 class Started(msgspec.Struct, frozen=True):
@@ -103,6 +115,7 @@ class Started(msgspec.Struct, frozen=True):
     call: Call | None = None  # the options of the task
     notice: str = ""  # which edits of `swarm.toml` are not in effect
     baseline: str = ""  # for a change: what fails on its target already
+    advice: str = ""  # what the lead can do about `problem` without the user
 
 
 class Records:

@@ -17,7 +17,7 @@ from tessera.library import Tessera
 from tessera.team.started import models, restarts
 from tessera.team.started.launching import launch, list_models, repair
 from tessera.team.started.proposal import Repair
-from tessera.team.started.records import ANY, Consent, Records, Start, Startable, Worktree
+from tessera.team.started.records import ANY, Consent, Place, Records, Start, Startable, Worktree
 from tessera.team.started.stalls import Situation
 from tessera.wake.reporting.presence import Process, store_id
 
@@ -115,7 +115,7 @@ class Starter:
         except OSError:
             return False
 
-    def prepare(self, worktree: Worktree, text: str) -> Call:
+    def prepare(self, worktree: Worktree, text: str, place: Place | None = None) -> Call:
         """Start the supervisor, and return the options of a task on the lead's checkout as it is now."""
         self._consent()
         if not self._directory.is_dir():
@@ -124,13 +124,14 @@ class Starter:
                 next="Ask the user to restart you in a checkout of the repository.",
             )
         before = self._supervisor()
-        started = launch(Start(worktree, before != self._own, text), self._directory, self._environ())
+        request = Start(worktree, before != self._own, text, place or Place())
+        started = launch(request, self._directory, self._environ())
         self._note_start(before)
         news = "" if started.baseline in self._baselines else started.baseline
         self._baselines.add(started.baseline)
         self.notice = "\n".join(filter(None, (started.notice, news)))
         if started.call is None:
-            raise InvalidState(f"no agent was started: {started.problem}", next=_FOR_USER)
+            raise InvalidState(f"no agent was started: {started.problem}", next=started.advice or _FOR_USER)
         return started.call
 
     def repair(self, request: Repair) -> str:

@@ -25,6 +25,8 @@ class Delegate(Model, frozen=True):
     ask_user: bool = False
     model: str | None = None
     attempts: list[str] | None = None
+    branch: Annotated[str, Meta(max_length=200)] | None = None
+    uncommitted: bool | None = None
 
     def earlier(self) -> list[str]:
         """Return the ids of the tasks that come first. Raise `InvalidRequest` if only some must succeed."""
@@ -85,6 +87,9 @@ _TOOLS: Final = (
         ask_user="with change: the user sees the diff, and must approve it first",
         attempts="with change, instead of to: agents that each try it, such as [codex, claude:haiku]. "
         "The user picks one",
+        branch="with change, as for a pull request: commit to this new branch, without checking it out",
+        uncommitted="with change: continue the user's uncommitted edits, and put the checked result in their "
+        "files, uncommitted",
     ),
     own_tool(
         "status",

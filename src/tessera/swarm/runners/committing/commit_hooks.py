@@ -140,7 +140,7 @@ class CommitHooks:
     def _on_target(self) -> Iterator[None]:
         """Show hooks the name of the target branch, from which some take a ticket's number."""
         agent = self._worktree.agent
-        ref = HEADS + self._repository.target
+        ref = HEADS + self._repository.branch
         base = f"{self._place.base}\n".encode()
         self._worktree.synchronize()
         tip = ref_files.resolve(agent.path, ref)

@@ -94,7 +94,7 @@ def finish(
             message = finishing.commit_work(repository, worktree, saved, context, message, run, warn)
         commit = worktree.head()
         is_settled = saved.includes or commit == place.base
-        if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.target):
+        if not is_settled and repository.checkout.git.is_ancestor(commit, HEADS + repository.branch):
             commit = place.base  # the agent has only pulled in what others landed meanwhile
         if commit != place.base:
             saved.worktree = msgspec.structs.replace(

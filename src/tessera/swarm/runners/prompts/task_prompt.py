@@ -204,6 +204,11 @@ def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules, setup: str
 def _of_change(change: Change) -> str:
     """Describe how the worktree of a change differs from the checkout of its sender."""
     lines = [f"You start from the branch {change.target}, in which your work lands."]
+    if change.is_uncommitted:
+        lines = [
+            f"You continue the user's uncommitted work, which `git diff {change.target}` shows. Tessera"
+            " applies your changes to their files, so keep their edits unless the task requires otherwise."
+        ]
     if change.subdirectory != ".":
         lines.append(f"The sender works in the subdirectory {change.subdirectory}.")
     if change.missing:

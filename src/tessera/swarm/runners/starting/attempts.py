@@ -16,6 +16,7 @@ from tessera.features.queue.models import Lease, TaskView
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.dependencies import stacking
 from tessera.swarm.git import side_work
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.command import GitError, GitKilled
@@ -114,6 +115,7 @@ class Attempts:
         repository = self.repository.toward(call.change)
         at = Path(author.worktree.path) if author else None
         reviewed = earlier_work.reviewed_commit(context, repository)
+        stacking.catch_up(context, repository)
         base = reviewed or earlier_work.starting_point(repository)
         works, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
         last = _task_of_last_attempt(context, previous)

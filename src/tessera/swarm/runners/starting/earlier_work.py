@@ -27,6 +27,7 @@ from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.lifecycle import resolution
 from tessera.swarm.lifecycle.outcomes import Landed
 from tessera.swarm.lifecycle.work import Work, output_of, split_brief, work_in
+from tessera.swarm.uncommitted import tracking
 from tessera.worker import Context, Failed
 
 MERGE_SUBJECT: Final = "Begin with"
@@ -44,6 +45,8 @@ class Merged:
 def starting_point(repository: Repository) -> str:
     """Fetch, and return the commit from which a new task starts. Raise `Blocked` if the fetch fails."""
     try:
+        if repository.is_uncommitted:
+            tracking.follow(repository)
         return repository.starting_point()
     except GitError as error:
         raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error

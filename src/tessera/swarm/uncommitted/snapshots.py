@@ -6,7 +6,7 @@ import os
 import re
 import stat
 import tempfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -24,6 +24,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.processes.known_secrets import is_env_file
 
 NAMES_SHOWN_MAX: Final = 20
+SUBJECT: Final = "Uncommitted changes"
 _STATUS_CHARS: Final = 3  # before each path that `git status` prints
 _DELETED: Final = re.compile("D |[^DU]D")  # unlike a conflict about a deletion, which leaves a file
 _ONE_FLUSH: Final = "core.fsyncMethod=batch"  # instead of one for each file
@@ -33,16 +34,16 @@ _DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same co
 def take(
     repository: Repository,
     directory: Path,
-    secrets: Iterable[str],
-    own_settings: str,
+    redactor: Redactor,
+    own_settings: str | None = None,
     ignored: Sequence[str] = (),
 ) -> Call:
     """Take a snapshot of the checkout that contains `directory`, and return the options of a task on it.
 
     It has the uncommitted and new files, except those that are ignored, too large or contain a secret. A
     tracked file that is left out keeps its committed content. An untracked `swarm.toml` with the text
-    `own_settings` is not the user's work, so it is left out too. `ignored` lists the ignored files
-    that the task names.
+    `own_settings` is not the user's work, so it is left out too, by default with any text. `ignored` lists
+    the ignored files that the task names.
     """
     checkout = Checkout(directory)
     clone = repository.clone
@@ -52,9 +53,10 @@ def take(
     # Whatever is now at a deleted path may be ignored, or behind a link. If it counts, it has its own entry.
     deleted = {path for status, path in entries if _DELETED.match(status)}
     statuses = {path: status for status, path in entries if not _DELETED.match(status)}
-    judge = _Judge(repository, checkout.root, head, Redactor(secrets))
+    judge = _Judge(repository, checkout.root, head, redactor)
     omitted = {path: reason for path in statuses if (reason := judge.objection(path, statuses[path]))}
-    if statuses.get(FILE) == "??" and content_of(checkout.root / FILE) == own_settings.encode():
+    is_own = own_settings is None or content_of(checkout.root / FILE) == own_settings.encode()
+    if statuses.get(FILE) == "??" and is_own:
         omitted[FILE] = "written by Tessera"
     written = statuses.keys() - omitted.keys()
     deleted -= omitted.keys()
@@ -137,7 +139,7 @@ def _commit(repository: Repository, root: Path, head: str, deleted: set[str], wr
             "update-index", "--add", "--remove", "--replace", "-z", "--stdin", stdin=joined(sorted(written))
         )
         tree = git.text("write-tree")
-        return git.text("commit-tree", "--no-gpg-sign", "-p", head, "-m", "Uncommitted changes", tree)
+        return git.text("commit-tree", "--no-gpg-sign", "-p", head, "-m", SUBJECT, tree)
 
 
 def printable(path: str | Path) -> str:

@@ -1,0 +1,62 @@
+"""Decide where a lead's change lands: where the lead asks, or else with the changes that it builds on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.features.user_tasks.calls import Change, call_in
+from tessera.library.user_tasks.sent_rounds import chain_of
+from tessera.team.delegation.branches import Branches
+from tessera.team.sessions.joined_session import JoinedSession
+from tessera.team.started.records import Place
+from tessera.team.tools.delegation_tools import Delegate
+
+
+def of_request(session: JoinedSession, request: Delegate) -> Place:
+    """Return the place of a new change. Raise `InvalidRequest` if it would lack the work that it needs."""
+    place = Place(request.branch or "", request.uncommitted, request=repr(replace(request, text="")))
+    if place.branch and place.uncommitted:
+        raise InvalidRequest(
+            "uncommitted: that change goes into the user's files, and so cannot have a branch",
+            next="Omit one of the two. For a branch, the user's edits must be committed first.",
+        )
+    if place.uncommitted:
+        return place
+    earlier = list(_earlier(session, request))
+    if place.uncommitted is None and any(each.is_uncommitted for each in earlier):
+        if place.branch:
+            raise InvalidRequest(
+                "branch: it would lack an earlier change, which goes into the user's uncommitted files",
+                next="Omit branch. Or, once the user has committed that change, set uncommitted to false.",
+            )
+        return replace(place, uncommitted=True)
+    own = sorted({each.target for each in earlier if each.base} - {place.branch})
+    if len(own) > 1:
+        raise InvalidRequest(
+            f"the earlier changes are on different branches ({', '.join(own)}), so this one would lack some",
+            next="Give changes that belong together the same branch.",
+        )
+    if own and not place.branch:
+        return replace(place, branch=own[0])
+    return replace(place, base=own[0] if own else "")
+
+
+def of_follow_up(branches: Branches, change: Change) -> Place:
+    """Return the place of a change's next round. Once its own branch is deleted, it gets a new one."""
+    if change.is_uncommitted or branches.is_gone(change):
+        return Place(uncommitted=change.is_uncommitted, needs_branch=bool(change.base))
+    return Place(branches.target_of(change) or "", uncommitted=False, is_follow_up=True)
+
+
+def _earlier(session: JoinedSession, request: Delegate) -> Iterator[Change]:
+    """Yield the changes that come first, under their branches' current names, unless those are deleted."""
+    branches = Branches(session.member.directory)
+    for task_id in request.earlier():
+        with suppress(NotFound):  # the caller reports that
+            change = call_in(chain_of(session.store(), task_id).tasks[-1].brief).change
+            if change and not branches.is_gone(change):
+                yield replace(change, target=branches.target_of(change))
