@@ -203,6 +203,9 @@ def turn(session: str, prompt: str, model: str) -> str:
             say(session, rest)
         elif word == "show":  # say what a command prints
             say(session, subprocess.run(rest, shell=True, capture_output=True, text=True, check=False).stdout)
+        elif word == "tools":  # report the names of the task's tools
+            names = [tool["name"] for tool in json.loads(request_mcp("tools/list"))["result"]["tools"]]
+            steps[:0] = [f"report done {' '.join(names)}"]
         elif word == "split":  # add a subtask, and say the response
             say(session, call("split", children=[{"brief": {"do": rest}}]))
         elif word == "prompt":  # say the prompt, without its steps

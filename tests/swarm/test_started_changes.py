@@ -146,8 +146,10 @@ def test_after_a_repair_the_reviewer_gets_the_summary_of_the_whole_change(team, 
 
     lead.result(lead.change(*steps, to="scripted", review="critic"))
 
-    summaries = re.findall(r"author's summary\s+```(.*?)```", (team.sessions / "reviews").read_text(), re.S)
+    reviews = (team.sessions / "reviews").read_text()
+    summaries = re.findall(r"author's summary\s+```(.*?)```", reviews, re.S)
     assert ["Adds a." in each for each in summaries] == [True, True]
+    assert re.search(r"because it has failed in the merge queue: .*test ! -e broken", reviews)
 
 
 def test_a_lead_cannot_replace_the_users_reviewer(team, critic):

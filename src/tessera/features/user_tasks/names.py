@@ -72,6 +72,19 @@ class Cause(StrEnum):
     RESUMED = "resumed"  # a person has reopened or merged the pull request; the round needs no agent
 
 
+# Why a task has a further round, to follow "because".
+REASONS: Final[dict[str, str]] = {
+    Cause.COMMENTS: "its issue has new comments",
+    Cause.CONFLICT: "it conflicts with work that has landed since",
+    Cause.GATES: "the gates have held back some of its edits",
+    Cause.MERGE_QUEUE: "it has failed in the merge queue",
+    Cause.PERSON: "a person has requested changes",
+    Cause.PULL_REQUEST: "its pull request needs attention",
+    Cause.REVIEWER: "a reviewer agent has requested changes",
+    Cause.REDO: "of a follow-up request",
+}
+
+
 def original_id(task_id: str) -> str:
     """Return the id of the user's original task, given the id of a merge or rework task.
 

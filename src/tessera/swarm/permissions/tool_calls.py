@@ -46,6 +46,11 @@ class ToolCall(Struct):
     texts: list[str] = []
     allowed: Request | None = None
 
+    @property
+    def command(self) -> str:
+        """The command that the call runs, or "". Gemini CLI sends only a title."""
+        return _command(self.raw_input.get("command")) if self.raw_input else self.title
+
     def merge(self, update: Any) -> None:
         """Update this record from an Agent Client Protocol tool call message or permission request."""
         if update.kind not in (None, "other"):
@@ -90,7 +95,7 @@ class ToolCall(Struct):
         if kind == "execute" and not name.startswith("mcp__") and raw.keys() == _CODEX_MCP_FIELDS:
             name = f"mcp__{raw['server']}__{raw['tool']}"
             raw = {"arguments": raw["arguments"]}
-        command = _command(raw.get("command")) if raw else self.title  # Gemini CLI sends only a title
+        command = self.command
         if name.startswith("mcp__") or (kind == "execute" and not command):
             kind = "other"
         files = self._files(kind, root)

@@ -19,7 +19,7 @@ from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.config import Agents
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle import tasks
-from tessera.swarm.lifecycle.work import Cause, split_brief
+from tessera.swarm.lifecycle.work import split_brief
 from tessera.swarm.read_only import throwaway
 from tessera.swarm.read_only.agent import Agent, AgentError, CannotRun, OverBudget, ShareUsedUp
 from tessera.swarm.review import isolation, prompt
@@ -146,7 +146,7 @@ class Reviewer:
         brief, returned = split_brief(candidate.task.brief)
         lineage = tasks.lineage_of(store, candidate.task)
         returns = (split_brief(task.brief)[1] for task in lineage)
-        reviewed = [each for each in returns if each and {*each.causes[-1:]} & {Cause.PERSON, Cause.REVIEWER}]
+        reasons = (prompt.reason_for(each) for each in returns if each)
         comments = [note.text for note in issue_messages.received(store, candidate.task)]
         if call_in(brief).change:  # its lead may have corrected the task
             messages = issue_messages.all_messages(store, (task.task_id for task in lineage))
@@ -158,7 +158,7 @@ class Reviewer:
             preamble=self._block.prompt,
             task="\n\n".join([task_prompt.whole_request(brief), *comments]),
             conventions=isolation.conventions(git, onto),
-            earlier=list(dict.fromkeys(each.why for each in reviewed)),
+            earlier=list(dict.fromkeys(filter(None, reasons))),
         )
 
     async def _run(

@@ -39,6 +39,7 @@ from tessera.swarm.processes import known_secrets
 from tessera.swarm.processes.launcher import CommandResult
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.agent_limits import AgentLimits
+from tessera.swarm.runners.agent_tools import tools_scope
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.committing import results
 from tessera.swarm.runners.costs.shares import Share
@@ -353,7 +354,8 @@ class TaskHandler(ABC):
         if saved.answer is None:  # otherwise no agent runs
             saved.sent = saved.heard = []  # a new conversation needs every message
             situation = [*situation, *Mailbox(context, saved).take()]
-        dependencies = list(resolution.results(context.store, context.lease))
+        results = resolution.results(context.store, context.lease)
+        dependencies = [task_context.with_all_commits(context.store, each) for each in results]
         brief = context.lease.brief
         if saved.continues:  # the feedback follows this prompt
             brief = split_brief(brief)[0]
@@ -375,7 +377,15 @@ class TaskHandler(ABC):
         branch = (call.change and call.change.base) or repository.branch  # a new one has not been checked yet
         failing = () if call.snapshot else known_failures.failing(repository.clone.state, branch)
         return task_prompt.first(
-            lease, context.handover, saved.worktree, self.rules, spec, situation, sections, failing
+            lease,
+            context.handover,
+            saved.worktree,
+            self.rules,
+            spec,
+            situation,
+            sections,
+            failing,
+            tools_scope.has_searches(context),
         )
 
     # After the agent has run

@@ -24,10 +24,18 @@ def by_waiter(sent: Sequence[SentTask], held: Collection[str]) -> dict[str | Non
 
 
 def reasons(
-    sent: Sequence[SentTask], held: Collection[str], stranded: Container[str], now_us: int
+    sent: Sequence[SentTask],
+    held: Collection[str],
+    stranded: Container[str],
+    changes: Container[str],
+    now_us: int,
 ) -> dict[str, str]:
-    """Return why the sender is needed, by task or question. No agent works on the `stranded` tasks."""
-    groups = by_waiter(sent, held).items()
+    """Return why the sender is needed, by task or question.
+
+    No agent works on the `stranded` tasks. The `changes` are reported together, and so are the other tasks.
+    """
+    batches = group_by(sent, lambda task: task.task_id in changes).values()
+    groups = (group for batch in batches for group in by_waiter(batch, held).items())
     found = {stall_of(task.task_id): _stall(task) for task in sent if task.task_id in stranded}
     return found | dict(
         each for waiter, group in groups for each in _reasons(group, waiter, stranded, now_us)

@@ -9,9 +9,10 @@ from tessera.core.errors import NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.mcp.delegate_tools import WAIT_SECONDS_MAX
-from tessera.models import Lease, SentTask
+from tessera.models import Lease, SentTask, TaskView
 from tessera.team.delegation import attention
 from tessera.team.delegation.attempts import Contests
+from tessera.team.delegation.other_leads import OtherLeads
 from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.result_wakes import REPORTS_BYTES_MAX, ResultWakes, Shown
 from tessera.team.delegation.sent_list import SentList
@@ -57,7 +58,9 @@ class Reporter:
             self._list.rounds.forget()
             self.refresh()
         if notice and notice == self._short_notice(held):
-            self._wakes.prepare(notice, *self._compose(self._list.tasks, held, is_wake=True))
+            self._wakes.prepare(
+                notice, *self._compose(self._list.tasks, held, REPORTS_BYTES_MAX, is_wake=True)
+            )
 
     def refresh(self) -> None:
         """Read the agent's list from the store, and drop what a wake has brought to the agent."""
@@ -95,11 +98,22 @@ class Reporter:
             return self._status_of(request.task_id, request.first, held)
         has_unread = any(task.state in ENDED_STATES for task in self._list.tasks.values())
         tasks = self._list.tasks if has_unread else self._woken | self._list.tasks
-        if not tasks:
-            return "You have no unfinished or unread delegated tasks."
-        text, shown = self._compose(tasks, held, is_wake=False)
-        self._mark_shown(shown)
-        return text
+        others = "" if held else OtherLeads(self._session).overview()
+        text = "You have no unfinished or unread delegated tasks."
+        if tasks:
+            text, shown = self._compose(tasks, held, STATUS_BYTES_MAX - len(others.encode()), is_wake=False)
+            self._mark_shown(shown)
+        return f"{text}\n\n{others}".rstrip()
+
+    def take_over(self, task: TaskView, others: OtherLeads) -> str:
+        """Wait for the open tasks of a job whose lead has exited. Return a line that says so, or ""."""
+        task_ids = others.abandoned(task)
+        if not task_ids:
+            return ""
+        self._list.take_over(task_ids)
+        self.refresh()
+        more = f", with {len(task_ids) - 1:,} more of its tasks" if task_ids[1:] else ""
+        return f"Its lead has exited, so you have taken it over{more}.\n"
 
     def how_to_wait(self) -> str:
         """Return how the agent should wait for its tasks."""
@@ -107,9 +121,10 @@ class Reporter:
             return "When you have nothing else to do, end your turn. You will be woken, so do not poll."
         return f"You cannot be woken. To wait, call status with wait_seconds {WAIT_SECONDS_MAX}."
 
-    def _compose(self, tasks: Mapping[str, SentTask], held: Held, *, is_wake: bool) -> tuple[str, Shown]:
-        """Describe the most urgent tasks. A wake leaves out those without news."""
-        room = REPORTS_BYTES_MAX if is_wake else STATUS_BYTES_MAX
+    def _compose(
+        self, tasks: Mapping[str, SentTask], held: Held, room: int, *, is_wake: bool
+    ) -> tuple[str, Shown]:
+        """Describe the most urgent tasks in `room` bytes. A wake leaves out those without news."""
         reasons = self._reasons(held)
 
         def urgency(task: SentTask) -> tuple[bool, bool]:
@@ -136,10 +151,17 @@ class Reporter:
     def _status_of(self, task_id: str, first: int, held: Held) -> str:
         store = self._session.store()
         task = store.task(task_id, follow=True)
-        sent = self._list.tasks.get(task.task_id)
-        if sent is None:
-            return Reports(self._session).of_task(task, first)
-        text = self._describe(sent, first)
+        taken = ""
+        if task.task_id not in self._list.tasks:
+            others = OtherLeads(self._session)
+            if (foreign := others.listed(task.task_id)) is None:
+                return Reports(self._session).of_task(task, first)
+            taken = "" if held else self.take_over(task, others)
+            if task.task_id not in self._list.tasks:
+                text = self._describe(foreign, first)
+                return f"{text}\nIt belongs to {foreign.sender}. Leave its questions to that lead."
+        sent = self._list.tasks[task.task_id]
+        text = taken + self._describe(sent, first)
         self._mark_shown(self._shown([sent], held))
         return text if sent.state in ENDED_STATES else f"{text}\n{self.how_to_wait()}"
 
@@ -174,7 +196,11 @@ class Reporter:
 
     def _reasons(self, held: Held) -> dict[str, str]:
         found = attention.reasons(
-            list(self._list.tasks.values()), held, self._stalls.task_ids, self._runtime.now_us()
+            list(self._list.tasks.values()),
+            held,
+            self._stalls.task_ids,
+            self._list.changes,
+            self._runtime.now_us(),
         )
         quiet = self._seen | self._contests.without_news(self._list.tasks.values())
         return {subject: reason for subject, reason in found.items() if subject not in quiet}

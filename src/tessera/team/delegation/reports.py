@@ -7,22 +7,24 @@ from typing import Final
 from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
+from tessera.core.documents import lenient
 from tessera.core.errors import NotFound
 from tessera.core.purposes import MISSING_WORK, is_for_person
-from tessera.core.states import ENDED_STATES
+from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.task_addresses import recipient_of
 from tessera.core.text.safe_text import shortened
 from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.chains import Chain, Status
-from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
+from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, REASONS, RETURNED
 from tessera.features.user_tasks.problems import takes_answer
 from tessera.features.user_tasks.reviews.verdicts import review_in
 from tessera.features.user_tasks.stored import Landed
+from tessera.library.attention import age
 from tessera.library.briefing.untrusted import quote
 from tessera.library.user_tasks.sent_rounds import chain_of, reason_of, state_of
 from tessera.library.user_tasks.usage import used_by
 from tessera.mcp.delegation import ANSWER_CHARS_MAX, TEXT_CHARS_MAX, Delegation, ask_user
-from tessera.models import SentTask, TaskView
+from tessera.models import Handover, SentTask, TaskView
 from tessera.team.delegation import attempts, change_reports, pull_requests
 from tessera.team.delegation.branches import Branches
 from tessera.team.delegation.started_tasks import is_started
@@ -39,6 +41,8 @@ _DECIDE: Final = (
     'Decide: cancel this task, or start it anyway with answer "run" to question_id {question_id}.{repair}'
 )
 _REPAIR: Final = " If you continue the earlier task with tell, this one follows once that has succeeded."
+_WATCH: Final = "\nThe user can watch it with: tessera logs --follow {}"
+_ENDINGS: Final = {"done": "ended", "dead": "failed", "cancelled": "was cancelled"}
 
 
 class Reports:
@@ -46,6 +50,7 @@ class Reports:
 
     def __init__(self, session: JoinedSession) -> None:
         self._store = session.store()
+        self._now_us = session.now_us()
         self._starter = session.starter
         self._checkouts = session.checkouts
         self._branches = Branches(session.member.directory)
@@ -62,15 +67,26 @@ class Reports:
             offer = f"\n{change_reports.how_to_try(task.task_id)}" if has_change else ""
             return f"{heading} | {self._question(task, task.question_id, first, is_listed)}{offer}"
         if task.queue.endswith(LANDING_QUEUE_SUFFIX):
-            return f"{heading} | its agent has finished, but the work has not landed. {self._landing(task)}"
+            return f"{heading} | {self._landing(task)}"
         return f"{heading} | {self._progress(task, is_stalled)}"
+
+    def in_one_line(self, task: SentTask) -> str:
+        """Describe a task without its result, and without advice for its sender."""
+        if task.state in ENDED_STATES:
+            state = f"{_ENDINGS[task.state]} {age(task.since, self._now_us)} ago, and is unread"
+        elif task.question_id:
+            state = "waits for an answer"
+        else:
+            return self.of_sent(task).splitlines()[0].removesuffix(":")
+        return f"{task.task_id} | {task.title} | {state}"
 
     def of_task(self, task: TaskView, first: int) -> str:
         """Describe any other task, such as one whose result has been read before."""
         chain = chain_of(self._store, task.task_id)
         state = state_of(chain)
         if state not in ENDED_STATES:
-            return f"{task.task_id} | {state}"
+            title = self._store.handover(task.task_id).title
+            return f"{task.task_id} | {title} | {state_word(state)}{_WATCH.format(task.task_id)}"
         return f"{task.task_id} | {self._ending(task.task_id, state, reason_of(chain), first)}"
 
     def unlanded_result(self, task_id: str) -> str:
@@ -83,10 +99,7 @@ class Reports:
             return "waits for the tasks that come first"
         handover = self._store.handover(last.task_id)
         if task.state == "leased":
-            progress_line = handover.progress and handover.progress.line
-            line = f": {shortened(progress_line, TEXT_CHARS_MAX)}" if progress_line else ""
-            state = "has it" if is_stalled else "is working on it"
-            return f"{agent_name(task.worker, last.task_id, last.queue)} {state}{line}"
+            return self._at_work(task, last, handover, "has it" if is_stalled else "is working on it")
         if task.wait_reason:
             return f"waits for its {task.wait_reason}"
         recipient = "its agent to start" if is_started(task) else recipient_of(task.labels)
@@ -98,6 +111,19 @@ class Reports:
             lines += [f"Last note, from {author}:", _excerpt(notes[-1].text)]
         return "\n".join(lines)
 
+    def _at_work(self, task: SentTask, last: TaskView, handover: Handover, state: str) -> str:
+        text = f"{agent_name(task.worker, last.task_id, last.queue)} {state}{self._duration(last)}."
+        causes = (lenient.convert(last.brief, dict, key=RETURNED) or {}).get("causes")
+        if causes and causes[-1] in REASONS:
+            text += f" This is a further round, because {REASONS[causes[-1]]}."
+        text += _step(handover)
+        if place := lenient.convert(handover.checkpoint, dict, key="worktree"):
+            text += f"\nIts files are in {place.get('path')}. Do not edit them."
+        return text + _WATCH.format(task.task_id)
+
+    def _duration(self, task: TaskView) -> str:
+        return f", for {age(task.claimed_at, self._now_us)} so far" if task.claimed_at else ""
+
     def _is_unfinished(self, task_id: str) -> bool:
         try:
             return state_of(chain_of(self._store, task_id)) not in ENDED_STATES
@@ -105,12 +131,18 @@ class Reports:
             return False
 
     def _landing(self, task: SentTask) -> str:
+        chain = chain_of(self._store, task.task_id)
+        work = chain.tasks[-1]
+        result = self._store.results(work.task_id)[-1:] if is_started(task) else []
+        author = agent_name(result[0].worker, work.task_id, work.queue) if result else "its agent"
+        text = f"{author} has finished, but the work has not landed."
         if is_started(task) and task.state == "leased":
-            progress = self._store.handover(chain_of(self._store, task.task_id).last.task_id).progress
-            if progress and progress.line:
-                return f"Now:\n{_excerpt(progress.line)}"
-        found = Delegation(self._store, [], is_running=True).progress(task.task_id)
-        return f"It waits for {' '.join(filter(None, (found.waits_for, found.pull_request)))}"
+            step = _step(self._store.handover(chain.last.task_id))
+            text += f" It is being checked and reviewed{self._duration(chain.last)}.{step}"
+        else:
+            found = Delegation(self._store, [], is_running=True).progress(task.task_id)
+            text += f" It waits for {' '.join(filter(None, (found.waits_for, found.pull_request)))}"
+        return text + _WATCH.format(task.task_id)
 
     def _question(self, task: SentTask, question_id: str, first: int, is_listed: bool) -> str:
         asked = self._store.question(question_id)
@@ -210,6 +242,11 @@ class Reports:
             return f"\nIt is no longer in its branch. It {found.reason}."
         where = " ".join(filter(None, (found.commit and f"as commit {found.commit}", found.pull_request)))
         return f"\nIt has landed {where}. Changed files ({found.file_count:,}): {json_text(found.files)}"
+
+
+def _step(handover: Handover) -> str:
+    line = handover.progress and handover.progress.line
+    return f"\nNow:\n{_excerpt(line)}" if line else ""
 
 
 def _page(task_id: str, text: str, first: int) -> str:

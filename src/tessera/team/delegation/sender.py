@@ -22,6 +22,7 @@ from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
 from tessera.team.claims.neighbours import Neighbours
 from tessera.team.delegation import attempts, attention, follow_ups, new_tasks, started_tasks
+from tessera.team.delegation.other_leads import OtherLeads
 from tessera.team.delegation.reporter import Held, Reporter
 from tessera.team.delegation.reports import Reports
 from tessera.team.delegation.sent_list import SentList
@@ -192,7 +193,7 @@ class Sender:
         """Pass a correction to the agent of a task, or continue the conversation of a started agent."""
         store = self._session.store()
         name = self._session.name
-        task = self._own(request.task_id)
+        task = self._own(request.task_id, held)
         text = steering.checked(request.text)
         if started_tasks.is_started(task):
             attempts.require_not_lost(store, task)
@@ -230,25 +231,31 @@ class Sender:
         self.reporter.refresh()
         return "\n".join([*earlier, *lines, self.reporter.how_to_wait()])
 
-    def cancel(self, request: Cancel) -> str:
+    def cancel(self, request: Cancel, held: Held) -> str:
         """Cancel a task, which then needs no reading."""
-        task_id = self._unfinished(request.task_id).task_id
+        task_id = self._unfinished(self._own(request.task_id, held).task_id).task_id
         Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
         self._list.mark_read([task_id])
         edits = self._session.checkouts.of_unfinished(task_id)
         return "\n".join(filter(None, [_CANCELLED, edits]))
 
-    def _own(self, task_id: str) -> TaskView:
-        """Return a task of this sender, or raise an error that tells the agent what to do."""
+    def _own(self, task_id: str, held: Held) -> TaskView:
+        """Return a task of this sender, or of a lead that has exited, whose job it then takes over."""
         session = self._session
         task = session.store().task(task_id, follow=True)
         is_from_here = (task.labels or {}).get(ORIGIN) == origin_of(session.conversation() or self._run_id)
-        if not (task.task_id in self._list.tasks or sender_of(task.labels) == session.name or is_from_here):
+        if task.task_id in self._list.tasks or is_from_here:
+            return task
+        others = OtherLeads(session)
+        if lead := others.running_lead(task.task_id):
+            raise Forbidden(f"this task belongs to {lead}, which is running", next="Mail that agent.")
+        is_taken = not held and (self.reporter.take_over(task, others) or others.may_continue(task))
+        if not (is_taken or sender_of(task.labels) == session.name):
             raise Forbidden("you did not delegate this task", next="Add a note to it, or mail its agent.")
         return task
 
     def _unfinished(self, task_id: str) -> TaskView:
-        task = self._own(task_id)
+        task = self._session.store().task(task_id, follow=True)
         if self._has_ended(task):
             raise InvalidState(
                 "the task has already ended", next="Call status. If more work is needed, delegate a new task."

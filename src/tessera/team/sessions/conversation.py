@@ -46,6 +46,10 @@ class Conversation(Holder):
         self._host = host
         self._thread = thread
 
+    def now_us(self) -> int:
+        """Return the time of day."""
+        return self._host.runtime.now_us()
+
     def conversation(self) -> str:
         return self._host.agent.conversation(self._thread)
 

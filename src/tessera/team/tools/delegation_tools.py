@@ -72,8 +72,8 @@ _TOOLS: Final = (
         lambda sender, request, held: sender.delegate(request, held),
         "Give a task to another agent (the others, Codex, Claude, opencode). Set worktree to start a new "
         "agent. Without it, the task waits for one that is already running. Delegate every step now, then "
-        "end your turn: you are woken when all have ended.",
-        text="a title line, then complete instructions; the agent cannot see this conversation",
+        "end your turn: you are woken with the results.",
+        text="a title line, the user's request quoted, then all details; the agent cannot see this chat",
         to="a program such as codex, or a name from peers; default: your own program with worktree, "
         "else anyone, even a later reviewer",
         needs="ids of tasks that must succeed first; the agent gets their results",
@@ -95,7 +95,7 @@ _TOOLS: Final = (
         "status",
         Status,
         lambda sender, request, held: sender.reporter.status(request, held),
-        "Get the results, questions and progress of the tasks that you delegated.",
+        "Get results, questions and progress of your and other leads' tasks.",
         task_id="only this one",
         first="to continue a long result",
         wait_seconds="only if told to",
@@ -111,7 +111,7 @@ _TOOLS: Final = (
     own_tool(
         "cancel",
         Cancel,
-        lambda sender, request, _: sender.cancel(request),
+        lambda sender, request, held: sender.cancel(request, held),
         "Cancel a task that you delegated.",
     ),
 )

@@ -35,6 +35,7 @@ from tessera.swarm.runners.acp_client.acp_sdk import (
     TextContentBlock,
     acp,
 )
+from tessera.swarm.runners.acp_client.activity import activity_of
 from tessera.swarm.runners.costs.turn_usage import TurnUsage
 from tessera.swarm.runners.launching.programs import Program
 from tessera.swarm.runners.turns import outages
@@ -396,13 +397,14 @@ class Conversation:
                 if text:
                     self._chunks.append(text)
             case "tool_call" | "tool_call_update":
-                self._calls[update.tool_call_id].merge(update)
+                call = self._calls[update.tool_call_id]
+                call.merge(update)
                 if update.status in ("completed", "failed"):
                     del self._calls[update.tool_call_id]
                 if update.session_update == "tool_call":
                     self._chunks = []  # the final message follows the last tool call
                 if update.title:
-                    self._progress(update.title, None)
+                    self._progress(activity_of(call), None)
             case "session_info_update" if "error" in (update.field_meta or {}).get("codex", ()):
                 self._progress(outages.RETRYING, None)
             case "plan":

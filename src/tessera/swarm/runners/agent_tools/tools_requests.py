@@ -107,12 +107,14 @@ class ToolRequests:
         return msgspec.json.encode({"jsonrpc": "2.0", "id": message.id, "result": result})
 
     def _server(self) -> Server:
-        call = call_in(self.context and self.context.lease.brief)
+        context = self.context
+        call = call_in(context and context.lease.brief)
         hidden = _NOT_ON_SNAPSHOTS if call.snapshot else ("split",) if call.change else ()
         instructions = _SNAPSHOT_INSTRUCTIONS if call.snapshot else _INSTRUCTIONS
 
         def offered() -> msgspec.Raw:
-            return listing({name: tool for name, tool in _tools().items() if name not in hidden})
+            useless = () if context is None or tools_scope.has_searches(context) else _SEARCH_TOOLS
+            return listing({name: tool for name, tool in _tools().items() if name not in (*hidden, *useless)})
 
         return Server("tessera", "Tessera", instructions, offered)
 

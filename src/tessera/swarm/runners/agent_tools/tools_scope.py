@@ -14,7 +14,7 @@ from msgspec import structs
 from tessera import models
 from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
-from tessera.core.errors import Forbidden, NotFound, StaleLease, Unavailable
+from tessera.core.errors import Forbidden, NotFound, StaleLease, TesseraError, Unavailable
 from tessera.core.names import TOMBSTONES
 from tessera.features.user_tasks.calls import CALL, call_in
 from tessera.features.user_tasks.names import RETURNED
@@ -86,6 +86,17 @@ def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
             raise Unavailable(definite=True) from None  # the worker has just renewed the lease
         raise
     return _without_rivals(context, _visible_part(context.lease, response))
+
+
+def has_searches(context: Context) -> bool:
+    """Return False for a lead's agent if the store has no document, lesson or failed task to find."""
+    if not call_in(context.lease.brief).has_lead:
+        return True
+    try:
+        store = context.store
+        return bool(store.stores_page(limit=1).stores) or any(bucket.objects for bucket in store.buckets())
+    except TesseraError:  # such as for a key without the `store` scope, which cannot search either
+        return False
 
 
 def _checked(lease: models.Lease, operation: str, request: Mapping[str, Any]) -> dict[str, Any]:

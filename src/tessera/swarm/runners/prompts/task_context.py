@@ -5,17 +5,22 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from msgspec.structs import replace
+
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.task_addresses import team_of
 from tessera.core.text.safe_text import shortened
+from tessera.features.queue.models import Outcome
 from tessera.features.user_tasks.calls import call_in
+from tessera.features.user_tasks.names import REASONS, round_of
+from tessera.library import Tessera
 from tessera.library.briefing.sections import as_text, indented, section
-from tessera.library.user_tasks.rounds import Round
+from tessera.library.user_tasks.rounds import Round, landed_rounds, output_of
 from tessera.mcp.answer_authors import described
 from tessera.swarm import blockers
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.listing import TITLE_CHARS
-from tessera.swarm.lifecycle.work import split_brief, stored_output
+from tessera.swarm.lifecycle.work import Returned, split_brief, stored_output
 from tessera.swarm.runners.committing.commit_message import summary_of
 from tessera.worker import Context
 
@@ -26,26 +31,46 @@ def earlier_rounds(context: Context) -> list[str]:
     """Return the prompt's sections with the summaries and answered questions of all rounds so far."""
     store = context.store
     returned = split_brief(context.lease.brief)[1]
-    summaries = []
+    summaries: dict[str, Returned | None] = {}
     questions = []
     for task in tasks.lineage_of(store, store.task(context.lease.task_id)):
         # Approvals are left out, because they do not carry over to another round.
         questions += [each for each in store.questions(task.task_id).questions if each.purpose == "general"]
         if task.state == "done" and isinstance(output := stored_output(store, task.task_id), dict):
-            summaries.append(summary_of(str(output.get("answer") or "")))
+            summaries[summary_of(str(output.get("answer") or ""))] = split_brief(task.brief)[1]
     if returned and returned.summary not in summaries:  # retention has removed the first round
-        summaries.insert(0, returned.summary)
+        summaries = {returned.summary: None, **summaries}
+    rounds = (
+        f"{text}\n(This round was needed because {REASONS[again.cause]}.)"
+        if again and again.cause in REASONS
+        else text
+        for text, again in summaries.items()
+        if text
+    )
     answers = {
         asked.question_id: f"{indented(asked.question)}\n  Answer: {as_text(asked.answer)}"
         + (f"\n  From: {described(asked.answered_by)}" if asked.answered_by else "")
         for asked in (*questions, *context.handover.questions)
         if asked.answered_at and not asked.withdrawn_at and blockers.kind_of(asked) is None
     }
-    earlier = section("Summaries of earlier rounds", map(indented, filter(None, dict.fromkeys(summaries))))
+    earlier = section("Summaries of earlier rounds", map(indented, rounds))
     return [
         earlier and f"{earlier}\n\nThese are kept, so your own summary should say only what you change now.",
         section("Answered questions", answers.values()),
     ]
+
+
+def with_all_commits(store: Tessera, dependency: Outcome) -> Outcome:
+    """Give the result of a task that has landed several commits the messages of all of them."""
+    output = dependency.output
+    if not (isinstance(output, dict) and "branch" in output and round_of(dependency.task_id)[0]):
+        return dependency
+    chain = tasks.chain_of(store, tasks.attempts_of(store.task(dependency.task_id))[0])
+    landed = (
+        [output_of(store, each.brief["task"]) for each, _ in landed_rounds(store, chain)] if chain else []
+    )
+    messages = dict.fromkeys(filter(None, (each.get("message") for each in (*landed, output))))
+    return replace(dependency, output=output | {"message": "\n".join(messages)})
 
 
 def other_tasks(context: Context) -> str:

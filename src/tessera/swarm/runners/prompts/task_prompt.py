@@ -11,13 +11,14 @@ from tessera.core.canonical_json import json_text
 from tessera.features.queue.models import Handover, Lease, Outcome, Question
 from tessera.features.user_tasks.acceptance import REPORT
 from tessera.features.user_tasks.calls import CALL, Change, Snapshot, call_in
+from tessera.features.user_tasks.names import REASONS
 from tessera.library.briefing.sections import as_text, bullets, indented, section
 from tessera.mcp.answer_authors import attributed
 from tessera.swarm import gates
 from tessera.swarm.checks.results import listed
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
-from tessera.swarm.lifecycle.work import Cause, split_brief, title_of, work_in
+from tessera.swarm.lifecycle.work import Cause, Returned, split_brief, title_of, work_in
 from tessera.swarm.permissions.rules import TOOL_SERVER
 from tessera.swarm.plans.identity import SOURCE, source_in
 from tessera.swarm.spec import WorkerSpec
@@ -65,7 +66,8 @@ _TOOLS: Final = """\
 The MCP server `{server}` has tools for this task ({task_id}):
 - `note` leaves a note for others.
 - `overview` lists the queue's tasks. The work of a `done` task may not be merged yet.
-{split}\
+{split}{searches}"""
+_SEARCHES: Final = """\
 - `match_reflex`, `search_nouns` and `read_noun` look up saved procedures, failed tasks and shared documents.
 """
 _SPLIT: Final = "- `split` divides this task into smaller tasks.\n"
@@ -125,12 +127,13 @@ def first(
     situation: Sequence[str],
     sections: Sequence[str],
     failing: Sequence[str] = (),
+    has_searches: bool = True,
 ) -> str:
     """Return the first prompt that an agent receives for a task.
 
     `situation` has paragraphs about the worktree's state, and the instructions and messages. `sections` has
     further background, such as earlier answers and similar work. `failing` names the tests that fail on the
-    target branch.
+    target branch. `has_searches` is true if the agent gets the tools that search the store.
     """
     brief, returned = split_brief(lease.brief)
     call = call_in(brief)
@@ -158,14 +161,16 @@ def first(
     elif returned is not None and returned.cause in _RESPONSES:
         parts += ["This task was done before, and your worktree has that work.", returned.why]
     elif returned is not None:
+        request = "" if NOT_YOUR_FAILURE in returned.why else " Fix this problem:"
         parts.append(
-            "This task was done before, and your worktree has that work. But the work could not be merged."
-            f" {'' if NOT_YOUR_FAILURE in returned.why else 'Fix this problem:'}\n\n{returned.why}"
+            "This task was done before, and your worktree has that work. But the work could not be merged"
+            f"{_because(returned)}.{request}\n\n{returned.why}"
         )
     template = rules.read_only if call.is_read_only else rules.writing
     how = template.format(
         landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),
         split="" if call.change else _SPLIT,
+        searches=_SEARCHES if has_searches else "",
         path=place.path,
         branch=place.branch,
         task_id=lease.task_id,
@@ -259,7 +264,7 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
     if returned is not None and returned.cause in _RESPONSES:
         parts = [returned.why, worktree]
     elif returned is not None:
-        parts = ["Your work needs changes before it can land.", returned.why, worktree]
+        parts = [f"Your work needs changes before it can land{_because(returned)}.", returned.why, worktree]
     elif call_in(lease.brief).is_read_only:
         worktree = "Your worktree was created again at the same path."
         return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
@@ -301,5 +306,17 @@ def last_line(answer: str) -> str:
     return answer.rstrip().rpartition("\n")[2].lstrip(" *`_#")
 
 
+def _because(returned: Returned) -> str:
+    return f", because {REASONS[returned.cause]}" if returned.cause in REASONS else ""
+
+
 def _result(task: Outcome) -> str:
-    return f"{task.task_id} ({task.state}): {as_text(task.output)[:OUTPUT_CHARS_MAX]}"
+    """Format a task's output. Of an agent's, only its words matter, because the worktree has its files."""
+    output = task.output
+    if (
+        isinstance(output, dict)
+        and "branch" in output
+        and (words := output.get("message") or output.get("answer"))
+    ):
+        return f"{task.task_id} ({task.state}): {indented(as_text(words)[:OUTPUT_CHARS_MAX])}"
+    return f"{task.task_id} ({task.state}): {as_text(output)[:OUTPUT_CHARS_MAX]}"
