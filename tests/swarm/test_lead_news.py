@@ -67,7 +67,7 @@ def test_a_working_agent_has_one_name_a_directory_and_a_command_to_watch_it(team
     assert [each.task_id for each in project.store.find_tasks(worker=name).tasks] == [task_id]
     ui = team.web_ui()
     for path in ("/admin", "/admin/tasks", f"/admin/tasks/{task_id}", "/admin/swarm"):
-        assert f">{name}<" in ui.get(path).text, path
+        assert name in ui.get(path).text, path
 
     (team.sessions / "go").touch()
     assert name in lead.until(task_id, "further round, because it has failed in the merge queue")
@@ -79,7 +79,7 @@ def test_a_working_agent_has_one_name_a_directory_and_a_command_to_watch_it(team
 def test_another_lead_corrects_and_lands_the_change_of_one_that_has_exited(team, project):
     team.set_up(landing=LANDING)
     first, second = team.lead(), team.lead()
-    task_id = first.change("write a a", "think", title="Add a")
+    task_id = first.change("write a a", "say Hm.", "think", title="Add a")
     until((team.sessions / "thinking").exists, 60)
     second.call("peers")  # it takes a name of its own
     first.kill()

@@ -41,7 +41,8 @@ def test_a_killed_agent_is_reported_within_seconds_and_can_resume(cluster, store
     cluster.sleep(15)
 
     (report,) = lead.reports
-    assert "pc.api-codex-1 has it\nThat agent has exited." in report
+    assert "pc.api-codex-1 has it, for " in report
+    assert "\nThat agent has exited." in report
     resumed = machine.start(ignores, program="codex", resumes=agent)
     cluster.sleep(5)
     assert resumed.call("submit", **agent.lease, output="done")["state"] == "done"
