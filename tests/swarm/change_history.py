@@ -19,8 +19,8 @@ from tests.support.waiting import until
 from tests.swarm.team_history import AMPLE_USD, Actions
 
 BRANCHES = ("main", "feature")
-_AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("wishing_agent.py"))])
-_CHECK = """
+AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("wishing_agent.py"))])
+CHECK = """
 sleep 0.5
 for file in $(grep -ls flawed wish-*-broken); do echo "$file is flawed"; failed=1; done
 test -z "$failed" && echo "passed $(git rev-parse HEAD^{tree})" >> $SCRIPTED_SESSIONS/history
@@ -34,7 +34,7 @@ test -z "$flaws" && decision=approve && echo reviewed wish-* >> $SCRIPTED_SESSIO
 printf '{"review": "%s", "decision": "%s", "comment": "Read. %s"}' $id $decision "$flaws"
 """
 _REPORT = re.compile(r"^(delegated-\w+) \| (.*?)(?=^delegated-\w+ \| |\Z)", re.MULTILINE | re.DOTALL)
-_WISH = re.compile(r"wish-\d+-[a-z]+")
+WISH = re.compile(r"wish-\d+-[a-z]+")
 
 
 @dataclass
@@ -80,11 +80,11 @@ class ChangeHistory(Actions):
         self.project.commit("shared", "first")
         self.project.git("branch", "feature")
         self._earlier = self.project.git("rev-list", "main").split()
-        (team.sessions / "check").write_text(_CHECK)
+        (team.sessions / "check").write_text(CHECK)
         (team.sessions / "critic").write_text(_CRITIC)
         team.set_up(
-            {"name": "one", "program": _AGENT, "count": 2},
-            {"name": "two", "program": _AGENT},
+            {"name": "one", "program": AGENT, "count": 2},
+            {"name": "two", "program": AGENT},
             {"name": "critic", "command": f"sh {team.sessions}/critic"},
             landing={"check": f"sh {team.sessions}/check", "strategy": strategy, "gates": True},
             budgets={"team-agents": {"day_usd": AMPLE_USD}},
@@ -153,7 +153,7 @@ class ChangeHistory(Actions):
             assert not has_work, text
 
     def _wishes(self, revision):
-        return set(filter(_WISH.fullmatch, self.project.files(revision)))
+        return set(filter(WISH.fullmatch, self.project.files(revision)))
 
     def _landed(self, change):
         return self._wishes(change.target) & set(change.wishes)
@@ -179,7 +179,7 @@ class ChangeHistory(Actions):
             wish = self._wish(change.review)
             response = self._about(task_id, "tell", text=f"More\nGrant {wish}", **options)
             if response.startswith("{"):
-                assert re.search("is checked out|just finishing", response), response
+                assert "just finishing" in response, response
             else:
                 change.wishes.append(wish)
                 change.when_stopped = None
@@ -245,7 +245,7 @@ class ChangeHistory(Actions):
         self._note("response", tool, json.dumps(arguments), json.dumps(response))
         for task_id, text in _REPORT.findall(response):
             if task_id not in self.changes:
-                self.changes[task_id] = self._unacknowledged.pop(_WISH.search(text)[0])
+                self.changes[task_id] = self._unacknowledged.pop(WISH.search(text)[0])
             self._check_report(self.changes[task_id], text)
         return response
 

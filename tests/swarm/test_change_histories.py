@@ -7,6 +7,7 @@ import pytest
 from tests.support.long_runs import LONG
 from tests.support.waiting import until
 from tests.swarm.change_history import ChangeHistory
+from tests.swarm.place_history import PlaceHistory
 
 STEPS = 30
 
@@ -28,3 +29,17 @@ def test_only_checked_changes_land_and_the_leads_are_told_the_truth(team, projec
     until(lambda: not team.processes())
 
     assert project.worktrees() == []
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("seed", range(8) if LONG else [0])
+def test_the_user_loses_no_byte_and_exactly_one_attempt_lands(team, project, seed):
+    history = PlaceHistory(team, random.Random(seed))
+    try:
+        for _ in range(STEPS):
+            history.step()
+        history.settle()
+        project.run("down")
+        history.verify()
+    finally:
+        print(history.log.read_text())  # noqa: T201 - shown if the test fails

@@ -4,6 +4,8 @@ It creates a file for each wish, such as `wish-3-broken`. The last word of a wis
 
 - `shared` also adds a line to the file of that name, which causes conflicts.
 - `broken` fails the check, and `bug` the review, until the agent has been told so.
+
+An attempt also leaves a file with its number, such as `tried-wish-3-broken-2`.
 """
 
 import json
@@ -32,6 +34,8 @@ def work(session, prompt):
         is_flawed |= wish.endswith("bug") and f"{wish} is flawed" not in conversation
         if not Path(wish).exists() or not is_flawed:
             Path(wish).write_text("flawed\n" if is_flawed else "granted\n")
+        if attempt := re.search(r"delegated-\w+-(\d)", os.environ["TESSERA_TASK_ID"]):
+            Path(f"tried-{wish}-{attempt[1]}").touch()
         lines += [wish] if wish.endswith("shared") else []
     Path("shared").write_text("".join(f"{line}\n" for line in dict.fromkeys(lines)))
     time.sleep(1)  # so that messages and kills find it at work
