@@ -287,3 +287,15 @@ def test_up_starts_on_a_red_branch_after_the_agreement(project, tmp_path):
     assert "a" in project.files()
     assert check.runs == 2
     project.run("up", "--drain")
+
+
+def test_the_first_set_up_offers_a_branch_for_each_change(team, project, origin):
+    project.write_config(SCRIPTED, landing={"check": "true"})
+
+    with on_terminal(project, "claude") as expect:
+        expect("Allow this?", "y")
+        expect("Commit each change to a new branch instead", "y")
+        expect("Start or restart")
+
+    assert "branch_per_change = true" in (project.path / "swarm.toml").read_text()
+    assert team.records.consent().settings["landing"]["branch_per_change"]
