@@ -492,6 +492,15 @@ def test_an_update_without_a_commit_has_finished_once_it_can_be_undone(project, 
     assert is_clean(project)
 
 
+def test_an_update_without_a_commit_does_not_pass_one_that_it_has_not_seen(project, update):
+    update.without_commit()
+    rival = project.git("commit-tree", "-p", "main", "-m", "Rival", "main^{tree}")
+    update.target.clone.import_commit(rival)
+    assert update.run()
+
+    assert not update.target.fast_forward(update.before, rival)
+
+
 def test_a_submodule_does_not_change_without_a_commit(project, reshaping):
     reshaping.without_commit()
 

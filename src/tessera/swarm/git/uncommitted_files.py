@@ -28,6 +28,7 @@ from tessera.swarm.git.clone import SNAPSHOT_REFS
 from tessera.swarm.git.target_branch import TargetBranch
 
 PATCH_SECONDS: Final = 30 * 86_400  # for which a change can be undone
+_TRIED: Final = "-tried/"  # after `ref`, in the ref that keeps the commit of an update
 _PATCH: Final = ("diff-tree", "--patch", "--binary", "--no-renames")
 
 
@@ -39,10 +40,10 @@ class UncommittedFiles(TargetBranch):
         """The private clone's ref that has their latest snapshot."""
         return ref_of(self.name)
 
-    @property
-    def tried_refs(self) -> str:
-        """The prefix of the refs that keep each update's commit until the next snapshot."""
-        return f"{self.ref}-tried/"
+    def applied(self) -> list[str]:
+        """Return the commits that have been written to the files since the team was last idle."""
+        tried = self.clone.git.refs(self.ref + _TRIED).values()
+        return [commit for commit in tried if checkout_update.patch(self.checkout.state, commit).exists()]
 
     def root(self) -> Path:
         """Return the worktree. Raise `Blocked` if the branch is not checked out."""
@@ -64,7 +65,8 @@ class UncommittedFiles(TargetBranch):
         )
 
     def _is_at(self, commit: str) -> bool:
-        return True  # the user may edit any other file; `_clearance` compares those that change
+        """Return True unless a change has been applied since. `_clearance` looks for the user's edits."""
+        return all(self.clone.git.is_ancestor(each, commit) for each in self.applied())
 
     def _clearance(
         self, files: CheckoutFiles, before: str, after: str, removed: Collection[str]
@@ -73,7 +75,7 @@ class UncommittedFiles(TargetBranch):
 
     def _begin(self, before: str, after: str) -> Update:
         checkout_update.patch(self.checkout.state, after).unlink(missing_ok=True)  # of an undone batch
-        self.clone.git.run("update-ref", self.tried_refs + after, after)
+        self.clone.git.run("update-ref", self.ref + _TRIED + after, after)
         return Update(self.name, before, after, is_uncommitted=True)
 
     def _prepare_ending(

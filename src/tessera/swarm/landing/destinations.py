@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 
 from tessera.swarm.blockers import Blocked, Kind
@@ -124,16 +123,19 @@ class FilesDestination(Destination):
             raise
 
     def advance(self, base: Base, commit: str, removed: Collection[str]) -> bool:
-        """Write the files that differ in `commit`. Return False if the user has edited one since `base`."""
+        """Write the files that differ in `commit`. Return False if the merge must be redone."""
         try:
-            self._branch.fast_forward(base.commit, commit, removed)
+            is_applied = self._branch.fast_forward(base.commit, commit, removed)
         except Blocked:
             if self._is_outdated(base.commit, commit):
                 return False
             raise
-        with suppress(Blocked, GitError, GitKilled):  # the work has been applied nevertheless
+        try:
             self.refresh()
-        return True
+        except (Blocked, GitError, GitKilled):
+            if not is_applied:
+                raise
+        return is_applied
 
     def undo_command(self, commit: str) -> str:
         """Return the command that takes a landing out of the user's files."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from tessera.core.locations import checkout_update
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.git import checkout_recovery
 from tessera.swarm.git.checkout import HEADS
@@ -30,9 +29,7 @@ def follow(repository: Repository) -> None:
     files = UncommittedFiles(checkout, repository.clone, repository.branch, repository.runtime)
     with checkout_recovery.exclusive(checkout, repository.runtime):
         head, snapshot = _snapshot(repository, files)
-        tried = git.refs(files.tried_refs)
-        applied = [each for each in tried.values() if checkout_update.patch(checkout.state, each).exists()]
-        known = filter(None, [git.resolve(files.ref), *applied, head])
+        known = filter(None, [git.resolve(files.ref), *files.applied(), head])
         parents = git.text("merge-base", "--independent", *known).split()
         tip = parents[0]
         if len(parents) > 1 or git.tree(tip) != git.tree(snapshot):
@@ -40,8 +37,7 @@ def follow(repository: Repository) -> None:
             tip = git.text(
                 "commit-tree", "--no-gpg-sign", *options, "-m", snapshots.SUBJECT, git.tree(snapshot)
             )
-        commands = [f"update {files.ref} {tip}\n", *(f"delete {ref}\n" for ref in tried)]
-        git.run("update-ref", "--stdin", stdin="".join(commands).encode())
+        git.run("update-ref", files.ref, tip)
 
 
 def _snapshot(repository: Repository, files: UncommittedFiles) -> tuple[str, str]:
