@@ -1,15 +1,18 @@
 """Several agents attempt one change, and exactly the one that the user picks lands."""
 
 import re
+from unittest import mock
 
 import msgspec
 import pytest
 
 from tessera.features.user_tasks.attempts import DROPPED
 from tessera.features.user_tasks.calls import CALL, Call, Change
+from tessera.features.user_tasks.names import TEAM_LANDINGS
 from tessera.library.user_tasks.attempts import Attempts
 from tessera.library.user_tasks.sent_rounds import chain_of
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.landing import advances
 from tessera.swarm.landing.destinations import Destination
 from tests.support.waiting import until
 from tests.swarm.agent_dialogue import prompts
@@ -215,21 +218,46 @@ def test_an_attempt_that_has_landed_wins_before_it_can_report_that(project, swar
     assert files(project) == {"a.txt"}
 
 
-def test_an_attempt_loses_if_another_lander_moves_the_target_first(project, swarm, monkeypatch):
-    advance = Destination.advance
-
-    def overtaken(*arguments):
-        monkeypatch.setattr(Destination, "advance", advance)
-        swarm.land()
-        return advance(*arguments)
-
+@pytest.mark.parametrize(
+    ("owner", "step", "winner"), [(advances, "announce_move", "b"), (Destination, "advance", "a")]
+)
+def test_only_one_of_two_concurrent_landers_tries_to_move_the_target(
+    project, swarm, monkeypatch, owner, step, winner
+):
+    """Uncommitted files, unlike a branch, would accept both moves."""
     approved_rivals(project)
-    monkeypatch.setattr(Destination, "advance", overtaken)
     monkeypatch.setattr(Attempts, "drop_rivals", lambda _: None)
+    moves = mock.create_autospec(Destination.advance, side_effect=Destination.advance)
+    monkeypatch.setattr(Destination, "advance", moves)
+    original = getattr(owner, step)
+
+    def interleaved(*arguments):
+        monkeypatch.setattr(owner, step, original)
+        swarm.land()
+        return original(*arguments)
+
+    monkeypatch.setattr(owner, step, interleaved)
 
     swarm.land()
+    swarm.land()
 
-    assert (files(project), is_dropped(project, "a")) == ({"b.txt"}, True)
+    assert (files(project), moves.call_count) == ({f"{winner}.txt"}, 1)
+    assert [is_dropped(project, each) for each in "ab"] == [each != winner for each in "ab"]
+
+
+@pytest.mark.parametrize("place", [{"branch": "export"}, {"uncommitted": True}])
+def test_attempts_compete_for_any_destination(team, project, lead, place):
+    ready(lead, **place)
+
+    for asked in project.store.questions(open=True).questions:
+        approve(project, asked)
+
+    until(
+        lambda: all(each.state in ("done", "cancelled") for each in project.store.tasks(TEAM_LANDINGS).tasks),
+        60,
+    )
+    found = exports(project, "export") if "branch" in place else list(project.path.glob("export-*"))
+    assert (len(found), exports(project)) == (1, [])
 
 
 def test_rivals_do_not_wait_for_each_others_repairs(project, swarm):

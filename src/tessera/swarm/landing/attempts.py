@@ -1,7 +1,7 @@
 """Let only one of several competing attempts land.
 
-A landing saves its commit before it moves the target, and moves it only from the commit that it has read. A
-rival that reads the target therefore either sees that commit, or fails to move the target and reads it again.
+A landing saves its commit and announces its move, and only then reads its rivals' landings and the target. Of
+two that do so concurrently, at least one sees the other, and starts again.
 
 Why: docs/decisions/team.md#attempts-compete
 """
@@ -9,11 +9,13 @@ Why: docs/decisions/team.md#attempts-compete
 from __future__ import annotations
 
 from tessera.core.documents import lenient
+from tessera.features.queue.finishing import target_moves
 from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.stored import Checkpoint
 from tessera.library.user_tasks.attempts import Attempts, drop
 from tessera.swarm.git.command import Git
 from tessera.swarm.landing.candidate import Candidate
+from tessera.swarm.landing.destinations import Destination
 from tessera.swarm.lifecycle.outcomes import Postponed
 
 
@@ -30,15 +32,33 @@ def drop_if_lost(candidate: Candidate) -> Postponed | None:
 
 def drop_if_overtaken(git: Git, candidate: Candidate, base: str) -> Postponed | None:
     """Do as `drop_if_lost`, also if the target's commit `base` has a rival whose landing has not ended."""
+    return _drop(candidate) if _is_overtaken(git, candidate, base) else None
+
+
+def is_contested(git: Git, candidate: Candidate, destination: Destination) -> bool:
+    """Return True if a rival is moving the target, or has moved it. Call this after announcing a move."""
+    store = candidate.context.store
+    attempts = Attempts(store, candidate.task)
+    if not attempts.rivals:
+        return False
+    for landing in (rival.last for rival in attempts.rivals if rival.last.state == "leased"):
+        move = target_moves.move_in(store.handover(landing.task_id).checkpoint)
+        if move and (move.task_id, move.attempt) == (landing.task_id, landing.attempts):
+            return True
+    destination.refresh()
+    return _is_overtaken(git, candidate, destination.base().commit)
+
+
+def _is_overtaken(git: Git, candidate: Candidate, base: str) -> bool:
     store = candidate.context.store
     attempts = Attempts(store, candidate.task)
     if attempts.has_won:
-        return None
+        return False
     for landing in (each for rival in attempts.rivals for each in rival.landings):
         saved = lenient.convert(store.handover(landing.task_id).checkpoint, Checkpoint)
         if saved and saved.advance and git.is_ancestor(saved.advance.commit, base):
-            return _drop(candidate)
-    return _drop(candidate) if attempts.has_lost else None
+            return True
+    return attempts.has_lost
 
 
 def _drop(candidate: Candidate) -> Postponed:

@@ -399,6 +399,9 @@ class MergeQueue:
         if lost := [each for each in group if not advances.announce_move(each.context, batch.tips[each])]:
             advances.retract_moves(each.context for each in group)
             self._decide(lost, Postponed())
+        elif any(attempts.is_contested(self._repository.clone.git, c, self._destination) for c in group):
+            advances.retract_moves(each.context for each in group)
+            self._decide(group, Postponed(self._runtime.uniform(0.2, 2)))
         elif batch.tip == batch.base.tip or self._move_target(batch):
             self._checker.note_target(batch.result or CheckResult())
             self._watch.landed()
