@@ -136,7 +136,11 @@ def test_a_failed_task_has_the_work_of_its_last_attempt_with_changes(project, sw
     swarm.drain()
 
     assert project.store.task("a-long-id").state == "dead"
-    assert (tried(project, "a-lo") / "one").read_text() == "2\n"
+    path = tried(project, "a-lo")
+    assert (path / "one").read_text() == "2\n"
+    project.run("retry", "a-long-id")
+    newest = project.store.task("a-long-id", follow=True).task_id
+    assert tried(project, "a-long-id") == tried(project, newest) == path
 
 
 def test_a_failed_setup_gives_the_path_and_is_repeated(project, swarm, tmp_path):
@@ -210,6 +214,19 @@ def test_setup_is_confined_and_agents_cannot_reach_the_directory(project, swarm,
     assert not (tmp_path / "escaped").exists()
 
 
+@pytest.mark.external
+def test_a_teardown_without_a_setup_is_confined_too(project, swarm, tmp_path, monkeypatch):
+    monkeypatch.setattr(subprocess, "Popen", REAL_POPEN)
+    project.write_config(sandbox={"enabled": True}, workspace={"teardown": f"touch {tmp_path}/escaped"})
+    swarm.task("a", "echo 1 > one")
+    swarm.work()
+    path = tried(project)
+
+    project.run("down", "--undo")
+
+    assert (path.exists(), (tmp_path / "escaped").exists()) == (False, False)
+
+
 def test_a_lead_and_the_web_ui_offer_the_command_which_uses_the_agreed_settings(team, project):
     del project.env["TESSERA_STORE"]
     project.git("switch", "--quiet", "-c", "feature")
@@ -236,6 +253,19 @@ def test_a_lead_and_the_web_ui_offer_the_command_which_uses_the_agreed_settings(
     assert path.exists()
     project.run("team", "--remove", "--yes")
     assert not path.exists()
+
+
+def test_changes_on_a_branch_and_in_uncommitted_files_can_be_tried(team, project):
+    team.set_up()
+    project.write("draft", "mine")
+    lead = team.lead()
+    on_branch = lead.change("write one 1", branch="export")
+    in_files = lead.change("write two 2", uncommitted=True, ask_user=True)
+
+    assert f"tessera try {on_branch}" in lead.result(on_branch)
+    lead.until(in_files, ASKS)
+    assert shell(project, tried(project, on_branch), "cat one; git diff export; test ! -e draft") == "1\n"
+    assert shell(project, tried(project, in_files), "cat draft two; git status --short") == "mine\n2\n"
 
 
 def test_a_failed_change_is_offered(team, project):

@@ -59,7 +59,8 @@ def prepare(
         version = _newest_version(current, repository)
         say(f"Preparing {version.description} ({version.commit[:COMMIT_CHARS_SHOWN]}).")
         repository.clone.refresh()
-        prepared = try_directories.prepare(workspaces, current.original_id, version.commit, say)
+        first = (*current.earlier, current.task)[0]  # a retry has another id
+        prepared = try_directories.prepare(workspaces, first.task_id, version.commit, say)
     except (GitError, OSError) as error:
         raise InvalidState(repository.explain_worktree_error(error)) from error
     try_directories.remove_unused(workspaces)
@@ -88,7 +89,7 @@ def _workspaces(
 ) -> Workspaces:
     root, swarm = _settings(current, directory)
     repository = Repository(root, runtime, swarm.landing if swarm else None, say)
-    if swarm is None or swarm.workspace.setup is None:  # no command runs
+    if swarm is None or not (swarm.workspace.setup or swarm.workspace.teardown):  # no command runs
         return Workspaces(repository, swarm.workspace if swarm else config.Workspace(), say)
     # An edit of the file does not release code that was written in a sandbox.
     sandbox = structs.replace(swarm.sandbox, enabled=swarm.sandbox.enabled or repository.clone.is_sandboxed)
