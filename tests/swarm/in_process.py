@@ -17,6 +17,7 @@ from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.supervisor.workers import agent_worker
 from tessera.worker import Worker
 from tests.swarm.project import LANDING, NO_SANDBOX, Project
+from tests.system.agents.waiting import until
 
 
 def invoke(project: Project, *args: str, code: int = 0) -> str:
@@ -53,3 +54,20 @@ def draining(project: Project, agents: Agents, **settings: Any) -> Iterator[list
             running.result()
         finally:
             worker.stop(at_once=True)
+
+
+@contextmanager
+def running(project, agents):
+    """Run a worker during the block, and then stop it as Ctrl-C does."""
+    with worker_for(project, agents, []) as worker, ThreadPoolExecutor(1) as pool:
+        pool.submit(worker.run)
+        try:
+            yield
+        finally:
+            worker.stop()
+
+
+def written(project, name):
+    """Wait until the first attempt at task `a` has written a file."""
+    until(lambda: project.store.handover("a").checkpoint, "the attempt")
+    until((project.worktree_path("a+1") / name).exists, name)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import sys
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 
 import pytest
 
@@ -17,7 +15,7 @@ from tessera.swarm.runners.committing import results
 from tessera.swarm.runners.prompts import mailbox
 from tessera.swarm.runners.turns import watchdog
 from tests.support.long_runs import cases
-from tests.swarm.in_process import draining, invoke, worker_for
+from tests.swarm.in_process import draining, invoke, running, written
 from tests.swarm.project import AGENT
 from tests.system.agents.waiting import until
 
@@ -31,23 +29,6 @@ BRANCH = "tessera-takeover/a-1"
 def quick_polls(monkeypatch):
     monkeypatch.setattr(mailbox, "POLL_SECONDS", 0.05)
     monkeypatch.setattr(watchdog, "POLL_SECONDS", 0.05)
-
-
-@contextmanager
-def running(project, agents):
-    """Run a worker during the block, and then stop it as Ctrl-C does."""
-    with worker_for(project, agents, []) as worker, ThreadPoolExecutor(1) as pool:
-        pool.submit(worker.run)
-        try:
-            yield
-        finally:
-            worker.stop()
-
-
-def written(project, name):
-    """Wait until the first attempt at task `a` has written a file."""
-    until(lambda: project.store.handover("a").checkpoint, "the attempt")
-    until((project.worktree_path("a+1") / name).exists, name)
 
 
 def test_messages_notes_and_instructions_interrupt_the_turn_and_survive_a_stop(project):

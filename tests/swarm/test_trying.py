@@ -6,12 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.swarm.config import Agents
 from tessera.swarm.runners.launching.programs import TESSERA
 from tessera.swarm.workspace.try_directories import UNUSED_DAYS
 from tests.swarm.conftest import REAL_POPEN
+from tests.swarm.in_process import running, written
 from tests.swarm.started_team import ASKS, question_id
-from tests.swarm.test_steering import running, written
 
 pytestmark = pytest.mark.costly
 
@@ -269,9 +270,10 @@ def test_changes_on_a_branch_and_in_uncommitted_files_can_be_tried(team, project
 
 
 def test_a_failed_change_is_offered(team, project):
-    team.set_up(landing={"check": "test ! -e one"})
+    team.set_up()
+    project.store.define_queue(TEAM_QUEUE, max_attempts=1)
     lead = team.lead()
-    task_id = lead.change("write one 1")
+    task_id = lead.change("write one 1", "fail It broke")
 
-    assert f"tessera try {task_id}" in lead.until(task_id, "failed|blocked|waits for the user")
+    assert f"tessera try {task_id}" in lead.until(task_id, r"\| failed")
     assert (tried(project, task_id) / "one").exists()

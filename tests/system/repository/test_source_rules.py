@@ -25,6 +25,7 @@ BANNED = {
     r"\breal_runtime\b": (
         "tessera/cli/",
         "swarm/on_demand/main.py",
+        "swarm/on_demand/models.py",
         "swarm/on_demand/repair.py",
         "swarm/on_demand/verify.py",
         "swarm/supervisor/worker_process.py",
