@@ -73,7 +73,8 @@ class UserState:
     def _snapshot(self) -> dict[str, object]:
         names = ("config", "HEAD", "logs/refs/stash", "worktrees/present", "worktrees/absent")
         files = _files(self._root, DIRECTORY, str(self._worktrees), *(f".git/{name}" for name in names))
-        return {**dict(files), "index": self._query(["index"], "ls-files", "--stage", "-v", DIRECTORY)}
+        lasting = {name: file for name, file in files if not name.endswith(".lock")}  # a landing holds those
+        return {**lasting, "index": self._query(["index"], "ls-files", "--stage", "-v", DIRECTORY)}
 
     def _read_refs(self) -> dict[str, str]:
         listing = self._query(

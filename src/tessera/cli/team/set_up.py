@@ -222,8 +222,8 @@ def _proposal(
         **(confinement.NO_SANDBOX if answers.no_sandbox else {}),
         **(confinement.OPEN_NETWORK if answers.open_network else {}),
     }
-    if answers.branch_per_change is not None:
-        requested[_BRANCHES] = answers.branch_per_change or None
+    if answers.branch_per_change not in (None, swarm.landing.branch_per_change):
+        requested[_BRANCHES] = answers.branch_per_change
     is_decided = answers.keep_settings or answers.no_sandbox  # without a sandbox, the rest protects nothing
     unsafe = [] if is_decided else confinement.unconfirmed(checkout, swarm)
     undecided = [each for each in unsafe if each.name not in requested]

@@ -141,6 +141,7 @@ def _landing(choices: Choices, detected: Detected) -> str:
         _setting("preflight", "require" if is_detected else None, "start no agent if the check cannot run"),
         _setting("timeout_seconds", 1_800, "for one run of the check"),
         _setting("into", choices.into, "the branch that work lands in"),
+        _setting("branch_per_change", False, "true: commit each of a lead's changes to a new branch"),
         _setting("strategy", "squash", 'one commit per task; or "merge" or "rebase"'),
         _setting("sign", detected.signs or None, "sign the commits that land"),
         _setting("max_file_mb", 10, "reject larger files"),

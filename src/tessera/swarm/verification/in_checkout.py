@@ -53,6 +53,8 @@ def compared(verification: Verification, own: CheckResult) -> Verification:
     is_same = own.tests and not (differences or verification.obstacle)
     if is_same:
         lines.append("No test does better there, so the worktree is not the cause.")
+    elif verification.failing and {*verification.failing} <= {*own.named(Status.FAILED)}:
+        lines.append("The tests that fail in a worktree fail there too, so the worktree is not their cause.")
     passed = set(own.named(Status.PASSED))
     return replace(
         verification,
