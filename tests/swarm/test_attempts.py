@@ -69,7 +69,7 @@ def test_the_user_compares_the_attempts_and_picks_one(team, project, lead):
     status = lead.call("status")
     for number, task_id in enumerate((first, second), 1):
         report = status.partition(f"{task_id} | Add the export | is ready to be picked:")[2].split("\n\n")[0]
-        assert f"Attempt: {number} of 2" in report
+        assert f"\n> Attempt: {number} of 2" in report
         for fact in (
             "(1 file, +1 -0",
             f"Author: scripted#{task_id[-4:]}",

@@ -162,6 +162,7 @@ class Reports:
         if asked.purpose == "review" and (
             review := review_in(self._store.handover(asked.task_id).checkpoint)
         ):
+            question = quote(redact(asked.question))  # with a line for each fact
             question += f"\n{_excerpt(review.escalation)}" if review.escalation else ""
             if review.attempt and is_listed:  # their diffs would keep the attempts from fitting side by side
                 cost = self._cost(chain_of(self._store, task.task_id))
