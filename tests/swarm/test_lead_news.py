@@ -13,12 +13,10 @@ from tessera.swarm.runners.launching.programs import TESSERA
 from tests.support.waiting import until
 from tests.swarm.agent_dialogue import prompts
 from tests.swarm.started_team import SCRIPTED
-from tests.swarm.test_started_changes import LANDING, critic  # noqa: F401
-
-# ruff: noqa: F811
 
 pytestmark = pytest.mark.costly
 
+LANDING = {"check": "test ! -e broken", "strategy": "squash", "gates": True}
 READY = "results are ready"
 
 
@@ -109,19 +107,6 @@ def test_a_dependent_gets_the_messages_of_all_landed_commits(team, project):
     results = prompts(project, second)[0].partition("depends on\n\n")[2].partition("\n# ")[0]
     assert re.search(r"\(done\): Add a\s+Adds a\.\s+Repaired\..*Adds c too\.", results, re.S)
     assert "{" not in results
-
-
-def test_a_second_review_has_the_whole_summary_and_explains_the_deleted_files(team, project, critic):
-    team.set_up(SCRIPTED, critic, landing=LANDING)
-    lead = team.lead()
-    task_id = lead.change("write a a", "write bug x", "report done Adds a.", to="scripted", review="critic")
-    lead.result(task_id)
-
-    reviews = (team.sessions / "reviews").read_text()
-    summaries = re.findall(r"author's summary\s+```(.*?)```", reviews, re.S)
-    assert ["Adds a." in each for each in summaries] == [True, True]
-    assert "`git status` shows those\ndeletions, but they are not part of the change" in reviews
-    assert "because a reviewer agent has requested changes." in prompts(project, f"again1:{task_id}")[0]
 
 
 @pytest.mark.parametrize("has_documents", [False, True])

@@ -152,6 +152,19 @@ def test_after_a_repair_the_reviewer_gets_the_summary_of_the_whole_change(team, 
     assert re.search(r"because it has failed in the merge queue: .*test ! -e broken", reviews)
 
 
+def test_a_second_review_has_the_whole_summary_and_explains_the_deleted_files(team, project, critic):
+    team.set_up(SCRIPTED, critic, landing=LANDING)
+    lead = team.lead()
+    task_id = lead.change("write a a", "write bug x", "report done Adds a.", to="scripted", review="critic")
+    lead.result(task_id)
+
+    reviews = (team.sessions / "reviews").read_text()
+    summaries = re.findall(r"author's summary\s+```(.*?)```", reviews, re.S)
+    assert ["Adds a." in each for each in summaries] == [True, True]
+    assert "`git status` shows those\ndeletions, but they are not part of the change" in reviews
+    assert "because a reviewer agent has requested changes." in prompts(project, f"again1:{task_id}")[0]
+
+
 def test_a_lead_cannot_replace_the_users_reviewer(team, critic):
     team.set_up(landing=LANDING, review={"command": critic["command"]})
     lead = team.lead()
