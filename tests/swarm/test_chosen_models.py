@@ -37,7 +37,7 @@ def test_a_similar_or_ambiguous_name_selects_nothing(wanted):
 
 def test_a_long_list_begins_with_the_similar_models():
     offer = Offer(models={f"p/m{number}": "" for number in range(10_000)} | {"p/haiku-4": ""})
-    with pytest.raises(InvalidRequest, match=r"claude-1: p/haiku-4, p/m0, .* and 9,971 more"):
+    with pytest.raises(InvalidRequest, match=r"claude: p/haiku-4, p/m0, .* and 9,971 more"):
         select([CLAUDE], "haiku", lambda _: offer)
 
 
@@ -120,3 +120,10 @@ def test_a_model_that_the_user_sets_later_is_not_overridden(team):
     assert "the model small cannot be used, because swarm.toml" in lead.result(task_id)
     lead.call("tell", task_id=task_id, text="Again\nwith large say Large.", to="scripted")
     assert "> Large." in lead.result(task_id)
+
+
+def test_a_refusal_has_the_programs_descriptions():
+    offer = Offer(models={"luna": "Luna"}, descriptions={"luna": "Fast and affordable"})
+
+    with pytest.raises(InvalidRequest, match=r"\ncodex: luna \(Fast and affordable\)"):
+        select([Startable("codex-2", "codex")], "mini", lambda _: offer)

@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from tests.swarm.landings import RecordedCheck
+from tests.swarm.small_suite import TESTS, UNITTEST
 from tests.swarm.started_team import users_files
 
 LANDING = {"check": "test ! -e broken", "strategy": "squash", "gates": True}
@@ -104,3 +106,20 @@ def test_the_setting_gives_each_change_a_branch(team, project):
     project.git("switch", "--quiet", one)
     assert branch_in(lead.result(lead.change("write e e"))) == one
     assert (project.path / "e").exists()
+
+
+def test_a_red_base_costs_no_further_check_and_each_branch_lands_in_its_turn(team, project, tmp_path):
+    project.commit("test_files.py", TESTS)
+    project.commit("old", "text")
+    check = RecordedCheck(tmp_path, UNITTEST)
+    team.set_up(landing={"check": f"{check.command} && true"})
+    project.run("team", "--accept-failures")
+    project.commit("later", "text")
+    lead = team.lead()
+
+    tasks = [lead.change(f"write {name} text", title=f"Add {name}", branch=name) for name in ("one", "two")]
+
+    assert [branch_in(lead.result(each)) for each in tasks] == ["one", "two"]
+    assert check.runs == 1 + 1 + 2  # the verification, the base and each change
+    events = re.findall(r"(checking|landed): Add (\w+)", team.records.log.read_text())
+    assert events[0][1] == events[1][1]

@@ -109,6 +109,12 @@ def test_a_program_that_asks_first_gets_the_command_for_its_prompt(store, lead, 
     assert f"`! tessera answer {question_id} ANSWER --worker {user_name()}`" in reply(lead, question_id)
 
 
+def test_a_lead_hears_that_an_allowed_change_has_yet_to_land(store, lead):
+    question_id = park(store, purpose="landing", queue="team-agents.landing")
+
+    assert "Nothing has landed yet, so do not push" in reply(lead, question_id, answer="allow")
+
+
 def test_the_models_arguments_cannot_reach_the_dialog(store, lead):
     question_id = park(store)
 

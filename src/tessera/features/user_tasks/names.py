@@ -75,7 +75,7 @@ class Cause(StrEnum):
 # Why a task has a further round, to follow "because".
 REASONS: Final[dict[str, str]] = {
     Cause.COMMENTS: "its issue has new comments",
-    Cause.CONFLICT: "it conflicts with work that has landed since",
+    Cause.CONFLICT: "it conflicts with later changes to the same files",
     Cause.GATES: "the gates have held back some of its edits",
     Cause.MERGE_QUEUE: "it has failed in the merge queue",
     Cause.PERSON: "a person has requested changes",

@@ -99,9 +99,9 @@ class Checker:
         """
         repository = self._repository
         with locked(repository.clone.state / "result.lock"):  # another process may be checking these files
-            excused = frozenset(
-                [*known_failures.failing(repository.clone.state, repository.target), *excused]
-            )
+            known = known_failures.read(repository.clone.state).failing
+            branches = (repository.target, repository.parent_branch)
+            excused = frozenset(excused).union(*(known.get(name, ()) for name in branches))
             earlier = self.stored(commit)
             if earlier and earlier.has_started and reuses(earlier):
                 return earlier

@@ -74,6 +74,7 @@ class Repository:
         self.remote = Remote(checkout, clone, self.landing.push, self._forge) if self.landing.push else None
         self.lands_elsewhere = False  # True if this machine may have no merge queue for its finished work
         self.is_uncommitted = False  # True if the target is the user's files, and not their branch
+        self._base = ""  # of a target that Tessera has created
         self._branch = self.landing.into
         self._without_target = f"restart with another branch as `into` under [landing] in {FILE}"
 
@@ -90,6 +91,7 @@ class Repository:
         local.remote = None
         local.uses_pull_requests = False
         local._branch = target
+        local._base = change.base
         local._without_target = "have the lead move the task with `tell`"
         if change.is_uncommitted:
             local.is_uncommitted = True
@@ -110,6 +112,11 @@ class Repository:
         """
         self._branch = self._branch or self.checkout.current_branch()
         return self._branch
+
+    @property
+    def parent_branch(self) -> str:
+        """The branch from which the target comes, and whose failing tests it is expected to share."""
+        return self._base or self.branch
 
     def without_tokens(self, env: Mapping[str, str]) -> dict[str, str]:
         """Return an environment without the forge's token, for a process that an agent controls."""

@@ -163,7 +163,8 @@ class MergeQueue:
             group = [candidate for candidate in group if candidate.context.lease.task_id in chosen]
             match action:
                 case Action.TRY:
-                    self._try(group, base)
+                    with self._turns.checking(lambda: any(map(_is_withdrawn, group))):
+                        self._try(group, base)
                 case Action.CHECK_TARGET:
                     started = self._now()
                     with self._checking(group, base) as check:

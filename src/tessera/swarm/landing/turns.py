@@ -7,9 +7,10 @@ at least one sees the other's lease before it starts merging, and backs off.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+import threading
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, InvalidStateError
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied
@@ -21,6 +22,7 @@ from tessera.library import Tessera
 from tessera.swarm.blockers import BACKOFF_SECONDS_MAX
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.spec import WorkerSpec
+from tessera.worker import Stopped
 
 POLL_SECONDS: Final = 1.0
 # While agents are working, a batch waits until no branch has arrived for a while, but not forever.
@@ -42,6 +44,7 @@ class Turns:
         self._batch_size = batch_size
         self._queues = [tasks.queue_for(queue) for queue in spec.queues]
         self._polling = asyncio.Lock()
+        self._checking = threading.Lock()
         self._poll_at_us = 0
         self._claimed = Future[None]()  # completed from a handler's thread
 
@@ -65,6 +68,20 @@ class Turns:
         """Record a successful claim, so that the next `may_claim` skips its polling delay."""
         with suppress(InvalidStateError):
             self._claimed.set_result(None)
+
+    @contextmanager
+    def checking(self, should_stop: Callable[[], bool]) -> Iterator[None]:
+        """Keep this worker's other targets waiting. Raise `Stopped` if `should_stop` returns True first.
+
+        Checks share one worktree. Taking turns by single runs would make each batch wait for all others.
+        """
+        while not self._checking.acquire(timeout=GATHER_POLL_SECONDS):
+            if should_stop():
+                raise Stopped
+        try:
+            yield
+        finally:
+            self._checking.release()
 
     def other_lander(self) -> bool:
         """Return True if another worker holds an unexpired lease on a merge task."""

@@ -68,10 +68,14 @@ def _offer(records: Records, name: str, runtime: Runtime) -> Offer:
     ):
         workspaces.prepare(worktree)
         models = asyncio.run(_models(block, workspaces, worktree, scratch))
-    return Offer(models=models) if models else Offer(_NO_CHOICE)
+    names = {model: name for model, (name, _) in models.items()}
+    descriptions = {model: text for model, (_, text) in models.items() if text}
+    return Offer(models=names, descriptions=descriptions) if models else Offer(_NO_CHOICE)
 
 
-async def _models(block: Agents, workspaces: Workspaces, worktree: Worktree, scratch: Path) -> dict[str, str]:
+async def _models(
+    block: Agents, workspaces: Workspaces, worktree: Worktree, scratch: Path
+) -> dict[str, tuple[str, str]]:
     program = program_for(choices_of(block)[0], workspaces, lambda _: None)
     process = AcpProcess(program, workspaces, worktree, {}, scratch / "stderr", Access(read=(scratch,)))
     usage = TurnUsage(program, lambda _: None)

@@ -374,8 +374,8 @@ class TaskHandler(ABC):
         ]
         call = call_in(brief)
         repository = self._repository.toward(call.change)
-        branch = (call.change and call.change.base) or repository.branch  # a new one has not been checked yet
-        failing = () if call.snapshot else known_failures.failing(repository.clone.state, branch)
+        known = known_failures.failing(repository.clone.state, repository.parent_branch)
+        failing = () if call.snapshot else known
         return task_prompt.first(
             lease,
             context.handover,

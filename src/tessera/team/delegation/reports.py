@@ -116,9 +116,14 @@ class Reports:
         causes = (lenient.convert(last.brief, dict, key=RETURNED) or {}).get("causes")
         if causes and causes[-1] in REASONS:
             text += f" This is a further round, because {REASONS[causes[-1]]}."
+        if change := call_in(last.brief).change:
+            place = (
+                "the user's uncommitted files" if change.is_uncommitted else self._branches.target_of(change)
+            )
+            text += f" It will land in {place}."
         text += _step(handover)
-        if place := lenient.convert(handover.checkpoint, dict, key="worktree"):
-            text += f"\nIts files are in {place.get('path')}. Do not edit them."
+        if worktree := lenient.convert(handover.checkpoint, dict, key="worktree"):
+            text += f"\nIts files are in {worktree.get('path')}. Do not edit them."
         return text + _WATCH.format(task.task_id)
 
     def _duration(self, task: TaskView) -> str:

@@ -115,7 +115,8 @@ def _remarks_on(change: Change) -> list[str]:
         ]
     elif change.base:
         lines = [
-            f"Tessera commits the change to its own branch {change.target}{approved}. Do not check it out."
+            f"Tessera commits the change to its own branch {change.target}{approved}.",
+            "Do not check that out, and push it only after you have the result.",
         ]
     else:
         lines = [f"Tessera commits the change to the branch {change.target}{approved}."]

@@ -12,9 +12,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from tessera.core.errors import InvalidRequest
+from tessera.core.text.safe_text import shortened
 from tessera.team.started.records import Startable
 
 MODELS_SHOWN_MAX: Final = 30  # of each program
+DESCRIPTION_CHARS_MAX: Final = 80
 _CHOOSE: Final = (
     "If a listed model is the one that the user means, call again with it, and its agent as `to`. Otherwise"
     " tell the user, and choose no other model for them."
@@ -26,6 +28,7 @@ class Offer(msgspec.Struct, frozen=True):
 
     problem: str = ""  # why there are none
     models: dict[str, str] = {}  # the display name of each id
+    descriptions: dict[str, str] = {}  # by id, in the program's words
 
 
 class Selection(NamedTuple):
@@ -49,7 +52,9 @@ def select(agents: Sequence[Startable], wanted: str, offer_of: Callable[[str], O
         offer = Offer(fixed) if agent.model else offer_of(agent.name)
         if model := _find(offer, wanted, agent):
             return Selection(agent, model)
-        lines.append(f"{agent.name}: {offer.problem or _listed(offer, wanted)}")
+        is_only = sum(each.program == agent.program for each in agents) == 1
+        name = agent.program if is_only and agent.name.startswith(f"{agent.program}-") else agent.name
+        lines.append(f"{name}: {offer.problem or _listed(offer, wanted)}")
     raise InvalidRequest("\n".join([f"model: {wanted} is not available.", *lines]), next=_CHOOSE)
 
 
@@ -76,4 +81,8 @@ def _listed(offer: Offer, wanted: str) -> str:
     words = set(_words(wanted))
     ids = sorted(offer.models, key=lambda each: -len("".join(words.intersection(_words(each)))))
     more = f" and {len(ids) - MODELS_SHOWN_MAX:,} more" if len(ids) > MODELS_SHOWN_MAX else ""
-    return ", ".join(ids[:MODELS_SHOWN_MAX]) + more
+    described = {
+        each: f"{each} ({shortened(text, DESCRIPTION_CHARS_MAX)})"
+        for each, text in offer.descriptions.items()
+    }
+    return ", ".join(described.get(each, each) for each in ids[:MODELS_SHOWN_MAX]) + more

@@ -106,6 +106,7 @@ _TOOLS: Final = (
         lambda sender, request, held: sender.tell(request, held),
         "Correct a task that you delegated. On a finished or failed worktree task, this continues that "
         "agent's conversation, for a further answer or commit.",
+        text="a title line, then the details",
         to="to move a worktree task to another program",
     ),
     own_tool(

@@ -91,7 +91,10 @@ _JOINED: Final = by_name(
         "wakes you, and a note names its author.",
     ),
     _release(),
-    *(TOOLS[name] for name in ("read", "submit", "split", "park", "overview")),
+    *(TOOLS[name] for name in ("read", "submit", "split", "park")),
+    TOOLS["overview"].adapted(
+        description="List a queue's tasks, questions and notes. For delegated work, only status is right."
+    ),
     TOOLS["answer"].adapted(
         optional=["answer"], description="Answer a question. Omit answer to ask the user."
     ),

@@ -15,6 +15,7 @@ from tessera.core.documents import agent_files
 from tessera.core.errors import InvalidRequest, InvalidState, TesseraError
 from tessera.core.system.user_name import user_name
 from tessera.core.text.safe_text import shortened
+from tessera.features.user_tasks.names import TEAM_LANDINGS
 from tessera.features.user_tasks.problems import takes_answer
 from tessera.features.user_tasks.reviews import questions, verdicts
 from tessera.library import Tessera
@@ -27,6 +28,9 @@ from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools.question_forms import QuestionForm
 
 ANSWER_CHARS_MAX: Final = 5_000
+_NOT_LANDED: Final = (
+    "\nNothing has landed yet, so do not push, test or report this change now. Wait for the task's result."
+)
 _PROBLEM: Final = (
     "There is nothing to decide: this problem report closes once its cause is fixed. Tell the user."
 )
@@ -91,7 +95,8 @@ def _with_review(store: Tessera, asked: Question) -> QuestionForm:
 def _record(store: Tessera, question: QuestionForm, reply: FormReply) -> str:
     answer = question.answer_in((reply.action == "accept" and reply.content) or {})
     store.answer(question.asked.question_id, answer, worker=f"{user_name()} (tessera dialog)")
-    return f"The user has answered: {_shown(answer)}"
+    is_landing = question.asked.queue == TEAM_LANDINGS
+    return f"The user has answered: {_shown(answer)}" + (_NOT_LANDED if is_landing else "")
 
 
 def _closed(asked: Question) -> str:

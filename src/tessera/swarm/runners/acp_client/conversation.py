@@ -201,10 +201,11 @@ class Conversation:
         return None if self.run.model == self._program.name else self.run.model
 
     @property
-    def models(self) -> dict[str, str]:
-        """The display name of each model that the open session offers, by id."""
+    def models(self) -> dict[str, tuple[str, str]]:
+        """The display name and the description of each model that the open session offers, by id."""
         groups = self._model_option.options if self._model_option else ()
-        return {item.value: item.name for group in groups for item in getattr(group, "options", [group])}
+        items = (item for group in groups for item in getattr(group, "options", [group]))
+        return {item.value: (item.name, item.description or "") for item in items}
 
     @property
     def message(self) -> str:
