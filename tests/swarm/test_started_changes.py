@@ -72,7 +72,7 @@ def test_both_are_told_which_files_a_change_lacks_and_that_it_is_unchecked(team,
     lead = team.lead(project.path / "user")
     steps = ["show cat user/edited", "prompt", "split More", "write a a"]
 
-    response = lead.call("delegate", text="\n".join(["Add a", *steps]), worktree="change")
+    response = lead.call("delegate", text="\n".join(["Add a", *steps]), worktree="change", uncommitted=False)
     task_id = re.search(r"as (\S+)\.", response)[1]
     text = lead.result(task_id)
     answer = json.dumps(team.project.outputs(task_id))
