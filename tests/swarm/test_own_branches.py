@@ -4,9 +4,11 @@ import re
 
 import pytest
 
+from tests.support.waiting import until
+from tests.swarm.agent_dialogue import prompts
 from tests.swarm.landings import RecordedCheck
 from tests.swarm.small_suite import TESTS, UNITTEST
-from tests.swarm.started_team import users_files
+from tests.swarm.started_team import ASKS, users_files
 
 LANDING = {"check": "test ! -e broken", "strategy": "squash", "gates": True}
 
@@ -123,3 +125,37 @@ def test_a_red_base_costs_no_further_check_and_each_branch_lands_in_its_turn(tea
     assert check.runs == 1 + 1 + 2  # the verification, the base and each change
     events = re.findall(r"(checking|landed): Add (\w+)", team.records.log.read_text())
     assert events[0][1] == events[1][1]
+
+
+def test_an_unlanded_change_moves_to_another_branch(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    export = lead.change("write a a", branch="export")
+    flag = lead.change("write b b", branch="flag", ask_user=True)
+    lead.result(export)
+    lead.until(flag, ASKS)
+    assert "only an unlanded change" in lead.error("tell", task_id=export, text="Move", branch="flag")
+
+    assert "its own branch export" in lead.call(
+        "tell", task_id=flag, text="report no_change I cannot move it.", branch="export"
+    )
+
+    commit = re.search(r", commit (\w+)\)", lead.until(flag, ASKS))[1]
+    project.run("answer", flag, "approve", "--commit", commit)
+    assert branch_in(lead.result(flag)) == "export"
+    assert "cannot move" not in project.git("log", "export")
+    assert "The branch next stays too" in lead.call("cancel", task_id=lead.change("think", branch="next"))
+    assert (project.files("export"), project.files("flag")) == (["README", "a", "b"], ["README"])
+
+
+def test_a_correction_can_change_the_pull_requests_title(team, project):
+    team.set_up(landing=LANDING)
+    lead = team.lead()
+    task = lead.change("sh touch $SCRIPTED_SESSIONS/started", "await go", title="Add --hello", branch="flag")
+    until((team.sessions / "started").exists, 120)
+
+    lead.call("tell", task_id=task, text="write a a\nreport done Subject: Add --greet")
+    (team.sessions / "go").touch()
+
+    assert "> Title: Add --greet" in lead.result(task)
+    assert "Subject: NEW TITLE" in prompts(project, task)[-1]

@@ -68,6 +68,8 @@ def prepare(
         say(f"No dependencies were installed, because {config.FILE} has no `setup` under [workspace].")
     if (prepared.path / ".venv/bin/activate").exists():
         say("To use its Python environment: . .venv/bin/activate")
+        if (active := os.environ.get("VIRTUAL_ENV")) and Path(active) != prepared.path / ".venv":
+            say(f"Until you do, commands come from {active}, which may run your checkout's code instead.")
     say("What you run there is not sandboxed: the agent's code has your permissions.")
     return prepared
 

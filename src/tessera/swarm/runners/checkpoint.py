@@ -65,6 +65,7 @@ class Checkpoint(msgspec.Struct):
     warnings: list[str] = []  # for the task's result
     removes_files: bool = False  # see `ignored_files.removes_files`
     requested_model: str = ""  # see `Call.model`
+    is_reply: bool = False  # the agent has declined to change anything, so its message describes no code
 
     def take_answers(self, lease: Lease, questions: Sequence[Question]) -> list[str]:
         """Return the new answers to the task's questions, as sentences for the agent's next prompt.

@@ -138,6 +138,15 @@ def of_unlanded(
     return "This work has not landed, and no branch has it."
 
 
+def of_leftovers(chain: Chain[TaskView]) -> str:
+    """Return which branches a change that has just been cancelled leaves. Its agent may still be stopping."""
+    change = call_in(chain.tasks[-1].brief).change
+    if change is None:
+        return ""
+    own = f" The branch {change.target} stays too, without this work." if change.base else ""
+    return f"Any work stays on a branch, which status with its task_id names.{own} The user may delete them."
+
+
 def how_to_try(task_id: str) -> str:
     """Return a sentence on running a change that the user's checkout does not have."""
     return f'Offer the user to run it, with its dependencies: cd "$(tessera try {shlex.quote(task_id)})"'

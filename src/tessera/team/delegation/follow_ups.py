@@ -20,6 +20,8 @@ from tessera.mcp.delegation import title_of
 from tessera.team.delegation import places, started_tasks
 from tessera.team.delegation.branches import Branches
 from tessera.team.sessions.joined_session import JoinedSession
+from tessera.team.started.records import Place
+from tessera.team.tools.delegation_tools import Tell
 
 TRIES_MAX: Final = 20  # a task is between two stages only for a moment, unless its worker is killed there
 RETRY_SECONDS: Final = 0.25
@@ -32,17 +34,16 @@ _GONE: Final = (
 
 def send(
     session: JoinedSession,
-    task_id: str,
-    text: str,
-    to: str | None,
+    request: Tell,
     runtime: Runtime,
     await_task: Callable[[], None],
 ) -> list[str]:
-    """Send `text`, and move the task to the agents `to`, if given. Return what the lead should know.
+    """Send a message, which may move its task to another agent or branch. Return the lead's remarks.
 
     `await_task` is called before a round begins, so that a crash cannot leave a result that no lead reads.
     """
     store = session.store()
+    task_id, text, to = request.task_id, request.text, request.to
     recipient, model, dropped = _destination(session, task_id, to)
     message = attributed("message", text, f"The AI agent {session.name}")
     branches = Branches(session.member.directory)
@@ -50,8 +51,10 @@ def send(
         current = Round.newest(store, task_id)
         change = call_in(current.task.brief).change
         is_gone = change is not None and branches.is_gone(change)
-        if recipient or current.task.state not in UNFINISHED or (is_gone and current.task.state == "ready"):
-            call = replace(_options(session, current, text, branches), model=model)
+        moves = recipient or (request.branch and request.branch != branches.target_of(change))
+        if moves or current.task.state not in UNFINISHED or (is_gone and current.task.state == "ready"):
+            place = places.of_follow_up(branches, current, request.branch)
+            call = replace(_options(session, current, text, place), model=model)
             await_task()
             if _begin_round(current, text, message, call, recipient):
                 sent = _MOVED + dropped if to else "Sent. The conversation continues."
@@ -78,12 +81,12 @@ def _destination(session: JoinedSession, task_id: str, to: str | None) -> tuple[
         return recipient, "", f" The model {model} is not available there, so it uses its own. Tell the user."
 
 
-def _options(session: JoinedSession, current: Round, text: str, branches: Branches) -> Call:
-    """Return the options of the next round. A change keeps its reviewer, its approval and its place."""
+def _options(session: JoinedSession, current: Round, text: str, place: Place | None) -> Call:
+    """Return the options of the next round. A change keeps its reviewer and its approval."""
     call = call_in(current.task.brief)
     if call.change is None:
         return replace(session.starter.prepare("read", text), runs_after_failures=call.runs_after_failures)
-    now = session.starter.prepare("change", text, places.of_follow_up(branches, call.change)).change
+    now = session.starter.prepare("change", text, place).change
     assert now is not None
     change = replace(
         call.change,

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.features.user_tasks.calls import Change, call_in
+from tessera.library.user_tasks.rounds import Round
 from tessera.library.user_tasks.sent_rounds import chain_of
 from tessera.team.delegation.branches import Branches
 from tessera.team.sessions.joined_session import JoinedSession
@@ -45,8 +46,26 @@ def of_request(session: JoinedSession, request: Delegate) -> Place:
     return replace(place, base=own[0] if own else "")
 
 
-def of_follow_up(branches: Branches, change: Change) -> Place:
-    """Return the place of a change's next round. Once its own branch is deleted, it gets a new one."""
+def of_follow_up(branches: Branches, current: Round, branch: str | None) -> Place | None:
+    """Return the place of a change's next round: `branch`, its own, or a new one if that is deleted.
+
+    Return None for a reading task. Raise `InvalidRequest` if the task cannot move.
+    """
+    change = call_in(current.task.brief).change
+    if branch and branch != branches.target_of(change):
+        if (
+            not change
+            or change.is_uncommitted
+            or change.attempts
+            or current.output(current.last).get("landed")
+        ):
+            raise InvalidRequest(
+                "branch: only an unlanded change can move, and not an attempt or one for uncommitted files",
+                next="Delegate a new change with that branch.",
+            )
+        return Place(branch, uncommitted=False)
+    if change is None:
+        return None
     if change.is_uncommitted or branches.is_gone(change):
         return Place(uncommitted=change.is_uncommitted, needs_branch=bool(change.base))
     return Place(branches.target_of(change) or "", uncommitted=False, is_follow_up=True)

@@ -40,7 +40,7 @@ def _lines(branch: str, base: str, commits: list[tuple[str, str]]) -> Iterator[s
     description = "\n\n".join([first, *(f"**{subject}**\n\n{body}".strip() for subject, body in others)])
     text = f"Title: {title}\n\n{shortened(description.strip(), DESCRIPTION_CHARS_MAX)}"
     yield (
-        f"Nothing is pushed. If the user wants a pull request into {base}, push the branch"
-        f" {shlex.quote(branch)} and open one with your own tools. Add the check and the review to this:"
+        f"Tessera does not push. If the user wants a pull request into {base}, push the branch"
+        f" {shlex.quote(branch)}, and open or update it with your own tools. Add the test results to this:"
     )
     yield quote(text.strip())

@@ -7,6 +7,8 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
@@ -21,7 +23,7 @@ from tessera.mcp import delegation
 from tessera.mcp.declarations import Declaration
 from tessera.models import TaskView
 from tessera.team.claims.neighbours import Neighbours
-from tessera.team.delegation import attempts, attention, follow_ups, new_tasks, started_tasks
+from tessera.team.delegation import attempts, attention, change_reports, follow_ups, new_tasks, started_tasks
 from tessera.team.delegation.other_leads import OtherLeads
 from tessera.team.delegation.reporter import Held, Reporter
 from tessera.team.delegation.reports import Reports
@@ -197,10 +199,11 @@ class Sender:
         text = steering.checked(request.text)
         if started_tasks.is_started(task):
             attempts.require_not_lost(store, task)
-            return self._tell_started(task.task_id, text, request.to, held)
-        if request.to:
+            return self._tell_started(replace(request, task_id=task.task_id, text=text), held)
+        if request.to or request.branch:
             raise InvalidRequest(
-                "to: only a worktree task can move", next="Cancel it, and delegate it again."
+                f"{'to' if request.to else 'branch'}: only a worktree task can move",
+                next="Cancel it, and delegate it again.",
             )
         task_id = self._unfinished(task.task_id).task_id
         if steering.is_coding_task(store, task_id):  # a swarm shares the queue
@@ -218,14 +221,15 @@ class Sender:
         caveat = steering.unseen_note(store, task)
         return f"Added as a note. {caveat}" if caveat else f"Sent to {task.worker}."
 
-    def _tell_started(self, task_id: str, text: str, to: str | None, held: Held) -> str:
+    def _tell_started(self, request: Tell, held: Held) -> str:
         session = self._session
+        task_id = request.task_id
         unread = self._list.tasks.get(task_id)
         has_ended = unread is not None and unread.state in ENDED_STATES
         earlier = [Reports(session).of_task(session.store().task(task_id), 0)] if has_ended else []
         if has_ended or unread is None:
             _require_lead(held)
-        lines = follow_ups.send(session, task_id, text, to, self._runtime, lambda: self._list.add([task_id]))
+        lines = follow_ups.send(session, request, self._runtime, lambda: self._list.add([task_id]))
         self.reporter.move_on()
         self._list.rounds.forget()
         self.reporter.refresh()
@@ -237,7 +241,8 @@ class Sender:
         Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
         self._list.mark_read([task_id])
         edits = self._session.checkouts.of_unfinished(task_id)
-        return "\n".join(filter(None, [_CANCELLED, edits]))
+        branches = change_reports.of_leftovers(chain_of(self._session.store(), task_id))
+        return "\n".join(filter(None, [_CANCELLED, edits, branches]))
 
     def _own(self, task_id: str, held: Held) -> TaskView:
         """Return a task of this sender, or of a lead that has exited, whose job it then takes over."""

@@ -54,6 +54,7 @@ class Tell(Model, frozen=True):
     task_id: KnownId
     text: str
     to: str | None = None
+    branch: str | None = None
 
 
 class Cancel(Model, frozen=True):
@@ -108,6 +109,7 @@ _TOOLS: Final = (
         "agent's conversation, for a further answer or commit.",
         text="a title line, then the details",
         to="to move a worktree task to another program",
+        branch="to move an unlanded change to this branch",
     ),
     own_tool(
         "cancel",

@@ -105,9 +105,10 @@ def _contribution(store: Tessera, task: TaskView, output: dict[str, Any]) -> Con
         summary = "" if is_correction else JSON_BLOCK.sub("", summary)
     if returned and returned.cause in _WITHOUT_AGENT:
         return Contribution(None, None, "" if returned.cause == Cause.RESUMED else summary)
+    saved = checkpoint.read(store.handover(task.task_id).checkpoint)
     return Contribution(
-        *_agent_of(store, task, output),
-        "" if returned and _resolves_conflicts(returned) else summary,
+        *(_agent_of(store, task, saved) if saved else _named_in(output)),
+        "" if returned and ((saved and saved.is_reply) or _resolves_conflicts(returned)) else summary,
         is_repair=returned is not None and returned.cause != Cause.REDO,
         message=output.get("message", ""),
     )
@@ -120,11 +121,8 @@ def _resolves_conflicts(returned: Returned) -> bool:
     return returned.cause == Cause.CONFLICT or returned.why.startswith(("Conflicts in ", "Conflicts with "))
 
 
-def _agent_of(store: Tessera, task: TaskView, output: dict[str, Any]) -> tuple[str | None, str | None]:
+def _agent_of(store: Tessera, task: TaskView, saved: checkpoint.Checkpoint) -> tuple[str | None, str | None]:
     """Return a task's agent program and model. A model that was not configured comes from reported usage."""
-    saved = checkpoint.read(store.handover(task.task_id).checkpoint)
-    if saved is None:
-        return _named_in(output)
     jobs = [] if saved.model else store.jobs(task.task_id, limit=PAGE_MAX).jobs
     return saved.program, jobs[-1].model if jobs and jobs[-1].model != saved.program else saved.model
 

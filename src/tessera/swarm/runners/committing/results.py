@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from tessera.features.user_tasks.stored import REMOVES_FILES, WARNINGS
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates.inspection import Inspection
+from tessera.swarm.git import side_work
 from tessera.swarm.git.checkout import HEADS
 from tessera.swarm.git.checkout_files import changes_between
 from tessera.swarm.git.command import GitError
@@ -74,6 +76,10 @@ def finish(
     place = saved.worktree
     saved.answer = fitted(answer, room)  # the message gets the other half
     saved.save(context)  # whatever happens next, the agent is not paid again for this attempt
+    if call.change and split_brief(lease.brief)[1] and saved.outcome == "no_change":
+        with suppress(GitError, OSError):  # committing reports that
+            saved.is_reply = side_work.is_unchanged(worktree, place.branch) and not worktree.has_changes()
+            saved.save(context)
     message = authorship.message(context, saved, title, answer)
     warn = partial(_warn, context, saved, title, say)
     ignored = None

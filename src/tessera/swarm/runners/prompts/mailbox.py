@@ -14,6 +14,7 @@ from typing import Final
 
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.features.queue.models import Note
+from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.related_tasks import steps_of
 from tessera.swarm.lifecycle.tasks import attempts_of
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -74,11 +75,12 @@ class Mailbox:
         texts = {
             f"{entry.kind} {entry.version}": f"# Instructions\n\n{entry.text}"
             for entry in self.context.store.handover(self.context.lease.task_id).instructions
-        } | {note.note_id: _paragraphs(note) for note in self.unread()}
+        } | {note.note_id: self._paragraphs(note) for note in self.unread()}
         texts["request"] = self.saved.request
         return {key: text for key, text in texts.items() if text and key not in self.saved.sent}
 
-
-def _paragraphs(note: Note) -> str:
-    advice = f"\n\n({task_prompt.MAY_NEED_NO_CHANGE})" if issue_messages.is_from_issue(note) else ""
-    return f"# Message from {note.worker}\n\n{note.text}{advice}"
+    def _paragraphs(self, note: Note) -> str:
+        text = f"# Message from {note.worker}\n\n{note.text}"
+        if issue_messages.is_from_issue(note):
+            return f"{text}\n\n({task_prompt.MAY_NEED_NO_CHANGE})"
+        return f"{text}\n\n({task_prompt.MAY_RETITLE})" if call_in(self.context.lease.brief).change else text

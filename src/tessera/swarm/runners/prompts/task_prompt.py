@@ -88,6 +88,7 @@ or with one that starts with `NEED INPUT:` or `FAILED:`."""
 _REPORT_AGAIN: Final = """\
 Report the outcome as before. Your summary follows the earlier ones in the commit message, so say what the
 code now does differently, and correct what is no longer true. Do not mention reviews or merge conflicts."""
+MAY_RETITLE: Final = "If this outdates the task's title, begin your summary with a line `Subject: NEW TITLE`."
 _REPORT_FURTHER: Final = """\
 Report the outcome as before. Your summary becomes the message of a new commit, so begin it with a short line
 such as `Subject: Handle empty input`."""
@@ -259,7 +260,7 @@ def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
         f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
     )
     if returned and returned.cause == Cause.REDO and (change := call_in(lease.brief).change):
-        ending = _REPORT_AGAIN if returned.branch else _REPORT_FURTHER
+        ending = f"{_REPORT_AGAIN}\n{MAY_RETITLE}" if returned.branch else _REPORT_FURTHER
         return "\n\n".join([returned.why, worktree, *situation, _of_change(change) + ending])
     if returned is not None and returned.cause in _RESPONSES:
         parts = [returned.why, worktree]
