@@ -77,6 +77,7 @@ def test_only_a_new_branch_or_one_of_tesseras_is_accepted(team, project):
     for name in ("a b", "-f", "HEAD", "tessera", "tessera/x", "a..b", "@{-1}", "refs/heads/x", "a~1", "a\nb"):
         assert refusal(name).endswith("cannot be the name of a branch Choose another name.")
     assert "apply only to a change" in lead.error("delegate", text="Look", worktree="read", branch="new")
+    assert "not exist" in lead.error("delegate", text="A", worktree="change", branch="new", needs=["typo"])
     assert project.branches() == branches
 
     project.git("switch", "--quiet", "--detach")

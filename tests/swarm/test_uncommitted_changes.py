@@ -180,3 +180,34 @@ def test_only_named_files_with_edits_stop_an_ordinary_change(lead, project):
     assert "new" not in project.branches()
     assert "landed in main" in lead.result(lead.change("write a a", title="Add a parser to my_parser.py"))
     assert "landed in main" in lead.result(lead.change("write b b", title="Not parser.py", uncommitted=False))
+
+
+@pytest.mark.costly
+def test_a_dependent_follows_the_files_to_a_new_branch_and_waits_where_they_are_missing(lead, project):
+    project.write("parser.py", "draft")
+    first = lead.change("write parser.py done", uncommitted=True)
+    report = lead.result(first)
+    project.git("switch", "--quiet", "-c", "feature")
+
+    assert "uncommitted" in lead.result(lead.change("sh cp parser* copy", needs=[first]))
+    lead.until(lead.change("write b b", needs=[first], uncommitted=False, branch="pr"), "pr lacks the work")
+    undo(report)
+    lead.until(lead.change("write c c", needs=[first]), r"feature \(uncommitted\) lacks the work")
+
+    project.commit("parser.py", "done, and edited")
+    assert "landed in feature" in lead.result(lead.change("write d d", needs=[first], uncommitted=False))
+
+
+@pytest.mark.costly
+def test_a_lead_in_another_worktree_continues_the_same_files(team, lead, project, tmp_path):
+    task = lead.change("write a a", uncommitted=True)
+    lead.result(task)
+    assert "tessera try" in project.run("take-over", task, code=1)
+    project.git("worktree", "add", "--quiet", "-b", "side", str(tmp_path / "side"))
+    lead.kill()
+    other = team.lead(tmp_path / "side")
+
+    until(lambda: "Sent" in other.call("tell", task_id=task, text="More\nsh cp a b"))
+    other.result(task)
+
+    assert [(each / "b").exists() for each in (project.path, tmp_path / "side")] == [True, False]

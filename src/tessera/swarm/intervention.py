@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from tessera.core.errors import InvalidState
+from tessera.features.user_tasks.calls import call_in
 from tessera.features.user_tasks.names import Cause
 from tessera.library.user_tasks.rounds import UNKNOWN_COMMIT, Round
 from tessera.swarm.git.checkout import HEADS, TAKE_OVER_PREFIX
@@ -65,6 +66,11 @@ def _start(current: Round, repository: Repository) -> Round:
     task_id = current.original_id
     work = current.unlanded_work()
     saved = None if task.state == "done" else checkpoint.read(current.checkpoint(task))
+    if (change := call_in(task.brief).change) and change.is_uncommitted:
+        raise InvalidState(
+            f"{task_id} continues your uncommitted files, so a branch would commit those too. To work on a"
+            f" copy, run: tessera try {task_id}"
+        )
     if task.pending_children or (task.parent_id and task.state != "done"):
         raise InvalidState(
             f"{task_id} is an unfinished part of a split task. Steer it with `tessera tell`, or take it over"

@@ -37,6 +37,9 @@ def require_none(context: Context, repository: Repository, task: TaskView) -> No
     verdicts = {}
     with suppress(Unreadable):  # the next git command reports that
         verdicts = landed.in_branch(repository.checkout.git_dir, repository.branch, needed) if needed else {}
+    for ids, outcome in needed.items():
+        if outcome.is_uncommitted and not _has_part_of(repository, outcome.landed):
+            verdicts[ids] = landed.Verdict(None, "was applied to uncommitted files, and is not there")
     missing = [(ids[-1], each) for ids, each in verdicts.items() if not (each.commit or each.may_be_edited)]
     if missing and not _may_run(context, rounds):
         task_id, verdict = missing[0]
@@ -46,6 +49,24 @@ def require_none(context: Context, repository: Repository, task: TaskView) -> No
             f' {verdict.detail}. Restore that work, or answer "{RUN}" to continue without it, or cancel this'
             " task.",
         )
+
+
+def _has_part_of(repository: Repository, applied: str) -> bool:
+    """Return False if the target has none of the files as a change to the user's files has left them.
+
+    A file that has been edited since counts as having the change.
+    """
+    git = repository.clone.git
+    tip = repository.local_target()
+    if not repository.obtain(applied):  # git has collected it
+        return True
+    before = git.text("rev-parse", f"{applied}^")
+    head = repository.checkout.commit_of(repository.branch)
+    repository.obtain(head)
+    committed = git.text("merge-base", before, head, exit_codes=(0, 1))
+    files = set(git.changed_files(before, applied))
+    edited = files.intersection(*(git.changed_files(each, tip) for each in filter(None, (before, committed))))
+    return bool(edited or files.difference(git.changed_files(applied, tip)))
 
 
 def _may_run(context: Context, rounds: list[TaskView]) -> bool:

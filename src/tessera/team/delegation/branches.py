@@ -28,12 +28,12 @@ class Branches:
         return renames.current_name(self.git, change.target, change.last_rename)
 
     def is_gone(self, change: Change) -> bool:
-        """Return True if the branch in which a change lands has been deleted, or its files switched."""
-        target = self.target_of(change)
+        """Return True if a change's branch is deleted, or if no worktree has the files that it continues."""
+        ref = f"{HEADS}{self.target_of(change)}"
         with suppress(Unreadable):
             if self.git and change.is_uncommitted:
-                return self.git.head()[1] != target
-            return self.git is not None and f"{HEADS}{target}" not in self.git.refs(f"{HEADS}{target}")
+                return not self.git.run("for-each-ref", "--format=%(worktreepath)", ref).strip()
+            return self.git is not None and ref not in self.git.refs(ref)
         return False
 
     def is_checked_out(self, change: Change) -> bool:

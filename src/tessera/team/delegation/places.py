@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -17,6 +16,13 @@ from tessera.team.started.records import Place
 from tessera.team.tools.delegation_tools import Delegate
 
 
+def unknown_task() -> InvalidRequest:
+    """Return the error for an id in `needs` or `after` that the store lacks."""
+    return InvalidRequest(
+        "an earlier task does not exist, or retention has removed it", next="Use ids that delegate returned."
+    )
+
+
 def of_request(session: JoinedSession, request: Delegate) -> Place:
     """Return the place of a new change. Raise `InvalidRequest` if it would lack the work that it needs."""
     place = Place(request.branch or "", request.uncommitted, request=repr(replace(request, text="")))
@@ -25,17 +31,20 @@ def of_request(session: JoinedSession, request: Delegate) -> Place:
             "uncommitted: that change goes into the user's files, and so cannot have a branch",
             next="Omit one of the two. For a branch, the user's edits must be committed first.",
         )
+    branches = Branches(session.member.directory)
+    earlier = list(_earlier(session, request))
     if place.uncommitted:
         return place
-    earlier = list(_earlier(session, request))
-    if place.uncommitted is None and any(each.is_uncommitted for each in earlier):
+    applied = [each for each in earlier if each.is_uncommitted]
+    if place.uncommitted is None and applied:
         if place.branch:
             raise InvalidRequest(
                 "branch: it would lack an earlier change, which goes into the user's uncommitted files",
                 next="Omit branch. Or, once the user has committed that change, set uncommitted to false.",
             )
-        return replace(place, uncommitted=True)
-    own = sorted({each.target for each in earlier if each.base} - {place.branch})
+        return _same_place(branches, applied[0])
+    present = (each for each in earlier if each.base and not branches.is_gone(each))
+    own = sorted({branches.target_of(each) or "" for each in present} - {place.branch})
     if len(own) > 1:
         raise InvalidRequest(
             f"the earlier changes are on different branches ({', '.join(own)}), so this one would lack some",
@@ -64,18 +73,21 @@ def of_follow_up(branches: Branches, current: Round, branch: str | None) -> Plac
                 next="Delegate a new change with that branch.",
             )
         return Place(branch, uncommitted=False)
-    if change is None:
-        return None
-    if change.is_uncommitted or branches.is_gone(change):
+    return _same_place(branches, change) if change else None
+
+
+def _same_place(branches: Branches, change: Change) -> Place:
+    if branches.is_gone(change):
         return Place(uncommitted=change.is_uncommitted, needs_branch=bool(change.base))
-    return Place(branches.target_of(change) or "", uncommitted=False, is_follow_up=True)
+    return Place(branches.target_of(change) or "", uncommitted=change.is_uncommitted, is_follow_up=True)
 
 
 def _earlier(session: JoinedSession, request: Delegate) -> Iterator[Change]:
-    """Yield the changes that come first, under their branches' current names, unless those are deleted."""
-    branches = Branches(session.member.directory)
+    """Yield the changes that come first. An unknown id is refused here, before a branch is created."""
     for task_id in request.earlier():
-        with suppress(NotFound):  # the caller reports that
-            change = call_in(chain_of(session.store(), task_id).tasks[-1].brief).change
-            if change and not branches.is_gone(change):
-                yield replace(change, target=branches.target_of(change))
+        try:
+            chain = chain_of(session.store(), task_id)
+        except NotFound:
+            raise unknown_task() from None
+        if change := call_in(chain.tasks[-1].brief).change:
+            yield change

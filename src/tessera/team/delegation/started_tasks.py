@@ -79,10 +79,7 @@ def require_order(session: JoinedSession, earlier: Iterable[str], call: Call | N
         except NotFound:
             if call is None:  # the store decides, and may accept a task that this key cannot read
                 continue
-            raise InvalidRequest(
-                "an earlier task does not exist, or retention has removed it",
-                next="Use ids that delegate returned.",
-            ) from None
+            raise places.unknown_task() from None
         first = call_in(chain.tasks[-1].brief)
         if state_of(chain) in ENDED_STATES or first.snapshot:
             continue
@@ -111,7 +108,7 @@ def _remarks_on(change: Change) -> list[str]:
     approved = ", once the user has approved its diff" if change.needs_approval else ""
     if change.is_uncommitted:
         lines = [
-            f"The agent continues your files. Tessera applies its change to them, uncommitted{approved}."
+            f"The agent continues the files on {change.target}, and its change stays uncommitted{approved}."
         ]
     elif change.base:
         lines = [
