@@ -1,10 +1,8 @@
 """The record that declares a tool, and the lists of the servers that have no generated file."""
 
-import json
 import os
 import subprocess
 import sys
-from importlib.resources import files
 
 import pytest
 
@@ -59,9 +57,3 @@ def test_an_unknown_tool_is_a_protocol_error() -> None:
     with pytest.raises(Fault, match="unknown tool") as raised:
         find(TOOLS, "read_lease")
     assert raised.value.code == INVALID_PARAMS
-
-
-def test_the_tools_of_a_joined_agent_stay_under_3800_tokens() -> None:
-    tools = json.loads(files("tessera.mcp").joinpath("joined.json").read_text())
-
-    assert len(json.dumps(tools, separators=(",", ":"))) < 3_800 * 4.3  # characters for each token

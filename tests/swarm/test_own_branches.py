@@ -152,11 +152,16 @@ def test_an_unlanded_change_moves_to_another_branch(team, project):
 def test_a_correction_can_change_the_pull_requests_title(team, project):
     team.set_up(landing=LANDING)
     lead = team.lead()
-    task = lead.change("sh touch $SCRIPTED_SESSIONS/started", "await go", title="Add --hello", branch="flag")
+    task = lead.change(
+        "sh touch $SCRIPTED_SESSIONS/started", "await go", title="Add --hello", branch="flag", ask_user=True
+    )
     until((team.sessions / "started").exists, 120)
 
     lead.call("tell", task_id=task, text="write a a\nreport done Subject: Add --greet")
     (team.sessions / "go").touch()
 
+    question = lead.until(task, ASKS).partition(ASKS)[2]
+    assert ("Add --greet" in question, "--hello" in question, "Subject" in question) == (True, False, False)
+    project.run("answer", task, "approve")
     assert "> Title: Add --greet" in lead.result(task)
     assert "Subject: NEW TITLE" in prompts(project, task)[-1]

@@ -30,12 +30,13 @@ def test_a_user_follows_a_job_and_answers_its_questions(tmp_path: Path, browser:
         messages = page.locator(".job-messages > li")
         commit = job.project.git("log", "-1", "--format=%H", "--", "export.py")[:12]
 
-        export = rf"reviewer approved\s*Diff\s*Commit {commit}\s*sonnet #1\s*Landed\s*\$0\.62\+"
+        author = f"sonnet#{job.ids['export'][-4:]}"
+        export = rf"reviewer approved\s*Diff\s*Commit {commit} in main\s*{author}\s*Landed\s*\$0\.62\+"
         expect(rows.first).to_contain_text(re.compile(export))
         expect(rows.nth(3)).to_contain_text(re.compile(r"Level 2: .*opencode-1\s*Done\s*not measured", re.S))
         expect(page.locator(".flow-summary")).to_contain_text("$0.89+")
         expect(messages.filter(has_text="Add CSV export").locator(".said-by")).to_contain_text(
-            ["(lead) delegated", "sonnet #1 finished", "requested changes", "finished", "approved", "Landed"]
+            ["(lead) delegated", f"{author} finished", "requested changes", "finished", "approved", "Landed"]
         )
         assert "not a person" not in page.content()
 
@@ -76,9 +77,7 @@ def test_a_user_follows_a_job_and_answers_its_questions(tmp_path: Path, browser:
         job.project.env |= {"TESSERA_STORE": url, "TESSERA_KEY": service.admin}
         for command in (["status"], ["top"], ["show", job.ids["notes"]]):
             text = job.project.run(*command)
-            assert re.search(
-                rf"landed +Add CSV export +sonnet #1 +0\.62\+ +{commit}, reviewer approved", text
-            )
+            assert re.search(rf"landed +Add CSV export +{author} +0\.62\+ +{commit}, reviewer approved", text)
             assert re.search(r"done +└ Run the guide's examples +opencode-1 +not measured", text)
         assert re.search(r"(?m)^sonnet \(started\) +0\.62 +2", job.project.run("costs"))
         assert "delegated-" in json.loads(job.project.run("show", job.ids["notes"], "--json"))["task_id"]

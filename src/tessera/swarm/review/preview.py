@@ -87,7 +87,10 @@ def merged(
         if len(unlanded) > INCLUDES_MAX:
             includes.append(f"and {len(unlanded) - INCLUDES_MAX:,} more")
         summary = summary_of(str(candidate.output.get("answer") or ""))
-        if candidate.causes:  # the answer describes only the last round
+        title = candidate.title
+        if call_in(candidate.task.brief).change and work.message:  # its author may have chosen a subject
+            title, summary = work.message.partition("\n")[0], body_of(work.message)
+        elif candidate.causes:  # the answer describes only the last round
             summary = body_of(work.message) or summary
         if edits := excerpts.changes_of_tests(judging.inspection_of(repository, candidate), onto, tip):
             names = ", ".join(places([edit.finding(Rule.EXPECTATION) for edit in edits]))
@@ -96,7 +99,7 @@ def merged(
         review = Review(
             commit=work.commit,
             branch=work.branch,
-            title=candidate.title,
+            title=title,
             into=repository.target,
             onto=onto,
             digest=hashlib.sha256(output).hexdigest()[:16],

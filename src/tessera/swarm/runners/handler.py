@@ -374,8 +374,8 @@ class TaskHandler(ABC):
         ]
         call = call_in(brief)
         repository = self._repository.toward(call.change)
-        known = known_failures.failing(repository.clone.state, repository.parent_branch)
-        failing = () if call.snapshot else known
+        state = repository.clone.state
+        failing = () if call.snapshot else known_failures.failing(state, repository.parent_branch)
         return task_prompt.first(
             lease,
             context.handover,

@@ -22,7 +22,7 @@ from tessera.team.delegation import started_tasks
 from tessera.team.tools.delegation_tools import Delegate
 
 PICKING: Final = (
-    "You are told when all are ready or have failed. The user then picks one, which lands, and the others are"
+    "You are woken when all are ready or have failed. The user then picks one, which lands. The others are"
     " dropped. A task that needs any of them follows the one that lands."
 )
 _CHOICE: Final = (

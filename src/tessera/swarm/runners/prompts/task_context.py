@@ -76,7 +76,7 @@ def with_all_commits(store: Tessera, dependency: Outcome) -> Outcome:
 def other_tasks(context: Context) -> str:
     """Return the prompt's section on the other tasks of the queue whose work may land first.
 
-    One with the same title is left out: it is another attempt at this very task.
+    One with the same title is omitted, because it is another attempt at this very task.
     """
     queue = context.lease.queue
     own = tasks.original_id(context.lease.task_id)

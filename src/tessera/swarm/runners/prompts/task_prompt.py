@@ -237,6 +237,9 @@ def _landing_rules(spec: WorkerSpec, failing: Sequence[str]) -> str:
         failing
         and "Unless the task asks for it, do not fix, skip or update tests that already fail. They do not"
         f" count against you. Without your change, the check fails in {listed(failing, TESTS_SHOWN_MAX)}",
+        failing
+        and spec.landing.gates
+        and "If the task asks you to edit one of those tests, state that as `justification` in your report.",
     )
     return "".join(f"{line}\n" for line in lines if line)
 
