@@ -302,7 +302,7 @@ def test_a_change_can_be_steered_during_its_check(team, project, tool):
     lead = team.lead()
     task_id = lead.change("write a a", "write b b")
     until((team.sessions / "slow").exists, 60)
-    assert "has not landed. Now:\n> running while" in lead.until(task_id, "running while")
+    assert re.search(r"has not landed.*\nNow:\n> running while", lead.until(task_id, "running while"))
 
     lead.call(tool, task_id=task_id, **({"text": "sh rm a"} if tool == "tell" else {}))
     text = lead.result(task_id)

@@ -32,7 +32,7 @@ def test_the_supervisor_waits_alone_until_a_blocked_change_can_land(team, projec
     team.set_up(landing=LANDING)
     own = project.write("docs/new", "The user's.")
     lead = team.lead()
-    lead.until(lead.change("write docs/new theirs"), "is blocked")
+    lead.until(lead.change("write docs/new theirs", uncommitted=False), "is blocked")
     lead.kill()
     until(lambda: has_no_workers(team))
 
