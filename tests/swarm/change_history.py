@@ -214,7 +214,7 @@ class ChangeHistory(Actions):
     def _about(self, task_id, tool, **arguments):
         for lead in self.leads:
             response = self._call(lead, tool, task_id=task_id, **arguments)
-            if "you did not delegate" not in response:
+            if not re.search("you did not delegate|this task belongs to", response):
                 break
         return response
 

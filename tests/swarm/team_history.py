@@ -162,7 +162,7 @@ class History(Actions):
         task_id = self.rng.choice(list(self.promised)[-3:] or ["none"])
         for lead in self.leads:
             response = self._call(lead, tool, task_id=task_id, **arguments)
-            if "you did not delegate" not in response:
+            if not re.search("you did not delegate|this task belongs to", response):
                 break
         return task_id, response
 

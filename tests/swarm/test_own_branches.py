@@ -124,8 +124,8 @@ def test_a_red_base_costs_no_further_check_and_each_branch_lands_in_its_turn(tea
 
     assert [branch_in(lead.result(each)) for each in tasks] == ["one", "two"]
     assert check.runs == 1 + 1 + 2  # the verification, the base and each change
-    events = re.findall(r"(checking|landed): Add (\w+)", team.records.log.read_text())
-    assert events[0][1] == events[1][1]
+    checked = re.findall(r"checking: (?:Add )?(\w+)", team.records.log.read_text())
+    assert checked in (["one", "one", "two"], ["two", "two", "one"])  # the base is checked under that name
 
 
 def test_an_unlanded_change_moves_to_another_branch(team, project):

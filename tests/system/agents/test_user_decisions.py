@@ -132,7 +132,7 @@ def test_the_user_dismisses_one_dialog_and_requests_changes_in_another(lead, com
     result = lead.ask(question_id)
     screen = lead.terminal.until(DIALOG)
     assert f"Review {COMMIT[:12]} (4 files, +903 -5): Fix the parser" in screen
-    assert "Files: src/parser.py" in screen
+    assert "Summary: " in screen
     if command.startswith("claude"):
         assert f"[Cut. See all: tessera answer {question_id}]" in screen
         lead.terminal.press_until("Right", "◯ approve")
@@ -142,6 +142,7 @@ def test_the_user_dismisses_one_dialog_and_requests_changes_in_another(lead, com
         lead.terminal.press_until("Space", "▸ request-changes")
         lead.terminal.press_until("Down", "\u276f Comment")
     else:
+        assert "Files: src/parser.py" in screen
         assert "-    header = lines[0]" in screen
         lead.terminal.press_until("4", "Field 2/2")
     lead.terminal.type("Make it smaller")
