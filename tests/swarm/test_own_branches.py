@@ -124,7 +124,7 @@ def test_a_red_base_costs_no_further_check_and_each_branch_lands_in_its_turn(tea
 
     assert [branch_in(lead.result(each)) for each in tasks] == ["one", "two"]
     assert check.runs == 1 + 1 + 2  # the verification, the base and each change
-    checked = re.findall(r"checking: (?:Add )?(\w+)", team.records.log.read_text())
+    checked = re.findall(r"checking: (?:Add )?(\w+).*: running the check", team.records.log.read_text())
     assert checked in (["one", "one", "two"], ["two", "two", "one"])  # the base is checked under that name
 
 
