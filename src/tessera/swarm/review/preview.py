@@ -89,7 +89,8 @@ def merged(
         summary = summary_of(str(candidate.output.get("answer") or ""))
         title = candidate.title
         if call_in(candidate.task.brief).change and work.message:  # its author may have chosen a subject
-            title, summary = work.message.partition("\n")[0], body_of(work.message)
+            title = work.message.partition("\n")[0]
+            summary = body_of(work.message)
         elif candidate.causes:  # the answer describes only the last round
             summary = body_of(work.message) or summary
         if edits := excerpts.changes_of_tests(judging.inspection_of(repository, candidate), onto, tip):

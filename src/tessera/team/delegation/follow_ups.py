@@ -43,7 +43,9 @@ def send(
     `await_task` is called before a round begins, so that a crash cannot leave a result that no lead reads.
     """
     store = session.store()
-    task_id, text, to = request.task_id, request.text, request.to
+    task_id = request.task_id
+    text = request.text
+    to = request.to
     recipient, model, dropped = _destination(session, task_id, to)
     message = attributed("message", text, f"The AI agent {session.name}")
     branches = Branches(session.member.directory)
