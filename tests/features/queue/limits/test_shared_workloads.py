@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
@@ -149,10 +150,13 @@ def race(nodes: list[tessera.Tessera], tasks: int) -> None:
     specs = [{"queue": rng.choice(QUEUES), "kind": "k", "brief": {}, "uses": used} for used in uses]
     groups = dict(zip(store.enqueue_batch(specs), uses, strict=True))
 
+    deadline = time.monotonic() + 500  # the test's own time limit cannot stop these threads
+
     def work(worker: int) -> None:
         node = nodes[worker % len(nodes)]
         rng = Random(worker)
         while sum(counts.done for counts in node.counts().queues.values()) < tasks:
+            assert time.monotonic() < deadline, "ready tasks are never claimed"
             leases = node.claim_batch(rng.sample(QUEUES, rng.choice([1, 2, 3])), "w", rng.choice([1, 3]))
             while leases:
                 if rng.random() < 0.2:
