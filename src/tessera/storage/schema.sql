@@ -1,4 +1,4 @@
--- Version 50 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 51 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -283,6 +283,8 @@ create table blobs (
   -- A blob that was stored directly is kept even after the object versions that use it are removed.
   stands_alone integer not null default 1
 ) strict;
+-- Lets `verify` find the blob of each upload that has chunks.
+create index blobs_by_upload on blobs (upload);
 
 -- Uploads in progress: the data staged so far, and when cleanup may remove it.
 create table uploads (

@@ -1,4 +1,4 @@
--- Version 50 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
+-- Version 51 of the PostgreSQL schema. Do not edit: add a migration, and run `make generate`.
 -- Tables and columns match `schema.sql`, which explains more of them, except where noted.
 -- There are no foreign keys: operations check references, and `tessera verify` audits them.
 
@@ -280,6 +280,8 @@ create table blobs (
   -- A blob that was stored directly is kept even after the object versions that use it are removed.
   stands_alone bigint not null default 1
 );
+-- Lets `verify` find the blob of each upload that has chunks.
+create index blobs_by_upload on blobs (upload);
 
 create table uploads (
   upload text collate "C" primary key,
