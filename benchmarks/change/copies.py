@@ -1,0 +1,114 @@
+"""Copies of a repository, their settings, and the steps of a change by hand."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from tessera.swarm import config
+from tessera.swarm.init import edits
+from tessera.swarm.processes import environment
+
+TESSERA = (sys.executable, "-P", "-m", "tessera")
+_KEPT = re.compile(
+    r"PATH|LANG|TMPDIR|PYENV_.*|RUSTUP_HOME|.*(CERT|CA_BUNDLE|CAINFO|PROXY|REGISTRY|INDEX).*", re.IGNORECASE
+)
+_IDENTITY = {
+    f"GIT_{role}_{field}": value
+    for role in ("AUTHOR", "COMMITTER")
+    for field, value in (("NAME", "Benchmark"), ("EMAIL", "benchmark@example.com"))
+}
+_AGENT_BLOCKS = re.compile(r"^\[\[agents\]\].*?(?=^\[|\Z)", re.MULTILINE | re.DOTALL)
+
+
+class Timing(NamedTuple):
+    """The seconds of one change."""
+
+    landed: float
+    wait: float  # until the agent could begin
+    work: float  # the agent's own time
+
+
+class Copy:
+    """A clone of a repository's current branch, whose commands get their own home directory."""
+
+    def __init__(self, source: Path, root: Path, home: Path) -> None:
+        self.root = root
+        inherited = {name: value for name, value in os.environ.items() if _KEPT.fullmatch(name)}
+        self.env = inherited | _IDENTITY | {"HOME": str(home)}
+        root.mkdir(parents=True)
+        self.run("git", "clone", "--quiet", "--no-hardlinks", str(source), ".")
+        self.run("git", "remote", "remove", "origin")
+
+    def add_program(self, name: str, script: str) -> None:
+        """Put a shell script at the start of the commands' `PATH`."""
+        directory = self.root.with_name(f"program-{name}")
+        directory.mkdir()
+        (directory / name).write_text(f"#!/bin/sh\n{script}\n")
+        (directory / name).chmod(0o755)
+        self.env["PATH"] = f"{directory}:{self.env['PATH']}"
+
+    def run(self, *argv: str, cwd: Path | None = None, env: Mapping[str, str] | None = None) -> str:
+        """Run a command, and return its output. Exit if it fails."""
+        result = subprocess.run(
+            argv,
+            cwd=cwd or self.root,
+            env=env or self.env,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            check=False,
+        )
+        if result.returncode:
+            sys.exit(f"{shlex.join(argv)} failed in {self.root}:\n{result.stdout[-3_000:]}")
+        return result.stdout
+
+
+def settings_of(copy: Copy, given: Path | None) -> str:
+    """Return the given or generated settings, with the review off and without agents."""
+    path = copy.root / config.FILE
+    if not (given or path.exists()):
+        copy.run(*TESSERA, "init", "--command", "true")
+    text = _AGENT_BLOCKS.sub("", (given or path).read_text())
+    return edits.in_text(f'{text}\n[[agents]]\ncommand = "true"\n', {"review.by_default": False})
+
+
+def edit_command(file: str, line: str) -> str:
+    """Return a shell command that appends `line` to `file`, with `$number` in place of `{}`."""
+    return f"printf '%s\\n' {'$number'.join(map(shlex.quote, line.split('{}')))} >> {shlex.quote(file)}"
+
+
+def by_hand(copy: Copy, swarm: config.Swarm, edit: str, number: int) -> Timing:
+    """Make a change in a new worktree, with the settings' own commands."""
+    worktree = copy.root.with_name(f"worktree-{number}")
+    caches = {
+        f"TESSERA_CACHE_{name.upper().replace('-', '_')}": str(copy.root.with_name(f"cache-{name}"))
+        for name in swarm.workspace.caches
+    }
+    env = copy.env | caches | {"TESSERA_WORKTREE": str(worktree), "number": str(number)}
+    env = environment.extended(env, swarm.workspace.env)
+
+    def run(*commands: str | None) -> None:
+        for command in filter(None, commands):
+            copy.run("sh", "-c", command, cwd=worktree, env=env)
+
+    started = time.monotonic()
+    copy.run("git", "worktree", "add", "--quiet", "-b", worktree.name, str(worktree))
+    run(swarm.workspace.setup)
+    ready = time.monotonic()
+    run(edit)
+    worked = time.monotonic()
+    run("git add --all && git commit --quiet --message 'chore: add a line'")
+    run(*(f"({part.text}) || true" for part in swarm.landing.parts))  # the team accepts known failures too
+    run(swarm.workspace.teardown)
+    copy.run("git", "merge", "--quiet", "--ff-only", worktree.name)
+    copy.run("git", "worktree", "remove", "--force", str(worktree))
+    return Timing(time.monotonic() - started, ready - started, worked - ready)
