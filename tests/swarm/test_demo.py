@@ -183,7 +183,7 @@ def test_the_demo_lands_everything_in_hostile_surroundings(
     assert "<<<" not in readme
     assert sorted(home.rglob("*")) == before
     assert {path.name for path in tmp_path.iterdir()} == {".git", "home", directory.name}
-    assert processes_in(directory) == []
+    until(lambda: not processes_in(directory))  # a process releases its lock just before it exits
 
 
 @pytest.mark.costly
