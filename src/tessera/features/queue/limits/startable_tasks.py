@@ -226,6 +226,8 @@ class StartableTasks:
         self._scanned_lanes: set[str] = set()  # JSON arrays of the lanes that were scanned
         # Rank of the first held group by key, for resources that still hold groups.
         self._first_held: dict[str, str] = {}
+        # The resources that other queues blocked when they were loaded.
+        self._contended: set[str] = set()
         # By JSON array of lanes, the shared resources that hold groups in those lanes.
         self._watched: dict[str, tuple[dict[str, Usage], dict[str, str]]] = {}
 
@@ -285,7 +287,7 @@ class StartableTasks:
         Return False if they block it, and None if another transaction has locked its resources.
         """
         capacity = self._capacity
-        names = capacity.read([_group_of_one(task)])
+        names = self._read([_group_of_one(task)])
         if any(("", name) not in capacity.usages for name in names):
             return None
         if is_admitted := self.admits(task):
@@ -330,8 +332,17 @@ class StartableTasks:
         tx = self._tx
         capacity = self._capacity
         waits = list(self._shared_waits())
+        # On PostgreSQL, the claim may since have seen a lease end in another of its queues. The groups that
+        # wait for it were not looked up, so they are left to the next claim.
+        unchecked = [
+            usage
+            for usage in (capacity.usages["", name] for name in self._contended)
+            if usage.more or any(hold.resource == usage.row.resource for hold in capacity.skipped)
+        ]
         for reopening in (*self._next_held(), *self._next_watched()):
             reopening.write(tx)
+        for usage in unchecked:
+            usage.more = 1
         self._close()
         for hold in capacity.skipped:
             capacity.usages["", hold.resource].recheck_at(hold.until)
@@ -517,6 +528,15 @@ class StartableTasks:
                 return free[:wanted]
             limit *= 4
 
+    def _read(self, groups: list[GroupRow]) -> list[str]:
+        """Load the usage of the resources that `groups` need, and return the names of the new ones."""
+        names = self._capacity.read(groups)
+        for name in names if self._shared.usages else ():
+            usage = self._capacity.usages.get(("", name))
+            if usage is not None and usage.waits_for_other_queues(TOGETHER, self._tx.now):
+                self._contended.add(name)
+        return names
+
     def _without_busy(self, groups: list[GroupRow]) -> list[GroupRow]:
         """Lock the database rows of the resources that the tasks in `groups` need.
 
@@ -524,7 +544,7 @@ class StartableTasks:
         """
         usages = self._capacity.usages
         queue = self._queue.queue
-        names = self._capacity.read(groups)
+        names = self._read(groups)
         unread = {name for name in names if ("", name) not in usages}
         busy = {
             row.resource

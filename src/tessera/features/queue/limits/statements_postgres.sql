@@ -60,17 +60,34 @@ select k.value as name, case when strpos(k.value, '*') > 0 then (
 from json_array_elements_text(cast(:keys as json)) k (value);
 
 -- name: look_again
--- Reopen the first groups that a resource holds, and the first groups of each of its waiting lists. Skips locked groups,
--- which a claim is already examining.
-update task_groups set held = null where task_group = any (array(
-  select task_group from task_groups where queue = :queue and held = :resource and held > ''
-  order by priority desc, turn, task_group limit :limit for no key update skip locked) || array(
-  select g.task_group from limit_states s join (values ('*!'), ('*/'), ('*+'), ('*~')) k (mark) on true
-    join lateral (
-      select task_group from task_groups
-      where queue = :queue and held = :resource || k.mark and held > '' and rank is not null
-      order by rank limit :limit for no key update skip locked) g on true
-  where s.queue = :queue and s.resource = :resource and s.kind = '' and s.more = 1));
+-- rows: as arrays
+-- Reopen the first groups that a resource holds, and the first groups of each of its waiting lists. Set `more` if a group
+-- stays held. Locked groups are skipped, and their lock's owner may not examine them: a claim keeps the lock of a group
+-- that was closed after the claim's snapshot was taken.
+with freed as (
+  select * from unnest(:queue::bigint[], :resource::text[], :limit::bigint[]) v (queue, resource, most)),
+reopened as (
+  update task_groups set held = null where task_group = any (array(
+    select g.task_group from freed v join lateral (
+      select task_group from task_groups where queue = v.queue and held = v.resource collate "C" and held > ''
+      order by priority desc, turn, task_group limit v.most for no key update skip locked) g on true) || array(
+    select g.task_group from freed v join (values ('*!'), ('*/'), ('*+'), ('*~')) k (mark) on true
+      join lateral (
+        select task_group from task_groups
+        where queue = v.queue and held = (v.resource || k.mark) collate "C" and held > '' and rank is not null
+        order by rank limit v.most for no key update skip locked) g on true
+    where (select s.more from limit_states s where s.queue = v.queue and s.resource = v.resource collate "C" and s.kind = '') = 1))
+  returning task_group),
+flagged as (
+  update limit_states set more = 1 where ctid = any (array(
+    select (select s.ctid from limit_states s
+      where s.queue = v.queue and s.resource = v.resource collate "C" and s.kind = '' and s.more + 0 = 0)
+    from freed v where coalesce(
+      (select 1 from task_groups g where g.queue = v.queue and g.held = v.resource collate "C" and g.held > ''
+         and g.task_group not in (select task_group from reopened) limit 1),
+      (select 1 from task_groups g where g.queue = v.queue and g.held > (v.resource || '*') collate "C"
+         and g.held < (v.resource || '+') collate "C" and g.held > '' limit 1)) = 1)))
+select 1 as all_of_them;
 
 -- name: reopen_held
 -- Reopen the first groups held under a resource name, in `lanes` (a JSON array, or null for all).
