@@ -320,3 +320,24 @@ def test_an_agent_that_only_st2_declares_is_reported(message: MessageCli) -> Non
 
     message("agents", "add", "h.carol", "--id", "h.carol")
     assert "warning" not in message("verify").stderr
+
+
+@pytest.mark.parametrize("listing", [("ls", "h.bob"), ("sent", "h.alice")])
+def test_a_listing_is_limited_only_on_request_or_in_a_terminal(
+    message: MessageCli, monkeypatch: pytest.MonkeyPatch, listing: tuple[str, str]
+) -> None:
+    """A terminal is told what was left out, and programs get every message."""
+    names = sorted(message("send", "h.bob", "--as", "h.alice", "-m", "hi").stdout.strip() for _ in range(3))
+    monkeypatch.setattr("tessera.cli.message.options.TERMINAL_MESSAGES_MAX", 2)
+
+    def listed(*options: str) -> list[str]:
+        return re.findall(FILENAME, message(*listing, *options).stdout)
+
+    assert listed() == names
+    assert listed("--limit", "1") == names[-1:]
+    assert "omit --limit" in message(*listing, "--count", "--limit", "1", code=2).stderr
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda self: True, raising=False)
+    assert listed() == names[-2:]
+    assert "These are the newest 2" in message(*listing).stderr
+    assert listed("--json") == listed("--limit", "3") == names
+    assert message(*listing, "--count").stdout == "3\n"

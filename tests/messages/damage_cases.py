@@ -194,7 +194,7 @@ NODES: dict[str, tuple[Damage, str]] = {
 }
 KEYS: dict[str, tuple[Damage, str]] = {
     "missing": (lambda s: receipt(s).unlink(), "idempotency key of message .* is missing"),
-    "for two rows": (repeated_key, f"idempotency key of message {OTHER} is missing"),
+    "for two rows": (repeated_key, f"does not match the sent message {OTHER}"),
     "extra": (foreign_receipt, "key for a message that is not in"),
     "for another row": (
         lambda s: edit_document(receipt(s), recordDigest="0" * 64),

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -88,17 +88,24 @@ class Directory:
         return self.sub(name)
 
     def names(self) -> list[str]:
-        """Return the sorted entry names, excluding temporary files.
+        """Return the sorted entry names. See `scan`."""
+        return sorted(self.scan())
+
+    def scan(self) -> Iterator[str]:
+        """Yield the entry names in any order, excluding temporary files.
 
         Raises `LedgerDamaged` if a name is not valid UTF-8.
         """
-        found = sorted(name for name in os.listdir(self.fd) if not name.startswith(TEMP_PREFIX))
-        for name in found:
-            try:
-                name.encode()
-            except UnicodeEncodeError as error:
-                raise LedgerDamaged(f"a filename is not UTF-8: {self.where(ascii(name))}") from error
-        return found
+        with os.scandir(self.fd) as entries:
+            for entry in entries:
+                name = entry.name
+                if name.startswith(TEMP_PREFIX):
+                    continue
+                try:
+                    name.encode()
+                except UnicodeEncodeError as error:
+                    raise LedgerDamaged(f"a filename is not UTF-8: {self.where(ascii(name))}") from error
+                yield name
 
     def has(self, name: str) -> bool:
         """Return True if an entry of any type has this name."""

@@ -12,6 +12,7 @@ The ledger is the agent's `resources/sent` directory:
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Final
@@ -189,12 +190,13 @@ class Ledger:
         opened = self.directory(directory)
         return [] if opened is None else opened.names()
 
-    def stems(self, directory: str, label: str) -> list[str]:
-        """Return the filenames in a subdirectory, without their `.json` suffix.
+    def stems(self, directory: str, label: str) -> Iterator[str]:
+        """Yield the filenames in a subdirectory in any order, without their `.json` suffix.
 
         Raises `LedgerDamaged` if a filename lacks the suffix.
         """
-        return [_stem(name, label) for name in self.names(directory)]
+        opened = self.directory(directory)
+        return (_stem(name, label) for name in (() if opened is None else opened.scan()))
 
     def tip(self, index: Index) -> tuple[Node, Record] | None:
         """Return the newest hash chain entry and its message record, or None if the ledger is empty.

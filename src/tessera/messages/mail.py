@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+import heapq
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from itertools import islice
+from operator import attrgetter
 from pathlib import Path
 from typing import TypeAlias
 
@@ -29,7 +32,7 @@ from tessera.messages import (
 )
 from tessera.messages.address_book import Catalog
 from tessera.messages.agents import Book, Subject
-from tessera.messages.errors import LedgerDamaged, Unattributed
+from tessera.messages.errors import IncompleteCoverage, LedgerDamaged, Unattributed
 from tessera.messages.ledger_documents import Record
 
 Endpoint: TypeAlias = Subject | str  # An agent, or the name of the external mailbox.
@@ -189,9 +192,15 @@ class Mail:
         return addresses.AgentId(author.agent.known_id) if isinstance(author, Subject) else author
 
     def sent(
-        self, wanted: str, *, include_body: bool = False, since: int | None = None, to: str | None = None
+        self,
+        wanted: str,
+        *,
+        include_body: bool = False,
+        since: int | None = None,
+        to: str | None = None,
+        limit: int | None = None,
     ) -> json_rows.SentMessages:
-        """List the messages that an agent has sent, oldest first.
+        """List the messages that an agent has sent, oldest first. The whole history is always verified.
 
         Args:
             wanted: The agent's address or `AgentId`.
@@ -199,18 +208,53 @@ class Mail:
             since: Only messages sent strictly after this Unix time in milliseconds.
             to: Only messages to the recipient with this id. It must be an id, not an address: look it up with
                 `mail.find(address).agent.id`.
+            limit: Only the newest `limit` matching messages. Default: all.
 
         Returns:
             The messages, and a `coverage` field that says how complete the list is.
         """
+        _require_limit(limit)
         contested = self.catalog.contested()
-        history = read_ledger.read(self.catalog, self.catalog.find(wanted))
-        rows = [
-            _sent_row(record, include_body, contested)
-            for record in history.rows
-            if since is None or record.ts > since
-        ]
-        return json_rows.SentMessages(history.coverage, [row for row in rows if to is None or row.to == to])
+        order = attrgetter("ts", "filename")
+
+        def newest(records: Iterable[Record]) -> list[json_rows.SentMessageRow]:
+            rows = _sent_rows(records, contested, since, to, include_body)
+            return sorted(rows if limit is None else heapq.nlargest(limit, rows, key=order), key=order)
+
+        history = read_ledger.read(self.catalog, self.catalog.find(wanted), newest)
+        return json_rows.SentMessages(history.coverage, history.summary)
+
+    def count_sent(self, wanted: str, *, since: int | None = None, to: str | None = None) -> int:
+        """Verify an agent's history of sent messages, and count them.
+
+        Args:
+            wanted: The agent's address or `AgentId`.
+            since: Only messages sent strictly after this Unix time in milliseconds.
+            to: Only messages to the recipient with this id.
+
+        Returns:
+            The number of matching messages.
+
+        Raises:
+            IncompleteCoverage: A send is unfinished, or the agent has no record of its sent messages.
+        """
+        contested = self.catalog.contested()
+        history = read_ledger.read(
+            self.catalog,
+            self.catalog.find(wanted),
+            lambda records: sum(1 for _ in _sent_rows(records, contested, since, to)),
+        )
+        if isinstance(history.coverage, json_rows.Unavailable):
+            raise IncompleteCoverage(
+                "cannot count sent messages: this agent has no sent-message history yet. "
+                "Tessera starts recording one when the agent first sends a message"
+            )
+        if isinstance(history.coverage, json_rows.Partial):
+            raise IncompleteCoverage(
+                f"cannot count sent messages while sends are unfinished ({history.coverage.pending} running "
+                "or interrupted): omit --count to list the completed ones"
+            )
+        return history.summary
 
     def ls(
         self,
@@ -221,6 +265,7 @@ class Mail:
         from_: str | None = None,
         since: int | None = None,
         wait_seconds: float = 0,
+        limit: int | None = None,
     ) -> list[json_rows.MessageRow]:
         """List the messages in an agent's inbox or archive.
 
@@ -231,18 +276,35 @@ class Mail:
             from_: Only messages from this sender, given as its id, current address or address at send time.
             since: Only messages sent strictly after this Unix time in milliseconds.
             wait_seconds: If no message matches, wait this long for one.
+            limit: Only the newest `limit` matching messages. Older ones are not read. Default: all.
 
         Returns:
             The matching messages, oldest first.
         """
+        _require_limit(limit)
         runtime = self.catalog.runtime
         seen = set[str]()
         end_us = runtime.elapsed_us() + wait_seconds * 1e6
         while True:
-            rows = self._unseen(wanted, seen, archive, include_body, from_, since)
+            with closing(self._unseen(wanted, seen, archive, include_body, from_, since)) as found:
+                rows = list(islice(found, limit))[::-1]
             if rows or (left_us := end_us - runtime.elapsed_us()) <= 0:
                 return rows
             runtime.sleep(min(POLL_SECONDS, left_us / 1e6))
+
+    def filenames(self, wanted: str, *, archive: bool = False, since: int | None = None) -> list[str]:
+        """List the filenames in an agent's inbox or archive, without reading the messages.
+
+        Args:
+            wanted: The agent's address or `AgentId`.
+            archive: List the archive instead of the inbox.
+            since: Only messages sent strictly after this Unix time in milliseconds.
+
+        Returns:
+            The filenames, oldest first.
+        """
+        with self._boxes(self._endpoint(self.catalog.book(), wanted)) as boxes:
+            return _listed(boxes, archive, since)
 
     def _unseen(
         self,
@@ -252,24 +314,21 @@ class Mail:
         include_body: bool,
         from_: str | None,
         since: int | None,
-    ) -> list[json_rows.MessageRow]:
-        """Return the matching messages whose filenames are not in `seen`, and add all filenames to it."""
+    ) -> Generator[json_rows.MessageRow]:
+        """Yield the matching messages whose filenames are not in `seen`, newest first. Update `seen`."""
         book = self.catalog.book()
-        endpoint = self._endpoint(book, wanted)
-        rows = []
-        with self._boxes(endpoint) as boxes:
-            for filename in boxes.listed(archive=archive):
-                content = None if filename in seen else boxes.message(filename, archive=archive)
-                seen.add(filename)
-                if content is not None and (since is None or naming.filename_ms(filename) > since):
-                    rows.append(_row(filename, mailboxes.parsed(content, filename), include_body))
-        if from_ is None:
-            return rows
         senders = {
             from_,
             *(entry.agent.known_id for entry in book.subjects if entry.agent.bus_address == from_),
         }
-        return [row for row in rows if row.from_ == from_ or row.from_id in senders]
+        with self._boxes(self._endpoint(book, wanted)) as boxes:
+            for filename in reversed(_listed(boxes, archive, since)):
+                content = None if filename in seen else boxes.message(filename, archive=archive)
+                seen.add(filename)
+                if content is not None:
+                    row = _row(filename, mailboxes.parsed(content, filename), include_body)
+                    if from_ is None or row.from_ == from_ or row.from_id in senders:
+                        yield row
 
     def read(self, wanted: str, filename: str, *, archive: bool = False) -> Message:
         """Read a message from an agent's inbox or archive, without moving it.
@@ -518,6 +577,16 @@ class Mail:
             return mailboxes.parsed(_content(boxes, filename), filename)
 
 
+def _require_limit(limit: int | None) -> None:
+    if limit is not None and limit < 1:
+        raise InvalidRequest(f"limit: must be at least 1, not {limit}")
+
+
+def _listed(boxes: mailboxes.Boxes, archive: bool, since: int | None) -> list[str]:
+    names = boxes.listed(archive=archive)
+    return names if since is None else [name for name in names if naming.filename_ms(name) > since]
+
+
 def _require_filename(filename: str) -> None:
     if not naming.is_filename(filename):
         raise NotFound(f"{filename!r} is not a valid message filename")
@@ -531,6 +600,19 @@ def _content(boxes: mailboxes.Boxes, filename: str, *, archive: bool = False) ->
     if content is None:
         raise NotFound(f"no message {filename!r} in the {'archive' if archive else 'inbox or the archive'}")
     return content
+
+
+def _sent_rows(
+    records: Iterable[Record],
+    contested: legacy_identities.Contested,
+    since: int | None,
+    to: str | None,
+    include_body: bool = False,
+) -> Iterator[json_rows.SentMessageRow]:
+    rows = (
+        _sent_row(record, include_body, contested) for record in records if since is None or record.ts > since
+    )
+    return (row for row in rows if to is None or row.to == to)
 
 
 def _sent_row(

@@ -6,6 +6,7 @@ Messages arrive atomically, never change, and are moved only by their owner.
 from __future__ import annotations
 
 from contextlib import ExitStack
+from itertools import islice
 
 from tessera.core.errors import NotFound
 from tessera.messages import message_text, naming
@@ -110,17 +111,19 @@ class Boxes:
         self.inbox.remove(filename)
 
     def listed(self, *, archive: bool = False) -> list[str]:
-        """Return the filenames in the inbox or archive, oldest first.
+        """Return the filenames in the inbox or archive, oldest first. No message is read.
 
         The inbox listing omits archived messages, even if restoring a backup has put a copy back in the
         inbox. Raises `LedgerDamaged` if a filename is not valid UTF-8, and may raise `OSError`.
         """
         box = self.archive if archive else self.inbox
-        names = [] if box is None else [name for name in box.names() if naming.is_filename(name)]
-        if archive or self.archive is None:
-            return names
-        archived = set(self.archive.names())
-        return [name for name in names if name not in archived]
+        names = set() if box is None else set(filter(naming.is_filename, box.scan()))
+        if not archive and self.archive is not None:
+            # Scan the archive only as long as that is cheaper than looking up each name in it.
+            archived = list(islice(self.archive.scan(), len(names)))
+            is_whole = len(archived) < len(names)
+            names -= set(archived if is_whole else filter(self.archive.has, names))
+        return sorted(names)
 
     def message(self, filename: str, *, archive: bool = False) -> bytes | None:
         """Return a message's bytes from the inbox or archive, or None.

@@ -2,12 +2,18 @@
 
 A read never writes. It raises `LedgerDamaged` if any file is missing, unexpected, substituted, corrupt or
 unreadable.
+
+The messages are streamed, so that memory does not grow with the ledger. To find stray files without
+remembering every name, a checksum of the names in each directory is compared with one of the expected names.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Final
+import hashlib
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Final, Generic, TypeVar
 
 from tessera.messages import file_lock, ledger_documents
 from tessera.messages.address_book import RESOURCES, SENT, Catalog
@@ -26,64 +32,57 @@ from tessera.messages.ledger import (
     receipt_name,
     require_newest,
 )
+from tessera.messages.ledger_documents import Index, Record
 
 _TRIES: Final = 3  # Attempts at an unlocked read that races with ledger creation.
+_LABELS: Final = {MESSAGES: "sent record", COMMITS: "hash chain entry", KEYS: "idempotency key file"}
+
+Summary = TypeVar("Summary")
 
 
 @dataclass(frozen=True, slots=True)
-class History:
-    """An agent's sent messages, sorted by time and filename.
+class History(Generic[Summary]):
+    """A summary of an agent's sent messages.
 
-    `coverage` says when the recording of sent messages began, and whether an unfinished send may be missing
-    from `rows`.
+    `coverage` says when the recording of sent messages began, and whether an unfinished send may be missing.
     """
 
     coverage: Coverage
-    rows: list[ledger_documents.Record] = field(default_factory=list)
+    summary: Summary
 
 
-@dataclass(slots=True)
-class Chain:
-    """An agent's sent messages, as read from the hash chain that links each one to its predecessor.
+def read(
+    catalog: Catalog, subject: Subject, summarize: Callable[[Iterable[Record]], Summary]
+) -> History[Summary]:
+    """Validate an agent's ledger, and pass its messages to `summarize`, starting with the last one sent.
 
-    Attributes:
-        rows: The messages, keyed by filename and newest first.
-        nodes: The hashes of the chain's entries.
+    `summarize` may be called again if a writer interferes. Raises `LedgerDamaged`, or `Unavailable` on a lock
+    timeout.
     """
-
-    rows: dict[str, ledger_documents.Record] = field(default_factory=dict)
-    nodes: set[str] = field(default_factory=set)
-
-    @property
-    def newest(self) -> ledger_documents.Record | None:
-        """The last message that was recorded as sent, or None if there is none."""
-        return next(iter(self.rows.values()), None)
-
-
-def read(catalog: Catalog, subject: Subject) -> History:
-    """Read an agent's sent history. Raises `LedgerDamaged`, or `Unavailable` on a lock timeout."""
     try:
         with catalog.directory(subject) as home:
-            return _read_home(catalog, home)
+            return _read_home(catalog, home, summarize) or History(Unavailable(), summarize(()))
     except OSError as error:
         named = f" {error.filename}" if error.filename else ""
         detail = f"the sent ledger of {subject.agent.shown} is unreadable:{named} {error.strerror}"
         raise LedgerDamaged(detail) from error
 
 
-def _read_home(catalog: Catalog, home: Directory) -> History:
+def _read_home(
+    catalog: Catalog, home: Directory, summarize: Callable[[Iterable[Record]], Summary]
+) -> History[Summary] | None:
     resources = home.sub_or_none(RESOURCES)
     if resources is None:
-        return History(Unavailable())
+        return None
     with resources:
         sent = resources.sub_or_none(SENT)
     if sent is None:
-        return History(Unavailable())
+        return None
     with sent:
         for _ in range(_TRIES):
             with file_lock.shared(sent, catalog.runtime) as held, Ledger(sent) as ledger:
                 try:
-                    return walk(ledger)
+                    return _walk(ledger, summarize)
                 except LedgerDamaged:
                     if held or not sent.has(file_lock.NAME):
                         raise  # Otherwise a writer started during the read, so retry.
@@ -93,30 +92,112 @@ def _read_home(catalog: Catalog, home: Directory) -> History:
     )
 
 
-def walk(ledger: Ledger) -> History:
-    """Validate an agent's ledger files and return the messages that the agent has sent.
-
-    The caller must hold the ledger's lock. Raises `LedgerDamaged` or `OSError`.
-    """
+def _walk(ledger: Ledger, summarize: Callable[[Iterable[Record]], Summary]) -> History[Summary] | None:
+    """Validate a ledger, whose lock the caller holds. Return None if it has no index."""
     index = ledger.index()
     if index is None:
         ledger.require_empty()
-        return History(Unavailable())
+        return None
     intent = ledger.intent()
     intent.require_consistent()
-    chain = _chain(ledger, index)
+    chain = _Chain(ledger, index, intent)
+    rows = chain.rows()
+    summary = summarize(rows)
+    deque(rows, maxlen=0)  # validate what `summarize` has left
     is_cleanup = _is_cleanup(ledger, intent, chain)
     _check_intent(intent, chain)
-    _check_rows(ledger, intent, index, chain)
-    _check_receipts(ledger, intent, chain)
-    rows = sorted(chain.rows.values(), key=lambda row: (row.ts, row.filename))
+    chain.check_directories()
     partial = intent.open and not is_cleanup
-    return History(Partial(index.since, 1) if partial else Since(index.since), rows)
+    return History(Partial(index.since, 1) if partial else Since(index.since), summary)
 
 
-def _chain(ledger: Ledger, index: ledger_documents.Index) -> Chain:
-    """Follow the hash chain back from its newest node, checking that it has exactly `index.count` nodes."""
-    chain = Chain()
+class _Chain:
+    """One pass over the hash chain, which links each sent message to its predecessor.
+
+    Attributes:
+        newest: The last message that was recorded as sent, or None if there is none.
+        has_active: True if the chain includes the message that `active.json` marks as being sent.
+    """
+
+    def __init__(self, ledger: Ledger, index: Index, intent: Intent) -> None:
+        self._ledger = ledger
+        self._index = index
+        self._intent = intent
+        self._checksums = dict.fromkeys(_LABELS, 0)
+        self.newest: Record | None = None
+        self.has_active = False
+
+    def rows(self) -> Iterator[Record]:
+        """Yield the messages, newest first."""
+        active = self._intent.active
+        for name, row in _entries(self._ledger, self._index):
+            self.newest = self.newest or row
+            self.has_active |= active is not None and active.filename == row.filename
+            for directory, stem in self._files(name, row):
+                self._checksums[directory] += _checksum(stem)
+            yield row
+
+    def check_directories(self) -> None:
+        """Check that each file belongs to a sent message or to the one being sent. Call it after `rows`."""
+        unfinished = self._unfinished_files()
+        for directory, label in _LABELS.items():
+            stems = (
+                stem for stem in self._ledger.stems(directory, label) if stem != unfinished.get(directory)
+            )
+            if sum(map(_checksum, stems)) != self._checksums[directory]:
+                raise LedgerDamaged(self._difference(directory, unfinished.get(directory)))
+
+    def _files(self, name: str, row: Record) -> Iterator[tuple[str, str]]:
+        """Yield the directory and the name of each file of a message, whose chain entry is `name`."""
+        yield COMMITS, name
+        yield MESSAGES, row.filename
+        if row.idempotency_key is not None and _has_receipt(self._ledger, self._intent, row):
+            yield KEYS, receipt_name(row)
+
+    def _unfinished_files(self) -> dict[str, str]:
+        """Return, by directory, the files that an interrupted send may have added beside the chain."""
+        active = self._intent.active
+        if active is None or self.has_active or (extra := self._ledger.row(active.filename)) is None:
+            return {}
+        if ledger_documents.digest(extra) != active.record_digest:
+            raise LedgerDamaged(
+                f"the files of an interrupted send disagree: {self._ledger.sent.path}/active.json does not "
+                f"match the partly sent message in messages/{active.filename}.json"
+            )
+        return {MESSAGES: active.filename, COMMITS: ledger_documents.digest(next_node(self._index, extra))}
+
+    def _difference(self, directory: str, unfinished: str | None) -> str:
+        """Describe how a directory differs from the chain. This holds the directory's names in memory."""
+        ledger = self._ledger
+        path = f"{ledger.sent.path}/{directory}"
+        files = (file for entry in _entries(ledger, self._index) for file in self._files(*entry))
+        expected = Counter(stem for place, stem in files if place == directory)
+        if repeated := [stem for stem, times in expected.items() if times > 1]:
+            return f"the history of sent messages is damaged, because it lists a message twice: {repeated[0]}"
+        found = ledger.stems(directory, _LABELS[directory])
+        stray = min((stem for stem in found if stem not in expected and stem != unfinished), default=None)
+        if stray is None:
+            return f"the files in {path} changed while they were read: try again"
+        if directory == MESSAGES:
+            return (
+                f"the history of sent messages does not list message {stray}, although {path}/{stray}.json "
+                "exists: if index.json was replaced by an older copy, restore the newest one"
+            )
+        if directory == KEYS:
+            ledger.receipt(stray)  # raises if the file is also damaged
+            return (
+                f"unexpected file {path}/{stray}.json: it records an idempotency key for a message that is "
+                "not in the agent's history"
+            )
+        return f"unexpected file {path}/{stray}.json: it is not part of the agent's history of sent messages"
+
+
+def _checksum(name: str) -> int:
+    return int.from_bytes(hashlib.sha256(name.encode()).digest())
+
+
+def _entries(ledger: Ledger, index: Index) -> Iterator[tuple[str, Record]]:
+    """Yield each chain entry's digest and message, newest first. There must be exactly `index.count`."""
     name = index.tip
     for ordinal in range(index.count, 0, -1):
         if name is None:
@@ -134,23 +215,16 @@ def _chain(ledger: Ledger, index: ledger_documents.Index) -> Chain:
                 f"the history of sent messages is damaged: {ledger.sent.path}/commits/{name}.json has "
                 f"position {node.ordinal}, expected {ordinal}"
             )
-        if node.filename in chain.rows:
-            raise LedgerDamaged(
-                "the history of sent messages is damaged, because it lists a message twice: "
-                f"{ledger.sent.path}/commits/{name}.json repeats {node.filename}"
-            )
-        chain.rows[node.filename] = ledger.committed_row(node)
-        chain.nodes.add(name)
+        yield name, ledger.committed_row(node)
         name = node.previous
     if name is not None:
         raise LedgerDamaged(
             "the history of sent messages is damaged: it has more entries than the count in "
             f"{ledger.sent.path}/index.json, including commits/{name}.json"
         )
-    return chain
 
 
-def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
+def _is_cleanup(ledger: Ledger, intent: Intent, chain: _Chain) -> bool:
     """Return True if a message is recorded as sent, but its copy in `pending/` is not deleted yet."""
     record = intent.record
     if record is None or intent.active is not None or ledger.row(record.filename) is None:
@@ -159,7 +233,7 @@ def _is_cleanup(ledger: Ledger, intent: Intent, chain: Chain) -> bool:
     return True
 
 
-def _check_intent(intent: Intent, chain: Chain) -> None:
+def _check_intent(intent: Intent, chain: _Chain) -> None:
     """Raise `LedgerDamaged` if the marker of a send in progress does not match a known message.
 
     The marker (`intent.active`) must refer to the unsent message in `intent.record`, or to the newest message
@@ -168,7 +242,7 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
     active = intent.active
     if active is None:
         return
-    if active.filename not in chain.rows:
+    if not chain.has_active:
         if intent.record is None:
             raise LedgerDamaged(
                 f"the content of the partly sent message {active.filename} is lost: the file "
@@ -188,62 +262,24 @@ def _check_intent(intent: Intent, chain: Chain) -> None:
         )
 
 
-def _check_rows(ledger: Ledger, intent: Intent, index: ledger_documents.Index, chain: Chain) -> None:
-    """Check that the sender's `messages/` and `commits/` directories contain no stray files.
+def _has_receipt(ledger: Ledger, intent: Intent, row: Record) -> bool:
+    """Return True if `keys/` has the file for a message's idempotency key.
 
-    Each file must belong to a sent message (`chain`) or to the message being sent (`intent`).
+    The file may be missing only while the message is still being sent. Otherwise, a missing or mismatched
+    file raises `LedgerDamaged`.
     """
-    explained = chain.nodes
-    for filename in ledger.stems(MESSAGES, "sent record"):
-        if filename in chain.rows:
-            continue
-        if intent.active is None or filename != intent.active.filename:
-            raise LedgerDamaged(
-                f"the history of sent messages does not list message {filename}, although "
-                f"{ledger.sent.path}/messages/{filename}.json exists: if index.json was replaced by an "
-                "older copy, restore the newest one"
-            )
-        extra = ledger.row(filename)
-        if extra is None or ledger_documents.digest(extra) != intent.active.record_digest:
-            raise LedgerDamaged(
-                f"the files of an interrupted send disagree: {ledger.sent.path}/active.json does not match "
-                f"the partly sent message in messages/{filename}.json"
-            )
-        explained = explained | {ledger_documents.digest(next_node(index, extra))}
-    for name in ledger.stems(COMMITS, "hash chain entry"):
-        if name not in explained:
-            raise LedgerDamaged(
-                f"unexpected file {ledger.sent.path}/commits/{name}.json: it is not part of the agent's "
-                "history of sent messages"
-            )
-
-
-def _check_receipts(ledger: Ledger, intent: Intent, chain: Chain) -> None:
-    """Check that each idempotency key used by a sent message has a matching file in `keys/`.
-
-    The file may be missing while the message is still being sent. Any other missing, extra or mismatched file
-    raises `LedgerDamaged`.
-    """
-    in_flight = {document.filename for document in (intent.active, intent.record) if document is not None}
-    keyed = [row for row in chain.rows.values() if row.idempotency_key is not None]
-    expected = {receipt_name(row): row for row in keyed}
-    found = set(ledger.stems(KEYS, "idempotency key file"))
-    for name in found:
-        receipt = ledger.receipt(name)
-        if name not in expected:
-            raise LedgerDamaged(
-                f"unexpected file {ledger.sent.path}/keys/{name}.json: it records an idempotency key for a "
-                "message that is not in the agent's history"
-            )
-        if receipt != as_receipt(expected[name]):
-            raise LedgerDamaged(
-                f"{ledger.sent.path}/keys/{name}.json is damaged: it does not match the sent message "
-                f"{expected[name].filename}"
-            )
-    for row in keyed:
-        name = receipt_name(row)
-        if expected[name] is not row or (name not in found and row.filename not in in_flight):
-            raise LedgerDamaged(
-                f"the file that records the idempotency key of message {row.filename} is missing: expected "
-                f"it at {ledger.sent.path}/keys/{name}.json"
-            )
+    name = receipt_name(row)
+    receipt = ledger.receipt(name)
+    if receipt is None:
+        if any(each is not None and each.filename == row.filename for each in (intent.active, intent.record)):
+            return False
+        raise LedgerDamaged(
+            f"the file that records the idempotency key of message {row.filename} is missing: expected "
+            f"it at {ledger.sent.path}/keys/{name}.json"
+        )
+    if receipt != as_receipt(row):
+        raise LedgerDamaged(
+            f"{ledger.sent.path}/keys/{name}.json is damaged: it does not match the sent message "
+            f"{row.filename}"
+        )
+    return True

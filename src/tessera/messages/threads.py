@@ -1,9 +1,9 @@
-"""Reconstruction of a conversation from all agents' mailboxes."""
+"""Conversations and the newest messages, collected from all agents' mailboxes."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 
 from tessera.core.errors import NotFound
@@ -37,12 +37,70 @@ class Thread:
     unreadable: list[str] = field(default_factory=list)
 
 
+@dataclass(slots=True)
+class Log:
+    """The newest messages of some agents.
+
+    Attributes:
+        messages: Each message's filename, recipient and content, oldest first.
+        total: The number of matching messages, including older ones.
+        is_exact: False if older mail to other agents was not read, so that `total` may be too low.
+        unreadable: Read errors. If there are any, messages may be missing.
+    """
+
+    messages: list[tuple[str, str, Parsed]] = field(default_factory=list)
+    total: int = 0
+    is_exact: bool = True
+    unreadable: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class _Box:
+    """An agent's open inbox or archive."""
+
+    subject: Subject
+    boxes: mailboxes.Boxes
+    archive: bool
+    filenames: list[str]
+    unreadable: list[str]
+
+    def read(self, filename: str) -> Parsed | None:
+        """Return a message, or None if it is gone or unreadable."""
+        try:
+            content = self.boxes.message(filename, archive=self.archive)
+            return None if content is None else mailboxes.parsed(content, filename)
+        except (OSError, LedgerDamaged) as error:
+            self.unreadable.append(f"{self.subject.place}: {error}")
+            return None
+
+
+def newest(catalog: Catalog, names: Collection[str], limit: int) -> Log:
+    """Return the last `limit` messages from or to the agents with these `names`, or of all agents if none."""
+    log = Log()
+    for box in _every_box(catalog, log.unreadable):
+        recipient = box.subject.agent.shown
+        is_own = not names or recipient in names
+        oldest_kept = log.messages[0][0] if len(log.messages) == limit else ""
+        unread = box.filenames
+        found: list[tuple[str, str, Parsed]] = []
+        while unread and unread[-1] >= oldest_kept and len(found) < limit:
+            filename = unread.pop()
+            if (parsed := box.read(filename)) is not None and (is_own or parsed.from_ in names):
+                found.append((filename, recipient, parsed))
+        log.messages = sorted(log.messages + found, key=lambda message: message[0])[-limit:]
+        log.total += len(found) + (len(unread) if is_own else 0)
+        log.is_exact &= is_own or not unread
+    return log
+
+
 def gather(catalog: Catalog, filename: str) -> Thread:
     """Return the conversation that contains a message. Raises `NotFound` if no mailbox has the message."""
     thread = Thread()
     posts = {
         name: Post(name, parsed.from_, parsed.subject, parsed.in_reply_to)
-        for _, name, parsed in every_message(catalog, thread.unreadable)
+        for box in _every_box(catalog, thread.unreadable)
+        for name in box.filenames
+        if (parsed := box.read(name)) is not None
     }
     if filename not in posts:
         raise NotFound(f"message {filename!r} is not in any mailbox")
@@ -54,27 +112,15 @@ def gather(catalog: Catalog, filename: str) -> Thread:
     return thread
 
 
-def every_message(catalog: Catalog, unreadable: list[str]) -> Iterator[tuple[str, str, Parsed]]:
-    """Yield each delivered message's recipient, filename and content. Add read errors to `unreadable`."""
+def _every_box(catalog: Catalog, unreadable: list[str]) -> Iterator[_Box]:
+    """Open each agent's inbox and archive in turn. Add read errors to `unreadable`."""
     for subject in catalog.book().subjects:
         try:
             with catalog.directory(subject) as home, mailboxes.Boxes.open(home) as boxes:
-                yield from _read_all(boxes, subject, unreadable)
+                for archive in (False, True):
+                    yield _Box(subject, boxes, archive, boxes.listed(archive=archive), unreadable)
         except (OSError, LedgerDamaged) as error:
             unreadable.append(f"{subject.place}: {error}")
-
-
-def _read_all(
-    boxes: mailboxes.Boxes, subject: Subject, unreadable: list[str]
-) -> Iterator[tuple[str, str, Parsed]]:
-    for archive in (False, True):
-        for filename in boxes.listed(archive=archive):
-            try:
-                content = boxes.message(filename, archive=archive)
-                if content is not None:
-                    yield subject.agent.shown, filename, mailboxes.parsed(content, filename)
-            except (OSError, LedgerDamaged) as error:
-                unreadable.append(f"{subject.place}: {error}")
 
 
 def _root(posts: dict[str, Post], filename: str) -> str:

@@ -47,13 +47,19 @@ def verify(catalog: Catalog, subjects: Iterable[Subject]) -> Iterator[AgentRepor
 
 def _report(catalog: Catalog, subject: Subject, contested: legacy_identities.Contested) -> AgentReport:
     agent = subject.agent
-    try:
-        history = read_ledger.read(catalog, subject)
-        for row in history.rows:
+
+    def audited(rows: Iterable[Record]) -> int:
+        count = 0
+        for row in rows:
             _audit(row, agent.known_id, contested)
+            count += 1
+        return count
+
+    try:
+        history = read_ledger.read(catalog, subject, audited)
     except TesseraError as error:
         return AgentReport(agent.known_id, agent.bus_address, False, None, 0, error.detail)
-    return AgentReport(agent.known_id, agent.bus_address, True, history.coverage, len(history.rows), None)
+    return AgentReport(agent.known_id, agent.bus_address, True, history.coverage, history.summary, None)
 
 
 def _audit(row: Record, owner: str, contested: legacy_identities.Contested) -> None:

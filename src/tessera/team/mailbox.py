@@ -33,7 +33,7 @@ class Mailbox:
 
     def unread(self) -> list[str]:
         """Return the filenames in the inbox, oldest first."""
-        return [row.filename for row in self._mail.ls(self.address)]
+        return self._mail.filenames(self.address)
 
     def send(self, request: SendMail) -> str:
         """Send a message. If it is addressed to a received message's filename, it replies to that message."""

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tessera import messages
-from tessera.cli.message.views import certain_count
 from tessera.core.errors import IdempotencyConflict, TesseraError, Unavailable
 from tessera.messages import Mail, directories
 from tessera.messages.errors import IncompleteCoverage, LedgerDamaged, MessageCollision
@@ -76,7 +75,7 @@ def test_l01_concurrent_senders(mail: Mail, catalog: Path, bob: AgentFiles, one_
     sent_names = collect_output(processes)
 
     assert len({*sent_names}) == PROCESSES * SENDS == len(bob.inbox())
-    assert sum(certain_count(mail.sent(sender)) for sender in {*senders}) == len(sent_names)
+    assert sum(mail.count_sent(sender) for sender in {*senders}) == len(sent_names)
     assert all(report.ok for report in mail.verify())
 
 
@@ -162,7 +161,7 @@ def test_l07_disk_error_during_send(
         assert begun <= {name}
         assert {*bob.inbox()} - before == {name}
         assert list(catalog.rglob(".message.tmp-*")) == []
-    assert certain_count(mail.sent(ALICE)) == 1 + (nth - first) // 4 > 6
+    assert mail.count_sent(ALICE) == 1 + (nth - first) // 4 > 6
 
 
 @pytest.mark.parametrize("gone", ["node", "row", "head", "node and row", "the head goes back"])
@@ -185,7 +184,7 @@ def test_l08_truncated_ledger_is_detected(mail: Mail, alice: AgentFiles, gone: s
         mail.sent(ALICE)
     if gone == "node and row":  # the documented limit, since the head is the root of trust
         alice.index.write_bytes(old)
-        assert certain_count(mail.sent(ALICE)) == 1
+        assert mail.count_sent(ALICE) == 1
 
 
 @pytest.mark.costly
@@ -251,7 +250,7 @@ def test_l13_sent_list_reports_its_coverage(mail: Mail, alice: AgentFiles, world
 
     def count() -> int | str:
         try:
-            return certain_count(mail.sent(ALICE))
+            return mail.count_sent(ALICE)
         except TesseraError as error:
             return error.code
 

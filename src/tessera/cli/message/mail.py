@@ -2,16 +2,41 @@
 
 from __future__ import annotations
 
+import sys
+from dataclasses import dataclass
 from typing import Any
 
 import click
 
 from tessera.cli.common.command_lines import command
-from tessera.cli.common.options import SECONDS, hint
+from tessera.cli.common.options import SECONDS, hint, wants_json
 from tessera.cli.message import options, views
 from tessera.core.errors import NotFound
 from tessera.messages import AgentId, Mail, naming, threads
 from tessera.messages.errors import AmbiguousAgent
+
+
+@dataclass(frozen=True, slots=True)
+class _Limits:
+    """How many messages a listing requests and shows. Programs get all, unless they pass `--limit`."""
+
+    requested: int | None
+    shown: int | None = None
+
+    @classmethod
+    def of(cls, limit: int | None, count: bool) -> _Limits:
+        """Interpret `--limit` and `--count`."""
+        if count and limit is not None:
+            raise click.UsageError("--count counts all matching messages: omit --limit")
+        if count or limit is not None or wants_json() or not sys.stdout.isatty():
+            return cls(limit)
+        return cls(options.TERMINAL_MESSAGES_MAX + 1, options.TERMINAL_MESSAGES_MAX)
+
+    def trim(self, rows: list[Any]) -> None:
+        """Remove the rows that are not shown, and report that there are some."""
+        if self.shown is not None and len(rows) > self.shown:
+            del rows[: -self.shown]
+            hint(f"These are the newest {self.shown}. For older messages, pass --limit or pipe the output.")
 
 
 @click.command()
@@ -119,11 +144,20 @@ def reply(
 @click.option("--count", is_flag=True, help="Print only the count. Fails if the history is incomplete.")
 @click.option("--include-body", is_flag=True, help="Include message bodies in --json output.")
 @options.since
+@options.limit
 @click.option("--to", metavar="ID", help="Only messages to the recipient with this id or short name.")
 @options.acting
 @options.takes_catalog
 def sent(
-    mail: Mail, emit: Any, address: str | None, id_: str | None, as_: str | None, count: bool, **filters: Any
+    mail: Mail,
+    emit: Any,
+    address: str | None,
+    id_: str | None,
+    as_: str | None,
+    count: bool,
+    include_body: bool,
+    limit: int | None,
+    **filters: Any,
 ) -> None:
     """List the messages that you or an agent have sent.
 
@@ -133,7 +167,8 @@ def sent(
       partial      a send is still running or was interrupted
       unavailable  no sent messages have been recorded for this agent
 
-    The command fails if the agent's record of sent messages is damaged.
+    The command fails if the agent's record of sent messages is damaged. It verifies all of it, even with
+    --limit.
 
     \b
     Example:
@@ -145,12 +180,14 @@ def sent(
 
         id_ = team.user(mail, as_)
     agent = options.subject(address, id_, as_)
-    history = mail.sent(agent, **filters)
-    if filters["to"] is not None and not history.messages:
-        history = mail.sent(agent, **filters | {"to": _recipient_id(mail, agent, filters["to"])})
+    limits = _Limits.of(limit, count)
+    if filters["to"] is not None:
+        filters["to"] = _recipient_id(mail, agent, filters["to"])
     if count:
-        click.echo(views.certain_count(history))
+        click.echo(mail.count_sent(agent, **filters))
         return
+    history = mail.sent(agent, include_body=include_body, limit=limits.requested, **filters)
+    limits.trim(history.messages)
     emit(history, views.sent(mail.find(agent).agent.shown, history))
 
 
@@ -161,7 +198,7 @@ def _recipient_id(mail: Mail, sender: str, to: str) -> str:
     warning if `to` identifies no agent at all.
     """
     ids = {subject.agent.known_id for subject in mail.agents().subjects}
-    if to in ids or any(row.to == to for row in mail.sent(sender).messages):
+    if to in ids or mail.sent(sender, to=to, limit=1).messages:
         return to
     try:
         if (address := options.expanded(mail, to)) != to:
@@ -188,6 +225,7 @@ def _recipient_id(mail: Mail, sender: str, to: str) -> str:
     help="If no message matches, wait this long for one.",
 )
 @options.since
+@options.limit
 @options.acting
 @options.takes_catalog
 def ls(
@@ -199,6 +237,7 @@ def ls(
     archive: bool,
     count: bool,
     wait: float,
+    limit: int | None,
     **filters: Any,
 ) -> None:
     """List an agent's inbox or archive, oldest first.
@@ -217,10 +256,15 @@ def ls(
     agent = options.subject(address, id_, as_)
     if (sender := filters["from_"]) and not _is_exact_sender(mail, agent, sender, archive):
         filters["from_"] = options.expanded(mail, sender)
-    rows = mail.ls(agent, archive=archive, wait_seconds=wait, **filters)
+    limits = _Limits.of(limit, count)
+    if count and sender is None and not wait:
+        click.echo(len(mail.filenames(agent, archive=archive, since=filters["since"])))
+        return
+    rows = mail.ls(agent, archive=archive, wait_seconds=wait, limit=limits.requested, **filters)
     if count:
         click.echo(len(rows))
         return
+    limits.trim(rows)
     emit(rows, views.listing(mail.shown(agent), "archive" if archive else "inbox", rows))
     if rows:
         reader = ["--id", agent] if isinstance(agent, AgentId) else [agent]
@@ -231,7 +275,7 @@ def ls(
 def _is_exact_sender(mail: Mail, agent: str, sender: str, archive: bool) -> bool:
     """Return True if `sender` is an agent's id, or the sender that one of the messages names."""
     is_id = any(each.agent.known_id == sender for each in mail.agents().subjects)
-    return is_id or bool(mail.ls(agent, archive=archive, from_=sender))
+    return is_id or bool(mail.ls(agent, archive=archive, from_=sender, limit=1))
 
 
 @click.command()

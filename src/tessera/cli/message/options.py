@@ -19,7 +19,14 @@ from tessera.messages import AgentId, Mail
 from tessera.messages.default_catalog import default_catalog
 
 NO_ACTOR: Final = "no agent specified: give its address (such as dev3.builder) with --as or in TESSERA_AGENT"
+TERMINAL_MESSAGES_MAX: Final = 50
 
+limit = click.option(
+    "--limit",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help=f"Only the newest N. Default: all, or {TERMINAL_MESSAGES_MAX} if text is printed to a terminal.",
+)
 since = click.option(
     "--since",
     type=Instant(any_integer=True),

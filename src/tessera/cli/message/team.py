@@ -64,19 +64,10 @@ def log(mail: Mail, emit: Any, address: str | None, limit: int) -> None:
       tessera message log claude-2
     """
     names = {mail.shown(address)} if address else {each.name for each in agent_names.of_team().known}
-    unreadable: list[str] = []
-    found = (
-        [
-            views.log_row(filename, recipient, message)
-            for recipient, filename, message in threads.every_message(mail.catalog, unreadable)
-            if not names or names & {recipient, message.from_}
-        ]
-        if os.path.exists(mail.catalog.path)
-        else []
-    )
-    rows = sorted(found, key=lambda row: row["filename"])[-limit:]
-    emit(rows, views.log(rows, len(found)))
-    for problem in unreadable:
+    found = threads.newest(mail.catalog, names, limit) if os.path.exists(mail.catalog.path) else threads.Log()
+    rows = [views.log_row(*message) for message in found.messages]
+    emit(rows, views.log(rows, found))
+    for problem in found.unreadable:
         click.echo(f"could not read {problem}", err=True)
 
 

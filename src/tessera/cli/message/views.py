@@ -12,27 +12,8 @@ from typing import Any
 from tessera.core.times.timestamps import moment, rfc3339
 from tessera.messages import agents, json_rows, message_text, naming, threads, verify
 from tessera.messages.abandon import AbandonedMessage
-from tessera.messages.errors import IncompleteCoverage
 
 NO_SUBJECT = "(no subject)"
-
-
-def certain_count(history: json_rows.SentMessages) -> int:
-    """Return the number of messages that an agent has sent.
-
-    Raise `IncompleteCoverage` if a send is unfinished, or if the agent has no record of its sent messages.
-    """
-    if isinstance(history.coverage, json_rows.Unavailable):
-        raise IncompleteCoverage(
-            "cannot count sent messages: this agent has no sent-message history yet. "
-            "Tessera starts recording one when the agent first sends a message"
-        )
-    if isinstance(history.coverage, json_rows.Partial):
-        raise IncompleteCoverage(
-            f"cannot count sent messages while sends are unfinished ({history.coverage.pending} running or "
-            "interrupted): omit --count to list the completed ones"
-        )
-    return len(history.messages)
 
 
 def coverage(value: json_rows.Coverage | None) -> str:
@@ -120,14 +101,15 @@ def log_row(filename: str, recipient: str, parsed: message_text.Parsed) -> dict[
     }
 
 
-def log(rows: Sequence[dict[str, Any]], total: int) -> str:
-    """Format the newest of `total` messages. Bodies are indented, so that none can forge a heading."""
+def log(rows: Sequence[dict[str, Any]], found: threads.Log) -> str:
+    """Format the `rows` of a log. Bodies are indented, so that none can forge a heading."""
     entries = (
         f"{moment(rfc3339(row['ts'] * 1_000))}  {_line(row['from'] or '<unknown>')} -> {row['to']}"
         f"  {row['filename']}\n"
         + textwrap.indent("\n".join(filter(None, (row["subject"], row["body"]))).rstrip(), "    ")
         for row in rows
     )
+    total = found.total if found.is_exact else f"at least {found.total}"
     return "\n\n".join([f"# {len(rows)} of {total} message(s)", *entries])
 
 
