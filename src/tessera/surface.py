@@ -426,7 +426,10 @@ _ROWS: tuple[Row, ...] = (
         "triage.costs.workflow_cost", "WorkflowRef", "WorkflowCost", "/v1/tasks/{task_id}/cost", _QUEUE,
         "steps", "GET",
     ),
-    Row("workflows.jobs.team_jobs", "ListTeamJobs", "TeamJobs", "/v1/team-jobs", _QUEUE, "status", "GET"),
+    Row(
+        "workflows.latest_jobs.team_jobs", "ListTeamJobs", "TeamJobs", "/v1/team-jobs", _QUEUE, "status",
+        "GET",
+    ),
     Row(
         "triage.workflow_waits.workflow_waits", "ListWorkflowWaits", "WorkflowWaits",
         "/v1/tasks/{task_id}/waits", _QUEUE, "tasks waits", "GET",

@@ -4,8 +4,8 @@ import pytest
 
 import tessera
 from tessera.core.errors import NotFound
+from tessera.core.locations.default_catalog import default_catalog
 from tessera.messages import Mail
-from tessera.messages.default_catalog import default_catalog
 from tessera.team.mailbox import Mailbox
 from tessera.team.tools.peer_tools import ReadMail, SendMail
 from tessera.wake.reporting.presence import Process

@@ -14,9 +14,9 @@ import tessera
 from tessera.cli.monitoring import top_screen
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.core.errors import NotFound
+from tessera.core.locations.default_catalog import default_catalog
 from tessera.library import team_report
 from tessera.messages import Mail
-from tessera.messages.default_catalog import default_catalog
 from tessera.team.mailbox import Mailbox
 from tessera.team.tools.peer_tools import ReadMail, SendMail
 from tessera.wake.reporting.presence import Problem, Process

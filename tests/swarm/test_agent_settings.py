@@ -14,7 +14,8 @@ from tessera.core.runtime import real_runtime
 from tessera.swarm import config
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import TaskBranch
-from tessera.swarm.open_session import open_session, root_of
+from tessera.swarm.open_session import open_session
+from tessera.swarm.roots import root_of
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.workspace import agent_settings
 from tests.swarm.project import Project

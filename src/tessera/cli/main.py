@@ -139,6 +139,7 @@ MAIN_COMMANDS: Final = {
     "Hand out work from a shell": ("enqueue", "work", "tell", "answer"),
     "See what happened": ("status", "results", "logs", "message", "costs", "serve"),
 }
+START_UP_OBJECTS: Final = 200_000  # allocated before the first garbage collection
 SHOWN_AS: Final = {"message": "mail"}
 EPILOG: Final = """\
 Example:  tessera team
@@ -169,12 +170,26 @@ class CommandError(click.ClickException):
         click.echo(f"error: {self.message}", file=file, err=True)
 
 
+def _delay_first_collection() -> None:
+    """Collect no garbage while modules are imported, which creates many objects and almost no garbage."""
+    thresholds = gc.get_threshold()
+
+    def restore(_phase: str, _info: object) -> None:
+        gc.callbacks.remove(restore)
+        gc.set_threshold(*thresholds)
+
+    gc.set_threshold(START_UP_OBJECTS)
+    gc.callbacks.append(restore)
+
+
 class Commands(Table):
     """The click group behind the `tessera` command, with its short help page and error handling."""
 
     def main(self, *args: Any, **options: Any) -> Any:
         """Run a command, or respond to a shell's completion request."""
         atexit.register(gc.freeze)  # the final garbage collection would take a tenth of a command's time
+        if not args and "args" not in options:  # this process is the command
+            _delay_first_collection()
         if "_TESSERA_COMPLETE" in os.environ:
             from click.shell_completion import add_completion_class
 

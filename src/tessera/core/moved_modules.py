@@ -34,6 +34,7 @@ _MOVES: Final = (
     (".core", ".core.text", "label_text money safe_text terminal_text text_decoding text_sizes text_slices"),
     (".core", ".core.times", "cron_syntax durations time_parsing timestamps"),
     (".core", ".swarm", "untrusted_files"),
+    (".messages", ".core.locations", "default_catalog"),
     (".durable", ".durable.costs", "admission model_calls pauses prices usage"),
     (".durable", ".durable.declaring", "declaration options parameters signatures step_options"),
     (".durable", ".durable.deploying", "background connection dry_run notices store_setup targets"),

@@ -23,11 +23,8 @@ from tessera.core.names import WORKER_RESOURCE_PREFIX
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.durations import format_duration
 from tessera.core.times.timestamps import instant_us, moment, rfc3339
-from tessera.features.queue.parking.input_schema import template
 from tessera.features.triage.agent_list import AgentList
-from tessera.features.user_tasks import acceptance
 from tessera.features.user_tasks.problems import Kind, description_in, idle_since, kind_of
-from tessera.features.user_tasks.reviews import questions as review_questions
 from tessera.library import Tessera, queue_advice, team_report
 from tessera.library.agent_reasons import AgentReasons, Reason
 
@@ -148,6 +145,10 @@ def age(since: str, now_us: int) -> str:
 
 def answer_command(question: models.Question) -> str:
     """Return the command that answers a question, with a template for the answer."""
+    from tessera.features.queue.parking.input_schema import template
+    from tessera.features.user_tasks import acceptance
+    from tessera.features.user_tasks.reviews import questions as review_questions
+
     if task_id := review_questions.task_of(question.purpose, question.subject):
         return review_questions.command_for(task_id)
     if task_id := acceptance.task_of(question.purpose, question.subject):

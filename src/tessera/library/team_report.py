@@ -15,7 +15,6 @@ from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import RECIPIENT, SENDER, barred_agent, is_reserved, recipient_of, sender_of
 from tessera.core.times.timestamps import instant_us
 from tessera.features.user_tasks.names import TEAM_QUEUES
-from tessera.library.user_tasks.sent_rounds import started_as_now
 
 if TYPE_CHECKING:
     from tessera import models
@@ -76,7 +75,10 @@ def read(store: Tessera, agents: AgentList, health: models.Health, paused: Conta
         with suppress(NotFound, Forbidden):  # the key cannot access it
             counts = store.backlog(queue, by_recipient=True).recipients or {}
             report.waiting.extend(_waiting(queue, counts, sent.tasks, agents))
-    report.unread.extend(_unread(started_as_now(store, sent.tasks), agents, instant_us(health.time)))
+    if sent.tasks:
+        from tessera.library.user_tasks.sent_rounds import started_as_now
+
+        report.unread.extend(_unread(started_as_now(store, sent.tasks), agents, instant_us(health.time)))
     if sent.next is not None:
         summary = f"only the oldest {PAGE_MAX:,} delegated tasks were checked for unread results"
         report.unread.append(Unread(summary, "tessera tasks unread", []))

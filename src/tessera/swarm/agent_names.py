@@ -11,7 +11,7 @@ from pathlib import Path
 from tessera.core.errors import InvalidRequest
 from tessera.swarm import config as swarm_file
 from tessera.swarm.git import worktrees
-from tessera.swarm.open_session import root_of
+from tessera.swarm.roots import root_of
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor import parts
 

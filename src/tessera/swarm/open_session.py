@@ -20,13 +20,9 @@ from msgspec.structs import replace
 
 from tessera.agent_programs import PROGRAMS, opencode
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.core.locations import git_layout
-from tessera.core.locations.worktree_owner import git_directory_of_owner
 from tessera.core.runtime import Runtime
 from tessera.swarm import config
-from tessera.swarm.git import state_directory
-from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
-from tessera.swarm.git.command import GitError
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY, HEADS
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import TaskBranch
@@ -42,24 +38,6 @@ if TYPE_CHECKING:
     from tessera.swarm.workspace.workspaces import Workspaces
 
 _SESSION_ID: Final = re.compile(r"\w[\w-]*")  # it comes from the store, and must not be taken for an option
-
-
-def root_of(directory: Path) -> Path | None:
-    """Return the root of the checkout that contains `directory`, if agents have ever worked there.
-
-    Otherwise return None.
-    """
-    if owner := git_directory_of_owner(directory):
-        directory = git_layout.checkout_of(owner)
-    candidates = (directory, *directory.parents)
-    for path in candidates:
-        if (path / CONTROL_DIRECTORY / ".gitignore").exists():
-            return path
-    if any((path / ".git").exists() for path in candidates):
-        with suppress(InvalidRequest, GitError):
-            checkout = Checkout(directory)
-            return checkout.root if state_directory.find(checkout) else None
-    return None
 
 
 def open_session(store: Tessera, root: Path | None, name: str, runtime: Runtime) -> None:

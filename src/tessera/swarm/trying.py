@@ -26,7 +26,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.lifecycle.work import work_in
-from tessera.swarm.open_session import root_of
+from tessera.swarm.roots import root_of
 from tessera.swarm.runners import checkpoint
 from tessera.swarm.runners.starting import earlier_work
 from tessera.swarm.sandbox.sandbox import Sandbox

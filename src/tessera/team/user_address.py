@@ -6,8 +6,8 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import InvalidRequest, InvalidState, NotFound, TesseraError
+from tessera.core.locations.default_catalog import default_catalog
 from tessera.messages import AgentId, Mail
-from tessera.messages.default_catalog import default_catalog
 from tessera.messages.json_rows import MessageRow
 
 NAME: Final = "operator"  # which also signs wakes

@@ -150,7 +150,7 @@ def backup(url: str, emit: Any, file: str, force: bool, unsound: bool) -> None:
 
 def _mail_notice(file: str) -> str:
     """Return a note that a backup lacks mail, with the command that copies it if there is any."""
-    from tessera.messages.default_catalog import default_catalog
+    from tessera.core.locations.default_catalog import default_catalog
 
     catalog = default_catalog()
     if not os.path.isdir(catalog):

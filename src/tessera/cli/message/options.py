@@ -13,10 +13,10 @@ from click.core import ParameterSource
 from tessera.cli.common.options import Body, Instant, combined, json_option
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.limits import MESSAGE_BODY_BYTES_MAX
+from tessera.core.locations.default_catalog import default_catalog
 from tessera.core.text.safe_text import visible
 from tessera.core.text.text_decoding import NotText, TooLong, read
 from tessera.messages import AgentId, Mail
-from tessera.messages.default_catalog import default_catalog
 
 NO_ACTOR: Final = "no agent specified: give its address (such as dev3.builder) with --as or in TESSERA_AGENT"
 TERMINAL_MESSAGES_MAX: Final = 50

@@ -9,14 +9,12 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tessera.cli.mcp import config_files, project_files
 from tessera.core.errors import TesseraError
 from tessera.core.locations import repository_store
 from tessera.core.runtime import real_runtime
 from tessera.library.agent_reasons import AgentReasons, Reason
 from tessera.team import known_agents, set_up_record
 from tessera.team.set_up_record import Installed
-from tessera.wake.gita.gita_registry import user_registry
 from tessera.wake.paths import state_directory
 from tessera.wake.reporting.presence import Member, Presence, RunningBridge, store_id
 
@@ -56,6 +54,8 @@ class Agents(AgentReasons):
         for installed in self._installed:
             if self._repository is None or installed.settings:
                 continue
+            from tessera.cli.mcp import project_files
+
             for file in project_files.files(installed.client, self._repository, os.environ):
                 if not project_files.has_server(installed.client, file, self._repository, installed.name):
                     yield Reason(f"{file} does not set up {installed.client}", installed.command)
@@ -75,6 +75,8 @@ class Agents(AgentReasons):
         return []
 
     def _not_started(self, installed: Installed) -> Reason:
+        from tessera.cli.mcp import config_files
+
         if problem := next(self.set_up_problems(), None):
             return problem._replace(text=f"no agent has joined, and {problem.text}")
         text = (
@@ -87,8 +89,14 @@ class Agents(AgentReasons):
 
     def _without_bridge(self, queue: str) -> Reason | None:
         """Report a missing bridge, if the repository is in gita and an agent has the tools."""
-        if self._repository is None or user_registry(real_runtime()).name_of(self._repository.root) is None:
+        if self._repository is None:
             return None
+        from tessera.wake.gita.gita_registry import user_registry
+
+        if user_registry(real_runtime()).name_of(self._repository.root) is None:
+            return None
+        from tessera.cli.mcp import config_files
+
         files = {
             "claude": self._repository.root / ".mcp.json",
             "codex": config_files.default_path("codex", os.environ),

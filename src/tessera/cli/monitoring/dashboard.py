@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import re
-import shlex
-import sys
 from collections import Counter
-from collections.abc import Collection, Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct, structs
 
@@ -22,16 +20,17 @@ from tessera.cli.common.text_layout import (
     Group,
     Renderable,
     Text,
-    moment,
     view,
 )
 from tessera.cli.monitoring import job_rows, team_rows
 from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.own_names import OwnNames
-from tessera.cli.monitoring.rows import ROWS_MAX, Row, Section
+from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section
+from tessera.cli.monitoring.swarm_state import SwarmState
 from tessera.cli.queues.views import ADD_A_TASK
 from tessera.core.agent_names import agent_name
 from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.operations.paging import all_items
 from tessera.core.states import STATES, state_word
 from tessera.core.system.host_name import host_name
 from tessera.core.text.money import amount_text, total_text
@@ -40,32 +39,23 @@ from tessera.core.times.timestamps import instant_us, rfc3339
 from tessera.features.triage.agent_list import AgentList
 from tessera.features.user_tasks.names import (
     LANDING_QUEUE_SUFFIX,
+    LIMITS_QUEUE,
     POLLING_QUEUE_SUFFIX,
     helper_queues,
     with_landings,
 )
-from tessera.features.user_tasks.stored import Awaited, waiting_text
+from tessera.features.user_tasks.problems import Kind, kind_of
 from tessera.library import Tessera, attention
 from tessera.library.agent_reasons import AgentReasons
 from tessera.library.attention import Finding, Problem, age, short
-from tessera.swarm import blockers
-from tessera.swarm.dependencies import task_status
-from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
-from tessera.swarm.dependencies.task_status import UserTask
-from tessera.swarm.git.checkout import CONTROL_DIRECTORY
-from tessera.swarm.lifecycle.listing import read_title
-from tessera.swarm.runners.agent_limits import accounts, approvals
-from tessera.swarm.runners.live import listing
-from tessera.swarm.runners.turns import outages
-from tessera.swarm.supervisor import last_run, report, reported, summary
-from tessera.swarm.supervisor import processes as supervisor
-from tessera.swarm.supervisor.advice import Advice
-from tessera.swarm.supervisor.report import Report, Run
+
+if TYPE_CHECKING:
+    from tessera.swarm.dependencies.blocked import Monitor
+    from tessera.swarm.supervisor.report import Report
 
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
 JOB_TASKS_MAX: Final = 10  # the most urgent ones of each job, besides the tasks above them
 COST_SECONDS: Final = 24 * 3_600
-_PULL_REQUESTS: Final = "Pull requests"
 # Problems are listed in this order. Questions and reviews are listed together.
 _ORDER: Final = (
     "killed", "key", "question", "idle", "blocked", "session", "dead", "mail", "unread", "agent", "stalled",
@@ -139,13 +129,7 @@ def read_dashboard(
     now_us = instant_us(counts.as_of)
     costs = store.costs(since=rfc3339(now_us - COST_SECONDS * SECOND_US))
     questions, has_more = _open_questions(store)
-    kinds = Counter(map(blockers.kind_of, questions))
-    blockages = (monitor or Monitor(store)).read() if kinds[blockers.Kind.DEPENDENCY] else []
-    blocked_count = sum(len(each.task_ids) for each in blockages) + sum(
-        count
-        for kind, count in kinds.items()
-        if kind not in (None, blockers.Kind.DEPENDENCY, blockers.Kind.IDLE)
-    )
+    kinds = Counter(map(kind_of, questions))
     failures = store.failures()
     workers = store.workers_page()
     if workers.next is not None:
@@ -157,45 +141,50 @@ def read_dashboard(
     stored = {name: structs.replace(each, dead=unresolved[name]) for name, each in counts.queues.items()}
     totals = {name: structs.replace(each.as_shown(), dead=unresolved[name]) for name, each in health.items()}
     suspended = {name: each.suspended for name, each in health.items() if each.suspended}
-    swarms = {name: reported.of_queue(store, name) for name in with_landings(totals)}
-    tasks = [task for own in swarms.values() for task in own]
-    names = OwnNames(swarms)
-    advice = Advice(own_ids=names.ids if for_people else {})
-    found = _report(store, root, swarms, advice) if with_report and swarms else None
-    tallied = [name for name, own in swarms.items() if own and not (found and name in found.totals)]
     agents = Agents(url, lambda: store) if url else AgentReasons(AgentList([]))
     joined = list(team_rows.joined(agents.listed, workers.workers))
-    busy = {worker.worker for worker in workers.workers if worker.tasks}
-    idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
 
     needs = attention.read(
         store,
         agents,
         store_health,
         paused,
-        # `blockages` trace failed dependencies to their causes.
-        questions=[each for each in questions if blockers.kind_of(each) is not blockers.Kind.DEPENDENCY],
+        # `swarm_rows` traces failed dependencies to their causes.
+        questions=[each for each in questions if kind_of(each) is not Kind.DEPENDENCY],
         failures=failures,
         workers=workers,
         dead_tasks=store.find_tasks(state="dead", unresolved=True, limit=ROWS_MAX).tasks if failures else (),
         limit=ROWS_MAX,
     )
-    findings = [
-        *(_with_title(store, each, swarms) for each in needs.problems),
-        *(_blocked_by_dependency(store, each) for each in blockages[:ROWS_MAX]),
-        *_killed(root),
-        *(_waiting_session(entry) for entry in idle if entry.waits_for),
-        *(team_rows.unread_mail() if url else ()),
-        *(_account_remedies(store, now_us, stalls) if approvals.QUEUE in totals else ()),
-    ]
+    findings = needs.problems
+    swarm = SwarmState()
+    if root or with_landings(totals) or LIMITS_QUEUE in totals or kinds[Kind.DEPENDENCY]:
+        from tessera.cli.monitoring import swarm_rows
+
+        swarm = swarm_rows.read(
+            store,
+            root,
+            totals,
+            now_us,
+            monitor=monitor,
+            has_blocked_tasks=bool(kinds[Kind.DEPENDENCY]),
+            busy={worker.worker for worker in workers.workers if worker.tasks},
+            stalls=stalls,
+            with_report=with_report,
+            for_people=for_people,
+        )
+        findings = [swarm_rows.with_title(store, each, swarm.states) for each in findings]
+    names = OwnNames(swarm.states, swarm.own_ids)
+    blocked_count = swarm.blocked_tasks + sum(
+        count for kind, count in kinds.items() if kind not in (None, Kind.DEPENDENCY, Kind.IDLE)
+    )
+    findings = [*findings, *swarm.findings, *(team_rows.unread_mail() if url else ())]
     findings.sort(key=lambda each: _ORDER.index("question" if each.type == "review" else each.type))
     findings = [*stalls, *findings]
     problems = [_problem_row(each, now_us) for each in findings]
-    polling = {name + POLLING_QUEUE_SUFFIX for name in swarms}
+    polling = {name + POLLING_QUEUE_SUFFIX for name in swarm.states}
     at_work = (names.row(row) for row in _running(store, workers.workers, now_us, polling))
-    running = [*islice(at_work, ROWS_MAX), *(_idle_session(entry) for entry in idle if not entry.waits_for)]
-    if approvals.QUEUE in totals:
-        running += _paused_accounts(store, now_us)
+    running = [*islice(at_work, ROWS_MAX), *swarm.idle]
     if root is not None:
         suffix = f"@{host_name(per_boot=True)}:{root}"  # of the names of this repository's workers
         problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
@@ -205,11 +194,11 @@ def read_dashboard(
     time = f"{counts.as_of[11:19]} UTC"
     return Dashboard(
         time=time,
-        headline=f"{_figures(totals, swarms, tasks)}, "
+        headline=f"{_figures(totals, swarm.states)}, "
         f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
         f"{kinds[None]}{'+' if has_more else ''} to answer, "
         f"{total_text(f'{amount_text(costs.total_usd)} USD', costs.unpriced)} in 24 h, {time}"
-        + "".join(f"\n{name}: {task_status.tally(swarms[name])}" for name in tallied),
+        + swarm.tallies,
         sections=(
             Section(
                 "Needs attention",
@@ -225,17 +214,17 @@ def read_dashboard(
             ),
             *map(job_rows.section, current_jobs),
             *team_rows.sections(joined, needs.team),
-            *_pull_requests(store, tasks, now_us),
+            *swarm.sections,
             Section(
                 "Queues",
                 ("queue", "", "running", "queued", "waiting", "failed", "done", "USD in 24 h"),
-                _queues(totals, costs, paused, swarms)[:ROWS_MAX],
+                _queues(totals, costs, paused, swarm.states)[:ROWS_MAX],
                 f"No queues yet. {ADD_A_TASK}",
             ),
         ),
         paused=paused,
         names=names,
-        reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
+        reviews=swarm.reviews,
         status=Status(
             counts.as_of,
             [each.as_problem() for each in findings if each.type not in ("doubt", "worker")],
@@ -245,23 +234,10 @@ def read_dashboard(
             costs.unpriced,
             suspended,
             joined,
-            found,
+            swarm.report,
             [each.as_problem() for each in findings if each.type == "doubt"],
             [each.as_problem() for each in findings if each.type == "worker"],
         ),
-    )
-
-
-def _report(
-    store: Tessera, root: Path | None, swarms: dict[str, list[UserTask]], advice: Advice
-) -> Report | None:
-    """Report the repository's latest run. If none is recorded, report all tasks of `swarms`."""
-    run, target = last_run.find(root)
-    run = run or Run(tuple(swarms))
-    if root is None or not swarms.keys() >= set(run.queues):
-        return None
-    return report.read(
-        store, run, target, advice, tasks=[task for queue in run.queues for task in swarms[queue]]
     )
 
 
@@ -275,54 +251,9 @@ def _open_questions(store: Tessera) -> tuple[list[models.Question], bool]:
     """Return the open questions, including reports of blocked tasks, and whether some were not read."""
     page = store.questions(open=True, limit=ROWS_MAX)
     # One problem can block many tasks.
-    if page.next is not None and any(map(blockers.kind_of, page.questions)):
-        return list(blockers.all_open_questions(store, None)), False
+    if page.next is not None and any(map(kind_of, page.questions)):
+        return list(all_items(store.questions, open=True, limit=PAGE_MAX)), False
     return page.questions, page.next is not None
-
-
-def _with_title(store: Tessera, problem: Finding, swarms: Container[str]) -> Finding:
-    """Add the title of the coding task that asks a question."""
-    if problem.type in ("question", "review") and problem.task_id and problem.queue in swarms:
-        return structs.replace(problem, title=read_title(store, problem.task_id))
-    return problem
-
-
-def _blocked_by_dependency(store: Tessera, blockage: Blockage) -> Finding:
-    """Describe a failed task and the tasks that it is blocking."""
-    first = blockage.question
-    command = f"tessera {shlex.join(blockage.fix)}"
-    text = short(summarize(store, blockage))
-    return Finding(
-        "blocked",
-        text,
-        command,
-        first.queue,
-        first.task_id,
-        len(blockage.task_ids),
-        subject=first.question_id,
-        what=f"{text} ({command})",
-        since=first.asked_at,
-    )
-
-
-def _killed(root: Path | None) -> Iterator[Finding]:
-    if root is not None and supervisor.was_killed(root / CONTROL_DIRECTORY / supervisor.LOCK):
-        yield Finding("killed", "`tessera up` was killed: run it again", "tessera up")
-
-
-def _waiting_session(entry: listing.Entry) -> Finding:
-    """Describe a live session that has no task, and needs input from the user."""
-    name = entry.name
-    summary = f"{name}: {entry.waits_for}"
-    return Finding(
-        "session", summary, f"tessera open {name}", subject=name, what=entry.waits_for, worker=name
-    )
-
-
-def _idle_session(entry: listing.Entry) -> Row:
-    return Row(
-        entry.worker, (entry.name, "a live session without a task", "", "", "", ""), session=entry.name
-    )
 
 
 def _problem_row(problem: Finding, now_us: int) -> Row:
@@ -348,26 +279,6 @@ def _problem_row(problem: Finding, now_us: int) -> Row:
     )
 
 
-def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) -> Iterator[Finding]:
-    """Name the command that ends each account's pause, unless a stall of the team does."""
-    for account, (until_us, _) in accounts.account_pauses(store).items():
-        command = accounts.end_command(account)
-        if until_us > now_us and not any(command in stall.summary for stall in stalls):
-            yield Finding("paused", f"the agents of {account} are paused", command, subject=account)
-
-
-def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
-    for account, (until_us, reason) in accounts.account_pauses(store).items():
-        if until_us > now_us:
-            state = (
-                f"paused by a {outages.REASON}"
-                if reason.startswith(outages.REASON)
-                else "at its account's limit"
-            )
-            text = f"{state} until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"
-            yield Row(f"account {account}", (account, text, "", "", "", ""))
-
-
 def _running(
     store: Tessera, workers: Sequence[models.WorkerView], now_us: int, hidden: Container[str]
 ) -> Iterator[Row]:
@@ -390,43 +301,12 @@ def _running(
             yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
 
 
-def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> Iterator[Section]:
-    """Yield the section with the open pull requests, if there are any."""
-    rows = (
-        Row(
-            f"pull request {link.url}",
-            (
-                link.with_advice(
-                    f"#{link.number} {waiting_text(link.waiting_for, link.detail)}"
-                    f"{' ·' if link.detail else ':'}"
-                    f" {read_title(store, task.task_ids[0])} ({link.url})"
-                ),
-                age(task.last.created_at, now_us),
-            ),
-            task.last.queue,
-            task.last.task_id,
-            shown_id=task.task_ids[0],
-        )
-        for task in tasks
-        if (link := task.pull_request) and link.waiting_for
-    )
-    if shown := list(islice(rows, ROWS_MAX)):
-        yield Section(_PULL_REQUESTS, ("what", "age"), shown, "")
-
-
-def _reviews(store: Tessera, tasks: Sequence[UserTask]) -> Iterator[Problem]:
-    for task in tasks:
-        if (link := task.pull_request) and link.waiting_for in (Awaited.REVIEW, Awaited.MERGE):
-            title = read_title(store, task.task_ids[0])
-            yield Problem("review", str(link), "", task.first.queue, task.last.task_id, title=title)
-
-
 def _figures(
-    totals: dict[str, models.QueueHealth], swarms: Collection[str], tasks: Sequence[UserTask]
+    totals: dict[str, models.QueueHealth], swarms: dict[str, Counter[str]]
 ) -> str:
-    """Count running, ready, waiting and failed tasks. In `swarms`, only the user's `tasks` count."""
-    plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms), approvals.QUEUE}]
-    states = Counter(map(_plain_state, tasks))
+    """Count running, ready, waiting and failed tasks. In `swarms`, only the user's tasks count."""
+    plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms), LIMITS_QUEUE}]
+    states = sum(swarms.values(), Counter[str]())
     running = sum(each.leased for each in plain) + states["leased"]
     ready = sum(each.ready for each in plain) + states["ready"]
     failed = sum(each.dead for each in plain) + states["dead"]
@@ -439,7 +319,7 @@ def _queues(
     totals: dict[str, models.QueueHealth],
     costs: models.Costs,
     paused: frozenset[str],
-    swarms: dict[str, list[UserTask]],
+    swarms: dict[str, Counter[str]],
 ) -> list[Row]:
     """Return one row per queue, starting with the queue that has the most unfinished tasks.
 
@@ -447,13 +327,16 @@ def _queues(
     while they are paused, so that they can be resumed.
     """
     stalled = {name for name, each in totals.items() if each.stalled}
-    totals = totals | {name: _user_counts(totals[name], own) for name, own in swarms.items()}
+    totals = totals | {
+        name: structs.replace(totals[name], **{state: own[state] for state in STATES})
+        for name, own in swarms.items()
+    }
     spent = {each.name: [each] for each in costs.queues}
     for name in swarms:
         landings = name + LANDING_QUEUE_SUFFIX
         if landings not in paused:
             spent.setdefault(name, []).extend(spent.pop(landings, ()))
-    hidden = {*helper_queues(swarms), approvals.QUEUE} - paused
+    hidden = {*helper_queues(swarms), LIMITS_QUEUE} - paused
     cost = {
         name: _dollars(sum(each.cost_usd for each in parts), sum(each.unpriced for each in parts))
         for name, parts in spent.items()
@@ -461,7 +344,7 @@ def _queues(
     backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}
     rows = []
     for name in sorted(
-        totals.keys() - hidden, key=lambda name: (name == approvals.QUEUE, -backlog[name], name)
+        totals.keys() - hidden, key=lambda name: (name == LIMITS_QUEUE, -backlog[name], name)
     ):
         counts = totals[name]
         numbers = map(str, (counts.leased, counts.ready, counts.waiting, counts.dead, counts.done))
@@ -471,32 +354,8 @@ def _queues(
     return rows
 
 
-def _user_counts(counts: models.QueueHealth, tasks: Sequence[UserTask]) -> models.QueueHealth:
-    """Count each of the user's `tasks` once, by the nearest state of a plain task."""
-    states = Counter(map(_plain_state, tasks))
-    return structs.replace(counts, **{name: states[name] for name in STATES})
-
-
-def _plain_state(task: UserTask) -> str:
-    if task.status in task_status.UNFINISHED and task.last.state != "leased":
-        is_queued = task.status is task_status.Status.TO_DO and task.last.queue == task.first.queue
-        return "ready" if is_queued else "waiting"
-    if task.status is task_status.Status.FAILED:
-        return "dead"
-    return "cancelled" if task.last.state == "dead" else task.last.state
-
-
 def _dollars(amount: float, unpriced: int) -> str:
     return total_text(amount_text(amount), unpriced, short=True) if amount else ""
-
-
-def _report_lines(found: Report, pull_requests: Container[str]) -> Iterator[Text]:
-    """Lay out a report, without the `pull_requests` that need nothing, which have their own table."""
-    if found.started_at:
-        yield Text(f"The latest run started at {moment(found.started_at)}.")
-    rows = [row for row in found.tasks if row.commands or row.needs_you or row.task_id not in pull_requests]
-    for line in summary.lines(structs.replace(found, tasks=rows), Advice(), summary.width_of(sys.stdout)):
-        yield Text(*line)
 
 
 @view
@@ -514,8 +373,10 @@ def _status(dashboard: Dashboard) -> Renderable:
     covered = {row.last_id for row in found.tasks if row.commands or row.needs_you} if found else set()
     problems = [each for each in problems if each.task_id not in covered or each.count > 1]
     if found:
-        tables = (section for section in dashboard.sections if section.title == _PULL_REQUESTS)
-        parts += _report_lines(found, {row.shown_id for table in tables for row in table.rows})
+        from tessera.cli.monitoring.swarm_rows import report_lines
+
+        tables = (section for section in dashboard.sections if section.title == PULL_REQUESTS)
+        parts += report_lines(found, {row.shown_id for table in tables for row in table.rows})
     is_calm = not (problems or covered or (found and found.plan_edits))
     if problems or is_calm:
         parts += [Text(), Text("Needs attention", "bold")]

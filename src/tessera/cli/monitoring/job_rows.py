@@ -15,10 +15,6 @@ from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line, shortened
 from tessera.features.user_tasks.problems import description_in
-from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
-from tessera.features.workflows.jobs import UNFINISHED
-from tessera.library.git_history import jobs
-from tessera.library.git_history.reader import reader_of
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -26,7 +22,7 @@ if TYPE_CHECKING:
 
 SHOWN_TASKS_MAX: Final = 30  # more than a task may delegate
 _DETAILS_CHARS_MAX: Final = 120
-_STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes", jobs.MISSING: "not in branch"}
+_STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes", "missing": "not in branch"}
 
 
 def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob]:
@@ -35,6 +31,11 @@ def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob
         found = store.team_jobs(task_id, limit=limit).jobs
     except TesseraError:  # the tree only adds to a command's output
         return []
+    if not found:
+        return []
+    from tessera.library.git_history import jobs
+    from tessera.library.git_history.reader import reader_of
+
     return [jobs.checked(job, reader_of(Path.cwd())) for job in found]
 
 
@@ -47,6 +48,8 @@ def show_job(store: Tessera, task_id: str) -> None:
 def show_parts(store: Tessera, task_id: str) -> bool:
     """Print a task's parts, unless the command was given `--json`. Return True if any is unfinished."""
     for job in () if options.wants_json() else read(store, SHOWN_TASKS_MAX, task_id):
+        from tessera.features.workflows.jobs import UNFINISHED
+
         current = retries.current(store, store.task(task_id)).task_id
         if parts := [structs.replace(task, depth=0) for task in job.tasks if task.parent_id == current]:
             tree = section(structs.replace(job, tasks=parts))
@@ -69,6 +72,8 @@ def section(job: TeamJob) -> Section:
 
 
 def _row(task: TeamTask) -> Row:
+    from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
+
     branch = "  " * (task.depth - 1) + "└ " if task.depth else ""
     cost = measured_text(
         task.cost_usd, amount_text(task.cost_usd or 0), unmeasured=task.is_unmeasured, short=True

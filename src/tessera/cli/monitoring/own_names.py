@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping
 
 from msgspec import structs
 
 from tessera.cli.monitoring.rows import Row
-from tessera.features.user_tasks.names import helper_queues
+from tessera.features.user_tasks.names import LIMITS_QUEUE, helper_queues
 from tessera.library.attention import Problem
-from tessera.swarm.dependencies.task_status import UserTask
-from tessera.swarm.runners.agent_limits import approvals
-from tessera.swarm.supervisor import reported
 
 
 class OwnNames:
@@ -22,10 +19,10 @@ class OwnNames:
         queues: The user's queue for each internal one, or "" if it serves all of them.
     """
 
-    def __init__(self, swarms: Mapping[str, Sequence[UserTask]]) -> None:
-        self.ids = reported.own_ids(task for tasks in swarms.values() for task in tasks)
+    def __init__(self, swarms: Iterable[str], ids: Mapping[str, str]) -> None:
+        self.ids = ids
         self.queues = {helper: name for name in swarms for helper in helper_queues([name])}
-        self.queues[approvals.QUEUE] = ""
+        self.queues[LIMITS_QUEUE] = ""
 
     def task(self, task_id: str) -> str:
         """Return the id by which the user knows a task."""

@@ -10,6 +10,7 @@ from msgspec import Struct
 from tessera.cli.common.text_layout import Group, Renderable, Table, Text
 
 ROWS_MAX: Final = 50  # per section
+PULL_REQUESTS: Final = "Pull requests"  # the title of their section
 _MARKS: Final = {"what": "*", "progress": "*", "details": "*", "directory": "-"}  # see `table_fitting`
 
 

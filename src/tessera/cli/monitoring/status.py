@@ -33,7 +33,7 @@ def status(store: Tessera, emit: Any) -> None:
       tessera status --json | jq -r '.attention[].command'
     """
     from tessera.cli.monitoring.dashboard import read_dashboard
-    from tessera.swarm.open_session import root_of
+    from tessera.swarm.roots import root_of
 
     url = click.get_current_context().params["url"]
     dashboard = read_dashboard(
@@ -41,5 +41,5 @@ def status(store: Tessera, emit: Any) -> None:
     )
     emit(dashboard, wire=dashboard.status)
     problems = dashboard.status.attention
-    dead = (each.task_id for each in problems if each.type == "dead" and each.task_id)
-    hint_at_redo(store, (dashboard.names.task(task_id) for task_id in dead))
+    if dead := [each.task_id for each in problems if each.type == "dead" and each.task_id]:
+        hint_at_redo(store, map(dashboard.names.task, dead))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
@@ -9,8 +10,8 @@ from msgspec import Struct
 
 from tessera.cli.monitoring.rows import ROWS_MAX, Row, Section
 from tessera.core.credentials.redaction import redact
+from tessera.core.locations.default_catalog import default_catalog
 from tessera.library.attention import Finding, advice, short
-from tessera.team import user_address
 
 if TYPE_CHECKING:
     from tessera import models
@@ -49,6 +50,10 @@ def joined(agents: AgentList, workers: Sequence[models.WorkerView]) -> Iterator[
 
 def unread_mail() -> Iterator[Finding]:
     """Yield the user's unread mail as one problem, if there is any."""
+    if not os.path.exists(default_catalog()):
+        return
+    from tessera.team import user_address
+
     if messages := user_address.unread_or_nothing():
         *earlier, latest = messages
         text = short(redact(f"{latest.from_}: {latest.subject or latest.body}"))

@@ -14,7 +14,7 @@ from tessera.core.text.safe_text import one_line
 from tessera.features.user_tasks.names import helper_queues
 from tessera.library import Tessera
 from tessera.swarm.dependencies.task_status import Status, UserTask
-from tessera.swarm.open_session import root_of
+from tessera.swarm.roots import root_of
 from tessera.swarm.supervisor import last_run, report, reported, summary
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.target_check import COMMIT_CHARS

@@ -71,7 +71,7 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
     from tessera.core.runtime import real_runtime
     from tessera.swarm import config, intervention
     from tessera.swarm.git.repository import Repository
-    from tessera.swarm.open_session import root_of
+    from tessera.swarm.roots import root_of
 
     name = person()
     current = Round.newest(store, task_id)

@@ -354,6 +354,7 @@ def open(store: Tessera, name: str) -> None:
       tessera open do-3f9c2a61b07e
     """
     from tessera.core.runtime import real_runtime
-    from tessera.swarm.open_session import open_session, root_of
+    from tessera.swarm.open_session import open_session
+    from tessera.swarm.roots import root_of
 
     open_session(store, root_of(Path.cwd()), name, real_runtime())

@@ -15,6 +15,7 @@ from tessera.core.locations import git_layout
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.locations.worktree_owner import git_directory_of_owner, is_tried
 
+CONTROL_DIRECTORY: Final = ".tessera"  # in the checkout's root; holds locks and a link to the web UI's key
 STATE: Final = "tessera"  # Tessera's directory inside a git directory
 SET_UP: Final = "agents.json"  # in that directory; what `tessera mcp install --queue` has set up
 TEAM_CONSENT: Final = "team-consent.json"  # in that directory; what `tessera team` has allowed

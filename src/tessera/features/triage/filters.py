@@ -11,7 +11,6 @@ from typing import Final
 
 from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
-from tessera.core.failures.causes import cause_of
 from tessera.core.limits import INTEGER_MAX, TASKS_SCANNED_MAX, VERIFY_BYTES_PAGE
 from tessera.core.names import CLEANUP_PREFIX, EFFECT_RANK
 from tessera.core.states import DEAD, FAILED, READY, STATE_NUMBER, STATES, WAITING
@@ -223,6 +222,8 @@ class TaskScan:
         Tasks that an open alert lists under `cause` also match. This keeps alerts working after an upgrade
         changes how fingerprints are computed.
         """
+        from tessera.core.failures.causes import cause_of
+
         dead = [row for row in rows if row.state == DEAD]
         errors = {row.serial: row.last_error for row in dead if cause_of(row.last_error) != cause}
         others = {serial for serial, reported in causes_of(self._tx, errors).items() if reported != cause}

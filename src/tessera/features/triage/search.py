@@ -11,7 +11,6 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.core.canonical_json import json_text
-from tessera.core.failures.causes import error_excerpt, headline
 from tessera.core.limits import FAILURES_SCANNED_MAX, INTEGER_MAX
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
@@ -184,7 +183,7 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
     found = [
         FailureGroup(
             cause=cause,
-            error=headline(dead[0].last_error),
+            error=_headline(dead[0].last_error),
             count=len(dead),
             queues={names[queue]: count for queue, count in Counter(row.queue for row in dead).most_common()},
             first_at=rfc3339(min(row.updated_at for row in dead)),
@@ -196,6 +195,18 @@ def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFail
     found.sort(key=lambda group: (-group.count, group.error))
     after = rows[-1].task_id if len(rows) == FAILURES_SCANNED_MAX else None
     return FailureGroups(failures=found, as_of=rfc3339(tx.now), looked=len(rows), next=after)
+
+
+def _headline(error: str | None) -> str:
+    from tessera.core.failures.causes import headline  # imported lazily, like `cause_of`
+
+    return headline(error)
+
+
+def _excerpt(error: str) -> str:
+    from tessera.core.failures.causes import error_excerpt
+
+    return error_excerpt(error)
 
 
 def titles(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> dict[int, str]:
@@ -247,7 +258,7 @@ def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list
             expires_at=rfc3339_or_none(row.expires_at),
             created_at=rfc3339(row.created_at),
             updated_at=rfc3339(row.updated_at),
-            last_error=None if row.last_error is None else error_excerpt(row.last_error),
+            last_error=None if row.last_error is None else _excerpt(row.last_error),
             cause=causes.get(row.serial),
             requeued_as=successor_of.get(row.serial),
             progress=current[row.serial].line if row.serial in current else None,

@@ -15,29 +15,23 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.core.agent_names import agent_name
-from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
-from tessera.core.runtime import Runtime
-from tessera.core.states import STATES
-from tessera.core.task_addresses import DEPTH, ORIGIN, RECIPIENT, SENDER, WORKTREE_PREFIX
+from tessera.core.task_addresses import RECIPIENT, SENDER, WORKTREE_PREFIX
 from tessera.core.text.label_text import value_of
 from tessera.core.times.timestamps import rfc3339
 from tessera.features.access.grants import Caller
 from tessera.features.queue.leasing import handover
-from tessera.features.queue.models import TaskRef
-from tessera.features.queue.state import label_index, tasks
+from tessera.features.queue.state import tasks
 from tessera.features.user_tasks import attempts, stored
 from tessera.features.user_tasks.cards import Card, CardMaker
 from tessera.features.user_tasks.chains import Chain
 from tessera.features.user_tasks.loading import CardTask, Loader, swarm_queues
 from tessera.features.user_tasks.names import STARTED_WORKER, with_landings
 from tessera.features.user_tasks.stages import Stage, Stages
-from tessera.features.workflows.members import Member, Workflow, workflow
-from tessera.features.workflows.models import ListTeamJobs, TeamJob, TeamJobs, TeamTask
+from tessera.features.workflows.members import Member, Workflow
+from tessera.features.workflows.models import TeamJob, TeamTask
 from tessera.storage.port import Transaction
 
-JOBS_MAX: Final = 5
-SEARCHED_MAX: Final = 1_000  # delegated tasks in which the latest jobs are sought
 UNFINISHED: Final = ("needs-you", "working", "in-review", "checking", "blocked", "queued")
 # In the order in which tasks are chosen for a short list.
 STAGES: Final = (
@@ -45,31 +39,6 @@ STAGES: Final = (
     "cancelled",
 )  # fmt: skip
 _JOINED_NAME: Final = re.compile(r"[^.@]+\.[^@]+-([a-z]+-\d+)")  # such as laptop.api-claude-1
-
-
-def team_jobs(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTeamJobs) -> TeamJobs:
-    """List the latest jobs, or the job of one task, in the queues that the caller can read.
-
-    A job is a tree of the tasks that a lead has delegated. An API key that belongs to a workspace gets none.
-    """
-    if request.task_id:
-        flows = [workflow(tx, runtime, caller, TaskRef(request.task_id))]
-    else:
-        flows = _latest(tx, runtime, caller)
-    jobs = (Job(tx, caller, flow) for flow in flows if flow.is_job)
-    return TeamJobs([job.view(request.limit, focus=bool(request.task_id)) for job in jobs])
-
-
-def _latest(tx: Transaction, runtime: Runtime, caller: Caller) -> list[Workflow]:
-    lanes = dict(queues=tasks.covered(tx, caller, None), kind=None, effect=None)
-    lanes["states"] = json_text(list(range(len(STATES))))
-    flows: list[Workflow] = []
-    seen: set[str | None] = {None}
-    for row in label_index.candidates(tx, [f"{DEPTH}=1"], lanes, None, SEARCHED_MAX, oldest_first=False):
-        if len(flows) < JOBS_MAX and (origin := value_of(row.labels, ORIGIN)) not in seen:
-            flows.append(workflow(tx, runtime, caller, TaskRef(row.task_id)))
-            seen.update([origin], (member.origin for member in flows[-1].members))
-    return flows
 
 
 class Job:

@@ -14,7 +14,7 @@ from tessera.core.runtime import Runtime
 from tessera.swarm.git import ref_files, stale_locks
 from tessera.swarm.git.command import Git, GitError
 
-CONTROL_DIRECTORY: Final = ".tessera"  # in the checkout's root; holds locks and a link to the web UI's key
+CONTROL_DIRECTORY: Final = repository_store.CONTROL_DIRECTORY
 HEADS: Final = "refs/heads/"
 # Git cannot have both `tessera` and `tessera/…`, so the second prefix is used if a branch has that name.
 BRANCH_PREFIXES: Final = ("tessera/", "tessera-agents/")

@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Final
 
 from tessera import app
+from tessera.core.locations.default_catalog import default_catalog
 from tessera.core.locations.store_paths import is_file, path_of
 from tessera.core.locations.store_urls import is_service
 from tessera.core.runtime import Runtime
 from tessera.core.system.host_name import host_name
 from tessera.library import Tessera
 from tessera.messages import Mail
-from tessera.messages.default_catalog import default_catalog
 from tessera.team.launch import Launch
 from tessera.team.sessions import names, own_agent
 from tessera.team.sessions.conversation import Conversation, Host

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 
@@ -47,6 +46,8 @@ def _from_psutil(pid: int) -> str | None:
 
 def ps(*args: str) -> str:
     """Run `ps` and return its output, for platforms without /proc."""
+    import subprocess
+
     return subprocess.run(  # noqa: S603 - fixed options and a PID
         ["ps", *args],  # noqa: S607
         capture_output=True,

@@ -1,0 +1,207 @@
+"""The parts of the dashboard that describe coding agents. A store without them does not import this."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections import Counter
+from collections.abc import Collection, Container, Iterator, Sequence
+from itertools import islice
+from pathlib import Path
+
+from msgspec import structs
+
+from tessera.cli.common.text_layout import Text, moment
+from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section
+from tessera.cli.monitoring.swarm_state import SwarmState
+from tessera.core.times.timestamps import rfc3339
+from tessera.features.user_tasks.names import LIMITS_QUEUE, with_landings
+from tessera.features.user_tasks.stored import Awaited, waiting_text
+from tessera.library import Tessera
+from tessera.library.attention import Finding, Problem, age, short
+from tessera.swarm.dependencies import task_status
+from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
+from tessera.swarm.dependencies.task_status import UserTask
+from tessera.swarm.git.checkout import CONTROL_DIRECTORY
+from tessera.swarm.lifecycle.listing import read_title
+from tessera.swarm.runners.agent_limits import accounts
+from tessera.swarm.runners.live import listing
+from tessera.swarm.runners.turns import outages
+from tessera.swarm.supervisor import last_run, report, reported, summary
+from tessera.swarm.supervisor import processes as supervisor
+from tessera.swarm.supervisor.advice import Advice
+from tessera.swarm.supervisor.report import Report, Run
+
+
+def read(
+    store: Tessera,
+    root: Path | None,
+    queues: Collection[str],
+    now_us: int,
+    *,
+    monitor: Monitor | None,
+    has_blocked_tasks: bool,
+    busy: Container[str],
+    stalls: Sequence[Finding],
+    with_report: bool,
+    for_people: bool,
+) -> SwarmState:
+    """Read the state of the swarms among `queues`. `busy` names the workers that have a task.
+
+    For the other arguments, see `read_dashboard`.
+    """
+    blockages = (monitor or Monitor(store)).read() if has_blocked_tasks else []
+    swarms = {name: reported.of_queue(store, name) for name in with_landings(queues)}
+    tasks = [task for own in swarms.values() for task in own]
+    own_ids = reported.own_ids(tasks)
+    advice = Advice(own_ids=own_ids if for_people else {})
+    found = _report(store, root, swarms, advice) if with_report and swarms else None
+    tallied = [name for name, own in swarms.items() if own and not (found and name in found.totals)]
+    idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
+    has_limits = LIMITS_QUEUE in queues
+    return SwarmState(
+        states={name: Counter(map(_plain_state, own)) for name, own in swarms.items()},
+        own_ids=own_ids,
+        blocked_tasks=sum(len(each.task_ids) for each in blockages),
+        findings=[
+            *(_blocked_by_dependency(store, each) for each in blockages[:ROWS_MAX]),
+            *_killed(root),
+            *(_waiting_session(entry) for entry in idle if entry.waits_for),
+            *(_account_remedies(store, now_us, stalls) if has_limits else ()),
+        ],
+        idle=[
+            *(_idle_session(entry) for entry in idle if not entry.waits_for),
+            *(_paused_accounts(store, now_us) if has_limits else ()),
+        ],
+        tallies="".join(f"\n{name}: {task_status.tally(swarms[name])}" for name in tallied),
+        sections=list(_pull_requests(store, tasks, now_us)),
+        reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
+        report=found,
+    )
+
+
+def _report(
+    store: Tessera, root: Path | None, swarms: dict[str, list[UserTask]], advice: Advice
+) -> Report | None:
+    """Report the repository's latest run. If none is recorded, report all tasks of `swarms`."""
+    run, target = last_run.find(root)
+    run = run or Run(tuple(swarms))
+    if root is None or not swarms.keys() >= set(run.queues):
+        return None
+    return report.read(
+        store, run, target, advice, tasks=[task for queue in run.queues for task in swarms[queue]]
+    )
+
+
+def _blocked_by_dependency(store: Tessera, blockage: Blockage) -> Finding:
+    """Describe a failed task and the tasks that it is blocking."""
+    first = blockage.question
+    command = f"tessera {shlex.join(blockage.fix)}"
+    text = short(summarize(store, blockage))
+    return Finding(
+        "blocked",
+        text,
+        command,
+        first.queue,
+        first.task_id,
+        len(blockage.task_ids),
+        subject=first.question_id,
+        what=f"{text} ({command})",
+        since=first.asked_at,
+    )
+
+
+def _killed(root: Path | None) -> Iterator[Finding]:
+    if root is not None and supervisor.was_killed(root / CONTROL_DIRECTORY / supervisor.LOCK):
+        yield Finding("killed", "`tessera up` was killed: run it again", "tessera up")
+
+
+def _waiting_session(entry: listing.Entry) -> Finding:
+    """Describe a live session that has no task, and needs input from the user."""
+    name = entry.name
+    summary = f"{name}: {entry.waits_for}"
+    return Finding(
+        "session", summary, f"tessera open {name}", subject=name, what=entry.waits_for, worker=name
+    )
+
+
+def _idle_session(entry: listing.Entry) -> Row:
+    return Row(
+        entry.worker, (entry.name, "a live session without a task", "", "", "", ""), session=entry.name
+    )
+
+
+def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) -> Iterator[Finding]:
+    """Name the command that ends each account's pause, unless a stall of the team does."""
+    for account, (until_us, _) in accounts.account_pauses(store).items():
+        command = accounts.end_command(account)
+        if until_us > now_us and not any(command in stall.summary for stall in stalls):
+            yield Finding("paused", f"the agents of {account} are paused", command, subject=account)
+
+
+def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
+    for account, (until_us, reason) in accounts.account_pauses(store).items():
+        if until_us > now_us:
+            state = (
+                f"paused by a {outages.REASON}"
+                if reason.startswith(outages.REASON)
+                else "at its account's limit"
+            )
+            text = f"{state} until {rfc3339(until_us)[:16].replace('T', ' ')} UTC"
+            yield Row(f"account {account}", (account, text, "", "", "", ""))
+
+
+def _pull_requests(store: Tessera, tasks: Sequence[UserTask], now_us: int) -> Iterator[Section]:
+    """Yield the section with the open pull requests, if there are any."""
+    rows = (
+        Row(
+            f"pull request {link.url}",
+            (
+                link.with_advice(
+                    f"#{link.number} {waiting_text(link.waiting_for, link.detail)}"
+                    f"{' ·' if link.detail else ':'}"
+                    f" {read_title(store, task.task_ids[0])} ({link.url})"
+                ),
+                age(task.last.created_at, now_us),
+            ),
+            task.last.queue,
+            task.last.task_id,
+            shown_id=task.task_ids[0],
+        )
+        for task in tasks
+        if (link := task.pull_request) and link.waiting_for
+    )
+    if shown := list(islice(rows, ROWS_MAX)):
+        yield Section(PULL_REQUESTS, ("what", "age"), shown, "")
+
+
+def _reviews(store: Tessera, tasks: Sequence[UserTask]) -> Iterator[Problem]:
+    for task in tasks:
+        if (link := task.pull_request) and link.waiting_for in (Awaited.REVIEW, Awaited.MERGE):
+            title = read_title(store, task.task_ids[0])
+            yield Problem("review", str(link), "", task.first.queue, task.last.task_id, title=title)
+
+
+def _plain_state(task: UserTask) -> str:
+    if task.status in task_status.UNFINISHED and task.last.state != "leased":
+        is_queued = task.status is task_status.Status.TO_DO and task.last.queue == task.first.queue
+        return "ready" if is_queued else "waiting"
+    if task.status is task_status.Status.FAILED:
+        return "dead"
+    return "cancelled" if task.last.state == "dead" else task.last.state
+
+
+def report_lines(found: Report, pull_requests: Container[str]) -> Iterator[Text]:
+    """Lay out a report, without the `pull_requests` that need nothing, which have their own table."""
+    if found.started_at:
+        yield Text(f"The latest run started at {moment(found.started_at)}.")
+    rows = [row for row in found.tasks if row.commands or row.needs_you or row.task_id not in pull_requests]
+    for line in summary.lines(structs.replace(found, tasks=rows), Advice(), summary.width_of(sys.stdout)):
+        yield Text(*line)
+
+
+def with_title(store: Tessera, problem: Finding, swarms: Container[str]) -> Finding:
+    """Add the title of the coding task that asks a question."""
+    if problem.type in ("question", "review") and problem.task_id and problem.queue in swarms:
+        return structs.replace(problem, title=read_title(store, problem.task_id))
+    return problem
