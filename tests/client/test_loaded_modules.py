@@ -84,3 +84,45 @@ def test_lazy_names_are_importable() -> None:
     assert tessera.client.AsyncClient.__name__ == "AsyncClient"
     with pytest.raises(AttributeError, match="no attribute 'Clients'"):
         tessera.client.Clients  # noqa: B018
+
+
+def status_modules(directory) -> set[str]:
+    """Run `tessera status` in a directory, and return the modules that it imports."""
+    env = {name: value for name, value in os.environ.items() if not name.startswith("TESSERA_")}
+    env |= {"TESSERA_STORE": str(directory / "store.db"), "XDG_STATE_HOME": str(directory)}
+    command = [sys.executable, "-c", PRINT_MODULES, "status"]
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, env=env, cwd=directory)
+    return set(done.stdout.splitlines()[-1].split())
+
+
+@pytest.mark.costly
+def test_status_imports_the_swarm_only_if_there_is_one(tmp_path) -> None:
+    """A plain store needs neither git nor mail, even in a repository. A swarm's needs no worker."""
+    subprocess.run(["git", "init", "-q", str(tmp_path)], check=True)
+    with tessera.open(str(tmp_path / "store.db")) as store:
+        store.define_queue("loads")
+        store.enqueue(queue="loads", kind="k", brief={})
+        modules = status_modules(tmp_path)
+        unwanted = {"tessera.swarm.git", "tessera.messages", "tessera.core.failures", "psutil", *SLOW}
+        assert modules & unwanted == set()
+        assert sum(name.startswith("tessera") for name in modules) < 330
+        store.define_queue("loads.landing")
+        modules = status_modules(tmp_path)
+    assert "tessera.swarm.git" in modules
+    assert modules & {"asyncio", "tessera.worker", "tessera.swarm.git.repository"} == set()
+
+
+@pytest.mark.costly
+def test_a_command_resumes_garbage_collection() -> None:
+    """A worker runs for days, so collections are postponed only once."""
+    script = """
+import gc, sys
+from tessera.cli.main import main
+usual = gc.get_threshold()
+sys.argv[1:] = ["--version"]
+main(standalone_mode=False)
+assert gc.get_threshold() > usual
+objects = [[] for _ in range(300_000)]
+assert gc.get_threshold() == usual and not gc.callbacks
+"""
+    subprocess.run([sys.executable, "-c", script], stdout=subprocess.DEVNULL, check=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
@@ -22,7 +22,9 @@ from tessera.features.user_tasks.problems import Kind as Kind
 from tessera.features.user_tasks.problems import kind_of as kind_of
 from tessera.library import Tessera
 from tessera.swarm.transcript import recording
-from tessera.worker import Context, Release
+
+if TYPE_CHECKING:
+    from tessera.worker import Context, Release
 
 RETRY_SECONDS: Final = 5.0
 # A retry may fetch, create a worktree and run setup, so the delay grows with the time spent blocked.
@@ -48,6 +50,8 @@ def report(context: Context, blocked: Blocked, summary: str, say: Callable[[str]
     The message is posted as a question on the task, where the user will see it. It replaces a question about
     another problem, and is not repeated. `summary` becomes the first line, such as "cannot land yet: TITLE".
     """
+    from tessera.worker import Release  # imported lazily: commands that read problems need no worker
+
     message = recording.current().redact(str(blocked))
     message = message.encode(errors="replace").decode()  # file names need not be UTF-8
     if len(message) > QUESTION_CHARS_MAX:

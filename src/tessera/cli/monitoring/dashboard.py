@@ -301,9 +301,7 @@ def _running(
             yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
 
 
-def _figures(
-    totals: dict[str, models.QueueHealth], swarms: dict[str, Counter[str]]
-) -> str:
+def _figures(totals: dict[str, models.QueueHealth], swarms: dict[str, Counter[str]]) -> str:
     """Count running, ready, waiting and failed tasks. In `swarms`, only the user's tasks count."""
     plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms), LIMITS_QUEUE}]
     states = sum(swarms.values(), Counter[str]())
@@ -343,9 +341,7 @@ def _queues(
     }
     backlog = {name: counts.leased + counts.ready + counts.waiting for name, counts in totals.items()}
     rows = []
-    for name in sorted(
-        totals.keys() - hidden, key=lambda name: (name == LIMITS_QUEUE, -backlog[name], name)
-    ):
+    for name in sorted(totals.keys() - hidden, key=lambda name: (name == LIMITS_QUEUE, -backlog[name], name)):
         counts = totals[name]
         numbers = map(str, (counts.leased, counts.ready, counts.waiting, counts.dead, counts.done))
         is_stalled = name in stalled or name + LANDING_QUEUE_SUFFIX in stalled

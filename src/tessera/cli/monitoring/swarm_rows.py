@@ -24,11 +24,8 @@ from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
 from tessera.swarm.dependencies.task_status import UserTask
 from tessera.swarm.git.checkout import CONTROL_DIRECTORY
 from tessera.swarm.lifecycle.listing import read_title
-from tessera.swarm.runners.agent_limits import accounts
 from tessera.swarm.runners.live import listing
-from tessera.swarm.runners.turns import outages
-from tessera.swarm.supervisor import last_run, report, reported, summary
-from tessera.swarm.supervisor import processes as supervisor
+from tessera.swarm.supervisor import last_run, lock_file, report, reported, summary
 from tessera.swarm.supervisor.advice import Advice
 from tessera.swarm.supervisor.report import Report, Run
 
@@ -112,7 +109,7 @@ def _blocked_by_dependency(store: Tessera, blockage: Blockage) -> Finding:
 
 
 def _killed(root: Path | None) -> Iterator[Finding]:
-    if root is not None and supervisor.was_killed(root / CONTROL_DIRECTORY / supervisor.LOCK):
+    if root is not None and lock_file.was_killed(root / CONTROL_DIRECTORY / lock_file.LOCK):
         yield Finding("killed", "`tessera up` was killed: run it again", "tessera up")
 
 
@@ -133,6 +130,8 @@ def _idle_session(entry: listing.Entry) -> Row:
 
 def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) -> Iterator[Finding]:
     """Name the command that ends each account's pause, unless a stall of the team does."""
+    from tessera.swarm.runners.agent_limits import accounts
+
     for account, (until_us, _) in accounts.account_pauses(store).items():
         command = accounts.end_command(account)
         if until_us > now_us and not any(command in stall.summary for stall in stalls):
@@ -140,6 +139,9 @@ def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) ->
 
 
 def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
+    from tessera.swarm.runners.agent_limits import accounts
+    from tessera.swarm.runners.turns import outages
+
     for account, (until_us, reason) in accounts.account_pauses(store).items():
         if until_us > now_us:
             state = (

@@ -5,11 +5,12 @@ Each step of the merge has its own key.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from tessera.worker import Context
+if TYPE_CHECKING:
+    from tessera.worker import Context
 
 
 def read(context: Context, key: str) -> Any:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -20,7 +20,9 @@ from tessera.library import Tessera
 from tessera.swarm.lifecycle import checkpoint, resolution, tasks
 from tessera.swarm.lifecycle.listing import tasks_in
 from tessera.swarm.lifecycle.work import split_brief
-from tessera.worker import Context
+
+if TYPE_CHECKING:
+    from tessera.worker import Context
 
 KEY: Final = "pull_request"  # in the checkpoint, which other stages share
 COMMAND_CHARS_MAX: Final = 200

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -27,7 +27,9 @@ from tessera.library.user_tasks import attempts
 from tessera.library.user_tasks.rounds import addressing, output_of
 from tessera.swarm.lifecycle import outcomes
 from tessera.swarm.lifecycle.work import Cause, Returned, split_brief, stored_output
-from tessera.worker import Context
+
+if TYPE_CHECKING:
+    from tessera.worker import Context
 
 KIND: Final = names.LANDING_KIND
 TITLE_PREFIX: Final = "Land: "

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import shlex
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from tessera.core.text.safe_text import shortened
+
 LINES_MAX: Final = 10  # for one list in a summary
+REASON_CHARS: Final = 300
 
 
 @dataclass(frozen=True)
@@ -25,3 +29,9 @@ class Advice:
         """Return the command line for `tessera` with these arguments."""
         words = (self.own_ids.get(word, word) for word in args)
         return shlex.join(("tessera", *words, *self.store_flags))
+
+
+def abridged(error: str) -> str:
+    """Return `error` on a single line. If it is long, keep only its start and its end."""
+    line = shortened(error, sys.maxsize)
+    return line if len(line) <= 2 * REASON_CHARS else f"{line[:REASON_CHARS]} … {line[-REASON_CHARS:]}"

@@ -19,10 +19,9 @@ from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked, try_lock
 from tessera.core.system.supervised_process import FINISH, SupervisedProcess
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor.lock_file import LOCK as LOCK
 from tessera.wake.system.processes import started
-from tessera.worker.shutdown import hang_up
 
-LOCK: Final = "up.lock"
 STOP_SECONDS: Final = 30.0  # for a worker to release its tasks
 _WORKER: Final = (sys.executable, "-P", "-m", "tessera.swarm.supervisor.worker_process")
 
@@ -60,6 +59,8 @@ class Signals:
         self._interrupts = self._has_arrived = False
 
     def __enter__(self) -> Signals:
+        from tessera.worker.shutdown import hang_up
+
         numbers = [signal.SIGTERM, signal.SIGINT, FINISH, *hang_up()]
         self._previous = {number: signal.signal(number, self._handle) for number in numbers}
         return self
@@ -132,13 +133,6 @@ def is_held(path: Path) -> bool:
     if is_running(path):  # testing a free lock could make a concurrent `tessera up` fail
         with suppress(OSError), path.open() as file:
             return not try_lock(file.fileno(), shared=True)
-    return False
-
-
-def was_killed(path: Path) -> bool:
-    """Return True if the last swarm exited without cleaning up, and none has started since."""
-    with suppress(OSError, ValueError):
-        return started(int(path.read_text())) is None
     return False
 
 

@@ -19,10 +19,10 @@ from tessera.swarm.lifecycle.listing import TITLE_CHARS, read_title, with_id
 from tessera.swarm.lifecycle.work import Cause, split_brief, title_of
 from tessera.swarm.plans import JOIN_KIND
 from tessera.swarm.spec import WorkerSpec
+from tessera.swarm.supervisor.advice import REASON_CHARS, abridged
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler
 
-REASON_CHARS: Final = 300
 _ERROR_CODE: Final = re.compile(r"^[a-z_]+: ")  # with which the worker introduces the store's rejection
 
 
@@ -136,12 +136,6 @@ class OpenQuestions:
                     title = read_title(self._store, asked.task_id)
                     text = shortened(asked.question, REASON_CHARS)
                     self._say(f"{blockers.NEEDS_ANSWER}: {title}: {text}")
-
-
-def abridged(error: str) -> str:
-    """Return `error` on a single line. If it is long, keep only its start and its end."""
-    line = shortened(error, sys.maxsize)
-    return line if len(line) <= 2 * REASON_CHARS else f"{line[:REASON_CHARS]} … {line[-REASON_CHARS:]}"
 
 
 def _failure(report: Report) -> str:

@@ -11,9 +11,8 @@ from tessera.core.grouping import group_by
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import shortened, visible
 from tessera.swarm.dependencies.task_status import Status, tally_of
-from tessera.swarm.supervisor.advice import LINES_MAX, Advice
+from tessera.swarm.supervisor.advice import LINES_MAX, Advice, abridged
 from tessera.swarm.supervisor.plan_record import PlanEdit
-from tessera.swarm.supervisor.progress import abridged
 from tessera.swarm.supervisor.report import Report, Row, Totals
 from tessera.swarm.supervisor.target_check import COMMIT_CHARS
 

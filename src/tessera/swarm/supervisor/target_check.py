@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from tessera.features.user_tasks.stored import Landed
 from tessera.library.git_history import landed
@@ -14,7 +15,9 @@ from tessera.library.git_history.landed import Verdict as Verdict
 from tessera.library.git_history.reader import Reader
 from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.git.command import GitError
-from tessera.swarm.git.repository import Repository
+
+if TYPE_CHECKING:
+    from tessera.swarm.git.repository import Repository
 
 
 @dataclass(frozen=True)

@@ -8,12 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
 from tessera.swarm.transcript.recorder import FLUSH_SECONDS, Recorder
-from tessera.worker import Context
-from tessera.worker.attempt import SHUTDOWN_SECONDS
+
+if TYPE_CHECKING:
+    from tessera.worker import Context
 
 _current: Final[ContextVar[Recorder | None]] = ContextVar("recorder", default=None)
 _by_attempt: Final[WeakKeyDictionary[Context, Recorder]] = WeakKeyDictionary()
@@ -62,6 +63,8 @@ def finish(context: Context) -> None:
     """Store the rest of an attempt's transcript, and stop recording."""
     recorder = _by_attempt.pop(context, None)
     if recorder is not None:
+        from tessera.worker.attempt import SHUTDOWN_SECONDS
+
         recorder.close(0 if context.lost else SHUTDOWN_SECONDS if context.stopping else FLUSH_SECONDS)
 
 

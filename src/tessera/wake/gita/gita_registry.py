@@ -15,7 +15,6 @@ from __future__ import annotations
 import csv
 import io
 import os
-import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
@@ -215,6 +214,8 @@ def _is_repository(path: Path) -> bool:
         return True
     if not (path / "HEAD").is_file():
         return False
+    import subprocess
+
     return (
         subprocess.run(  # noqa: S603 - a fixed command on a path from the user's own registry
             ["git", "-C", str(path), "rev-parse", "--git-dir"],  # noqa: S607

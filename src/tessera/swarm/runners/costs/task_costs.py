@@ -10,13 +10,16 @@ from __future__ import annotations
 
 import threading
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from tessera.core.errors import Forbidden, NotFound, TesseraError
 from tessera.library import Tessera
 from tessera.library.user_tasks.usage import Used
 from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.worker import Context
-from tessera.worker.agent_runs import AgentRun, register
+
+if TYPE_CHECKING:
+    from tessera.worker import Context
+    from tessera.worker.agent_runs import AgentRun
 
 
 class ModelJob:
@@ -37,6 +40,8 @@ class ModelJob:
         The first call creates the record and needs a valid lease. Later calls update it, even after the lease
         has ended.
         """
+        from tessera.worker.agent_runs import register  # imported lazily: reports need no worker
+
         store = self._context.store
         state = (status, dict(run.usage), run.cost_usd)
         cost_usd = price_of(run)
