@@ -21,6 +21,8 @@ class Origin(NamedTuple):
 
 def origin_of(git: Reader, branch: str) -> Origin | None:
     """Return where Tessera has created a branch. Return None if it has not, or the branch is gone."""
+    if not git.may_have_logged(CREATED_FROM, branch):
+        return None
     log = ("log", "-z", "--walk-reflogs", "--ignore-missing", "--format=%H %gs")
     for entry in git.fields(*log, f"--grep-reflog=^{CREATED_FROM}", HEADS + branch, "--"):
         commit, _, message = entry.partition(" ")

@@ -59,6 +59,18 @@ class Reader:
         lines = self.run("for-each-ref", "--format=%(refname) %(objectname)", *prefixes).splitlines()
         return {name: commit for name, _, commit in (os.fsdecode(line).rpartition(" ") for line in lines)}
 
+    def may_have_logged(self, text: str, branch: str = "") -> bool:
+        """Return False if the files show that `text` is not in the reflog of `branch`, or else of any."""
+        try:
+            link = self.git_dir / "commondir"
+            common = self.git_dir / (os.fsdecode(link.read_bytes()).rstrip("\n") if link.exists() else "")
+            logs = common / "logs" / HEADS
+            files = (file for file in ([logs / branch] if branch else logs.rglob("*")) if file.is_file())
+            has_files = (common / HEADS).is_dir()  # and no reftable
+            return not has_files or any(os.fsencode(text) in file.read_bytes() for file in files)
+        except OSError:
+            return True
+
     def head(self) -> tuple[str, str]:
         """Return the checked-out commit, and its branch or else "HEAD"."""
         commit, ref = os.fsdecode(self.run("rev-parse", "HEAD", "--symbolic-full-name", "HEAD")).split()

@@ -20,6 +20,8 @@ class Rename(NamedTuple):
 
 def of_name(git: Reader, name: str) -> list[Rename]:
     """Return the renames of the existing branches that were once called `name`, oldest first."""
+    if not git.may_have_logged(f"renamed {HEADS}{name} to "):
+        return []
     log = ("log", "-z", "--walk-reflogs", "--date=unix", "--format=%gD %gs", "--grep-reflog=^Branch: ")
     found = []
     copies = set()

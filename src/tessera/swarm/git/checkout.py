@@ -62,16 +62,21 @@ class Checkout:
         is_set = any(key == "commit.gpgsign" for *_, (key, _) in self.initial_config)
         return is_set and self.git.is_enabled("commit.gpgSign") if setting is None else setting
 
-    def current_branch(self) -> str:
-        """Return the name of the checked-out branch. Raise `InvalidRequest` if HEAD is detached."""
+    def branch_or_none(self) -> str | None:
+        """Return the name of the checked-out branch, or None if HEAD is detached."""
         ref = ref_files.head_ref(self.git_dir)
         if not (ref and ref_files.loose_commit(self.git_dir, ref)):
             ref = self.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1))
-        if not ref:
+        return ref.removeprefix(HEADS) or None
+
+    def current_branch(self) -> str:
+        """Return the name of the checked-out branch. Raise `InvalidRequest` if HEAD is detached."""
+        branch = self.branch_or_none()
+        if branch is None:
             raise InvalidRequest(
                 f"{self.root} is not on a branch: run `git switch` to choose the branch to merge into"
             )
-        return ref.removeprefix(HEADS)
+        return branch
 
     def commit_of(self, name: str) -> str:
         """Resolve `name` to a commit id, preferring a branch over a tag or other revision.

@@ -12,30 +12,33 @@ from tessera.library.briefing.untrusted import quote
 from tessera.library.git_history import own_branches, renames
 from tessera.library.git_history.reader import Reader
 from tessera.swarm.config import FILE, Landing
-from tessera.swarm.git.checkout import HEADS, Checkout
+from tessera.swarm.git.checkout import Checkout
 from tessera.swarm.on_demand import named_files, new_branches
 from tessera.swarm.uncommitted import snapshots
 from tessera.team.started.records import Place
 
 
-def describe(directory: Path, landing: Landing, text: str, place: Place, ignored: Sequence[str]) -> Change:
-    """Return the options of the change `text` for the checkout that contains `directory`.
+def describe(
+    checkout: Checkout, directory: Path, landing: Landing, text: str, place: Place, ignored: Sequence[str]
+) -> Change:
+    """Return the options of the change `text` for a lead in `directory` of `checkout`.
 
     Create its branch, if it needs one. Raise `InvalidRequest` if it cannot land in `place`, or would lack
     edits that it names. `ignored` is as in `snapshots.take`.
     """
-    checkout = Checkout(directory)
-    current = checkout.git.text("symbolic-ref", "--quiet", "HEAD", exit_codes=(0, 1)).removeprefix(HEADS)
+    current = checkout.branch_or_none() or ""
     if place.branch and not place.is_follow_up:
         new_branches.require_valid(checkout, place.branch)
+    edited = [] if place.uncommitted else _edited(checkout, "normal")
     if place.uncommitted is None:
-        _require_named_edits(checkout, directory, text)
+        has_directory = any(name.endswith("/") for name in edited)
+        _require_named_edits(_edited(checkout, "all") if has_directory else edited, checkout, directory, text)
     target, base = _target(checkout, current, landing, text, place)
     lacks_edits = not place.uncommitted and (base or target == current)
     return Change(
         target,
         subdirectory=snapshots.printable(os.path.relpath(directory, checkout.root)),
-        missing=snapshots.abridged(_edited(checkout, "normal")) if lacks_edits else (),
+        missing=snapshots.abridged(edited) if lacks_edits else (),
         last_rename=renames.last_time(Reader(checkout.git_dir), target),
         ignored=snapshots.abridged(list(ignored)),
         base=base,
@@ -71,8 +74,8 @@ def _edited(checkout: Checkout, untracked: str) -> list[str]:
     return list(dict.fromkeys(snapshots.printable(each[1]) for each in entries if each != ("??", FILE)))
 
 
-def _require_named_edits(checkout: Checkout, directory: Path, text: str) -> None:
-    if named := named_files.among(_edited(checkout, "all"), text, directory, checkout.root):
+def _require_named_edits(edited: list[str], checkout: Checkout, directory: Path, text: str) -> None:
+    if named := named_files.among(edited, text, directory, checkout.root):
         names = quote("\n".join(snapshots.abridged(named)))
         raise InvalidRequest(
             f"the text names files with uncommitted changes, which the agent would lack:\n{names}",

@@ -1,8 +1,9 @@
-"""The program that a lead runs to start agents. It responds to a `Start`, and continues as the supervisor."""
+"""The program that a lead runs to start agents. It responds to each `Start`, and forks the supervisor."""
 
 from __future__ import annotations
 
 import os
+import select
 import signal
 import sys
 import traceback
@@ -37,6 +38,7 @@ from tessera.wake.reporting.presence import this_process
 LOG_BYTES_MAX: Final = 2_000_000  # a longer log is emptied at the next start
 LOCK_SECONDS_MAX: Final = 90  # for an exiting supervisor, which first stops its workers
 LOCK_POLL_SECONDS: Final = 0.05
+EXIT_POLL_SECONDS: Final = 1.0
 _OTHER_SWARM: Final = (
     "`tessera up` was started before `tessera team`, or with another store. Restart it, or stop it and run"
     " `tessera team`."
@@ -44,30 +46,31 @@ _OTHER_SWARM: Final = (
 
 
 def main() -> None:
-    """Respond to the request on stdin. Unless a supervisor runs, fork, and become one in the background."""
-    request = msgspec.json.decode(sys.stdin.buffer.read(), type=Start)
+    """Respond to the requests on stdin, one in each line, until it ends or no supervisor is running."""
     runtime = real_runtime()
-    repository = repository_store.repository_of(Path.cwd())
+    directory = Path.cwd()
+    repository = repository_store.repository_of(directory)
     if repository is None or worktree_owner.is_agents_process():
         sys.exit("only a lead in a git repository can start agents")
     records = Records(repository)
-    with ExitStack() as stack:
-        signals = None
+    while line := sys.stdin.buffer.readline():
+        request = msgspec.json.decode(line, type=Start)
         try:
+            os.chdir(directory)  # it may have been replaced
             response = _prepare(request, records, runtime)
             if records.running() and records.needs_start(renews=request.renews):
                 processes.end(records.lock, signal.SIGTERM)
-            if not records.running():
-                _leave_lead(records)
-                signals = _take_over(records, stack, runtime)
+            if not records.running() and (problem := _fork_supervisor(records, runtime)):
+                response = Started(problem)
         except (TesseraError, GitError, OSError) as error:
             advice = error.extra.get("next", "") if isinstance(error, TesseraError) else ""
             response = Started(_described(error), advice=str(advice))
-        sys.stdout.buffer.write(msgspec.json.encode(response))
+        os.write(sys.stdout.fileno(), b"\n")  # ends any warning on the same stream
+        sys.stdout.buffer.write(msgspec.json.encode(response) + b"\n")
         sys.stdout.flush()
-        if signals:
-            _log_to(records.log)  # the caller waits for the end of stdout, and so finds the report
-            _supervise(records, signals, runtime)
+        while not select.select([sys.stdin], [], [], EXIT_POLL_SECONDS)[0]:
+            if not records.running():
+                return
 
 
 def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
@@ -77,15 +80,18 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
         _require_permission(records, root)
     if request.worktree is None:
         return Started()
+    directory = Path.cwd()
+    checkout = Checkout(directory)
+    settings = Workspace(include=()) if request.worktree == "read" else swarm.workspace  # a copy gets none
+    ignored = named_files.lacking(checkout, directory, request.text, settings)
     if request.worktree == "read":
-        ignored = named_files.lacking(Path.cwd(), request.text, Workspace(include=()))  # a copy gets none
         return Started(call=_snapshot(records, consent, swarm, ignored, runtime), notice=notice)
-    ignored = named_files.lacking(Path.cwd(), request.text, swarm.workspace)
-    change = changes.describe(Path.cwd(), swarm.landing, request.text, request.place, ignored)
+    change = changes.describe(checkout, directory, swarm.landing, request.text, request.place, ignored)
     if change.is_uncommitted and (snapshot := _snapshot(records, consent, swarm, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
         change = msgspec.structs.replace(change, missing=omitted)
-    baseline = briefing.for_change(records, Checkout(root), swarm, change.base or change.target)
+    owner = checkout if checkout.root == root else Checkout(root)
+    baseline = briefing.for_change(records, owner, swarm, change.base or change.target)
     return Started(call=Call(change=change), notice=notice, baseline=baseline)
 
 
@@ -104,11 +110,31 @@ def _require_permission(records: Records, root: Path) -> None:
         raise InvalidRequest(_OTHER_SWARM)
 
 
-def _leave_lead(records: Records) -> None:
-    """Continue in a process that does not descend from the lead, which trusts its descendants' messages."""
-    if os.fork():
+def _fork_supervisor(records: Records, runtime: Runtime) -> str:
+    """Start the supervisor, and wait until its report exists. Return why it cannot run, or ""."""
+    reading, writing = os.pipe()
+    if child := os.fork():
+        os.close(writing)
+        os.waitpid(child, 0)
+        with open(reading, errors="replace") as output:
+            return output.read().strip()
+    os.setsid()
+    if os.fork():  # the lead trusts its descendants' messages
         os._exit(0)
-    os.chdir(records.repository.state)  # the lead's directory may be deleted
+    with open(os.devnull) as nothing:
+        os.dup2(nothing.fileno(), sys.stdin.fileno())
+    os.close(reading)
+    _print_to(writing)
+    with ExitStack() as stack:
+        try:
+            os.chdir(records.repository.state)  # the lead's directory may be deleted
+            signals = _take_over(records, stack, runtime)
+        except (TesseraError, OSError) as error:
+            sys.exit(_described(error))
+        if signals:
+            _log_to(records.log)
+            _supervise(records, signals, runtime)
+    sys.exit()
 
 
 def _take_over(records: Records, stack: ExitStack, runtime: Runtime) -> processes.Signals | None:
@@ -134,6 +160,10 @@ def _log_to(log: Path) -> None:
         descriptor = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | (os.O_TRUNC * is_long), 0o600)
     except OSError:
         descriptor = os.open(os.devnull, os.O_WRONLY)
+    _print_to(descriptor)
+
+
+def _print_to(descriptor: int) -> None:
     os.dup2(descriptor, sys.stdout.fileno())
     os.dup2(descriptor, sys.stderr.fileno())
     os.close(descriptor)

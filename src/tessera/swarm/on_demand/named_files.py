@@ -18,12 +18,11 @@ _QUOTED: Final = re.compile(r"""[`"]([^`"\n\0]{1,255})[`"]""")
 _WORD: Final = re.compile(r"""[^\s`"'()\[\]<>,;:#@\0]+""")
 
 
-def lacking(directory: Path, text: str, settings: Workspace) -> list[str]:
+def lacking(checkout: Checkout, directory: Path, text: str, settings: Workspace) -> list[str]:
     """Return the paths in `text` that git ignores, except those that `settings` copy or install.
 
     A path may be relative to the lead's `directory` or to its checkout.
     """
-    checkout = Checkout(directory)
     paths = _paths_in(text, directory, checkout.root)
     existing = sorted(
         str(path.relative_to(checkout.root))

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import threading
+import weakref
 from collections.abc import Mapping
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import IO, Final, TypeVar
 
 import msgspec
 
@@ -32,6 +35,28 @@ _PRIVATE: Final = (
     *("CLAUDE_CODE_SESSION_*", "CLAUDE_CODE_SSE_PORT", "CODEX_INTERNAL_*", "CODEX_MANAGED_*"),
     *("OPENCODE_PID", "OPENCODE_SERVER_*", "TESSERA_WAKE_ENDPOINT"),
 )
+
+
+class Launcher:
+    """Starts the supervisor of one checkout's repository. Only one method may run at a time.
+
+    Its process stays for as long as a supervisor runs, so that the next request need not start Python.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._program: _Program | None = None
+
+    def launch(self, request: Start, environ: Mapping[str, str]) -> Started:
+        """Start the supervisor, unless it runs. Do not wait for its agents."""
+        if self._program and self._program.env == _public(environ):
+            with suppress(_NoResponse):  # it has exited
+                return self._program.ask(request, Started)
+        try:
+            self._program = _Program("main", self._directory, environ)
+            return self._program.ask(request, Started)
+        except (OSError, _NoResponse) as error:
+            return _failure(Started, error)
 
 
 def launch(request: Start, directory: Path, environ: Mapping[str, str]) -> Started:
@@ -56,26 +81,67 @@ def _call(
     directory: Path,
     environ: Mapping[str, str],
 ) -> Response:
-    env = {
+    try:
+        return _Program(module, directory, environ).ask(request, response, is_last=True)
+    except (OSError, _NoResponse) as error:
+        return _failure(response, error)
+
+
+def _failure(response: type[Response], cause: Exception) -> Response:
+    return response(
+        redact(f"Tessera could not start its supervisor: {cause}\nRun `tessera team` to check it")
+    )
+
+
+def _public(environ: Mapping[str, str]) -> dict[str, str]:
+    return {
         name: value
         for name, value in environ.items()
         if not any(fnmatchcase(name, pattern) for pattern in _PRIVATE)
     }
-    try:
-        result = subprocess.run(  # noqa: S603 - Tessera's own module
+
+
+class _NoResponse(Exception):
+    """A program has exited without a response. The message is the end of its stderr."""
+
+
+class _Program:
+    """A module of `swarm.on_demand`, which responds to lines of JSON. It exits once this object is gone."""
+
+    def __init__(self, module: str, directory: Path, environ: Mapping[str, str]) -> None:
+        self.env = _public(environ)
+        self._process = process = subprocess.Popen(  # noqa: S603 - Tessera's own module
             (sys.executable, "-P", "-m", f"tessera.swarm.on_demand.{module}"),
-            input=msgspec.json.encode(request),
             cwd=directory,
-            env=env,
-            capture_output=True,
+            env=self.env,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
             start_new_session=True,  # so that it survives the terminal
-            check=False,
         )
-        return msgspec.json.decode(result.stdout, type=response)
-    except OSError as error:
-        cause = str(error)
-    except msgspec.MsgspecError:
-        cause = last_lines(result.stderr.decode(errors="replace"), ERROR_CHARS_MAX)
-    return response(
-        redact(f"Tessera could not start its supervisor: {cause}\nRun `tessera team` to check it")
-    )
+        threading.Thread(target=process.wait, daemon=True).start()
+        weakref.finalize(self, _close, process.stdin, process.stdout)
+
+    def ask(
+        self, request: Start | Repair | str, response: type[Response], *, is_last: bool = False
+    ) -> Response:
+        """Send a request, and return the first line that is a response. Any others are diagnostics."""
+        stdin = self._process.stdin
+        assert stdin is not None
+        with suppress(BrokenPipeError):
+            stdin.write(msgspec.json.encode(request) + b"\n")
+            stdin.flush()
+        if is_last:
+            _close(stdin)
+        output = b""
+        for line in self._process.stdout or ():
+            with suppress(msgspec.MsgspecError):
+                return msgspec.json.decode(line, type=response)
+            output += line
+        raise _NoResponse(last_lines(output.decode(errors="replace"), ERROR_CHARS_MAX))
+
+
+def _close(*streams: IO[bytes] | None) -> None:
+    for stream in filter(None, streams):
+        with suppress(BrokenPipeError):
+            stream.close()

@@ -15,7 +15,7 @@ from tessera.features.triage.agent_list import normalized
 from tessera.features.user_tasks.calls import Call
 from tessera.library import Tessera
 from tessera.team.started import models, restarts
-from tessera.team.started.launching import launch, list_models, repair
+from tessera.team.started.launching import Launcher, list_models, repair
 from tessera.team.started.proposal import Repair
 from tessera.team.started.records import ANY, Consent, Place, Records, Start, Startable, Worktree
 from tessera.team.started.stalls import Situation
@@ -38,6 +38,7 @@ class Starter:
         repository = repository_store.repository_of(directory)
         self._records = Records(repository) if repository else None
         self._directory = directory
+        self._launcher = Launcher(directory)
         self._environ = environ
         self._store = store
         self._runtime = runtime
@@ -125,7 +126,7 @@ class Starter:
             )
         before = self._supervisor()
         request = Start(worktree, before != self._own, text, place or Place())
-        started = launch(request, self._directory, self._environ())
+        started = self._launcher.launch(request, self._environ())
         self._note_start(before)
         news = "" if started.baseline in self._baselines else started.baseline
         self._baselines.add(started.baseline)
