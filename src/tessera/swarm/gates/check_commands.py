@@ -7,7 +7,7 @@ import posixpath
 import re
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from fnmatch import fnmatchcase
+from fnmatch import fnmatchcase, translate
 from typing import Final
 
 _WORD: Final = r"[\w./*-]+(?::[\w*-]+)*"
@@ -55,15 +55,14 @@ def without_comments(text: str) -> str:
 def _recipes(text: str, directory: str, paths: Collection[str], read: Callable[[str], str]) -> Iterator[Part]:
     calls = re.findall(_MAKE, text)
     files = [path for name in _MAKEFILES if calls and (path := _join(directory, name)) in paths]
-    files += {_join(directory, name) for name in re.findall(r"-f +(\S+)", " ".join(calls))} & {*paths}
+    named = {_join(directory, name) for name in re.findall(r"-f +(\S+)", " ".join(calls))}
+    files += (path for path in named if path in paths)
     entries: list[tuple[str, re.Match[str]]] = []
     for path in files:  # grows with the included files
         code = without_comments(read(path))
         entries += [(path, entry) for entry in re.finditer(_MAKE_ENTRY, code)]
         for name in " ".join(re.findall(r"(?m)^-?include (.*)", code)).split():
-            files += [
-                file for file in paths if fnmatchcase(file, _join(directory, name)) and file not in files
-            ]
+            files += [file for file in _matching(paths, _join(directory, name)) if file not in files]
     wanted = _MAKE_GLOBALS | set(re.findall(_WORD, " ".join(calls)))
     if any(not re.sub(r"-[Cfj] +\S+|-\S+|\S+=\S*", "", call).strip() for call in calls):
         wanted.update([e[1].split()[0] for _, e in entries if e[2] and e[1][0] not in ".%"][:1])
@@ -91,7 +90,7 @@ def _package_scripts(
     )
     names = [prefix + word for word in re.findall(_WORD, calls) for prefix in ("", "pre", "post")]
     pattern = "*package.json" if re.search(_RECURSIVE, text) else _join(directory, "package.json")
-    for path in (path for path in paths if names and fnmatchcase(path, pattern)):
+    for path in _matching(paths, pattern) if names else ():
         with suppress(ValueError, LookupError, TypeError, AttributeError):  # then it has no scripts
             for name, body in json.loads(read(path))["scripts"].items():
                 if any(fnmatchcase(name, wanted) for wanted in names):
@@ -112,6 +111,12 @@ def _script_files(
         is_script = path in paths and re.search(r"(^|/)[^./]+$|\.(\w*sh|py|[cm]?[jt]s|rb|pl)$", path)
         if is_script and not re.search(_TEST_FILE, path):
             yield path, "", without_comments(read(path))
+
+
+def _matching(paths: Collection[str], pattern: str) -> list[str]:
+    if {*pattern}.isdisjoint("*?["):
+        return [pattern] if pattern in paths else []
+    return sorted(filter(re.compile(translate(pattern)).match, paths))
 
 
 def _join(directory: str, name: str) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cache, partial
@@ -14,7 +13,7 @@ from tessera.swarm.gates.edits import Edit, applied, split
 from tessera.swarm.gates.findings import Change, Finding, Rule
 from tessera.swarm.gates.languages import DOCUMENTS, LANGUAGES, PROGRAM, TEST_FILES
 from tessera.swarm.git import trees
-from tessera.swarm.git.command import Git, GitError
+from tessera.swarm.git.command import Git
 
 FILES_SHOWN_MAX: Final = 50
 INVALID_CODE: Final = ")\n"  # in any language
@@ -50,7 +49,7 @@ class Inspection:
         self._failed = failed
         self._starts = starts
         self._texts = {"": ""}  # by blob id
-        self._trees: dict[str, dict[str, str]] = {}
+        self._differences = cache(partial(trees.differences, git))
         self.edits = cache(self._edits)
         self.tree_id = cache(git.tree)
 
@@ -58,9 +57,9 @@ class Inspection:
         """Return the findings that need no run of the check, apart from removed and skipped tests."""
         changes = self.changes(tip, merged)
         edited = {change.path for change in changes}
-        workflows = (
-            path for path in self._tree(tip) if self._ci and re.fullmatch(check_settings.WORKFLOWS, path)
-        )
+        added = {path for path, (old, _) in self._differences(tip, merged).items() if not old}
+        paths = self._tree(tip) if self._ci else ()
+        workflows = sorted(path for path in paths if re.fullmatch(check_settings.WORKFLOWS, path))
         only_in_ci = self._changed_parts("\n".join(self.text(tip, path) for path in workflows), tip, merged)
         only_in_ci -= self._changed_parts(self._check, tip, merged)
         settings = [edit for edit in self.edits(tip, merged) if edit.is_relevant and edit.is_setting]
@@ -68,7 +67,7 @@ class Inspection:
             *check_settings.changed(changes, ci=self._ci, has_failed=False),
             *(Finding(Rule.CHECK, *part) for part in only_in_ci if part[0] in edited),
             *(edit.finding(Rule.CHECK) for edit in settings if edit.ignores_failure or not self._check),
-            *unwanted_files.clutter(edited - self._tree(tip).keys(), self._tree(tip)),
+            *unwanted_files.clutter(added, self._tree(tip)),
             *(Finding(Rule.IGNORED, path) for path in self._in_place_of_directories(tip, merged)),
         }
         strict = partial(check_settings.changed, ci=self._ci, has_failed=True)
@@ -178,12 +177,12 @@ class Inspection:
 
     def _in_place_of_directories(self, tip: str, merged: str) -> set[str]:
         """Return the new links that the rules of either commit ignore only as directories."""
-        links = {path for path, entry in self._tree(merged).items() if entry.startswith(_LINK_MODE)}
-        added = links - self._tree(tip).keys()
+        changed = self._differences(tip, merged).items()
+        added = {path for path, (old, new) in changed if not old and new.startswith(_LINK_MODE)}
+        if not added:
+            return set()
         paths = [path for path in self._tree(merged) if path.rpartition("/")[2] == ".gitignore"]
-        versions = {
-            tuple((path, self.text(commit, path)) for path in paths) for commit in (tip, merged) if added
-        }
+        versions = {tuple((path, self.text(commit, path)) for path in paths) for commit in (tip, merged)}
         return {
             path
             for each in versions
@@ -204,11 +203,8 @@ class Inspection:
         fork = self.fork(failed, tip)
         own = between(failed, merged) - between(fork, tip)
         own |= between(tip, merged) - between(fork, failed)  # lines that the target added meanwhile
-        old = self._tree(tip)
-        new = self._tree(merged)
-        return {
-            found for found in own if old.get(found.path) != new.get(found.path) or found.rule is Rule.REMOVED
-        }
+        changed = self._differences(tip, merged)
+        return {found for found in own if found.path in changed or found.rule is Rule.REMOVED}
 
     def fork(self, commit: str, tip: str) -> str:
         """Return the target's last commit in the history of `commit`, even if `tip` no longer has it."""
@@ -224,33 +220,23 @@ class Inspection:
 
     def _reached(self, command: str, commit: str, texts: Mapping[str, str]) -> set[check_commands.Part]:
         """Return what `command` runs in `commit`, if some files have other `texts`."""
-        paths = {*self._tree(commit), *texts}
+        paths = {*self._tree(commit), *texts} if texts else self._tree(commit)
         return check_commands.reached(command, paths, lambda path: texts.get(path, self.text(commit, path)))
 
     def changes(self, before: str, after: str) -> list[Change]:
         """Return the files that differ between two commits."""
-        old = self._tree(before)
-        new = self._tree(after)
-        paths = sorted({path for path, _ in old.items() ^ new.items()})
-        texts = self._read(tree.get(path, "") for path in paths for tree in (old, new))
+        changed = self._differences(before, after)
+        paths = sorted(changed)
+        texts = self._read(entry for path in paths for entry in changed[path])
         return list(map(Change, paths, texts[::2], texts[1::2]))
 
-    def _tree(self, commit: str) -> dict[str, str]:
-        """Map the paths of a commit's files to their entries: the mode, type and id."""
-        if commit not in self._trees:
-            entries = (entry.split("\t", 1) for entry in self._git.fields("ls-tree", "-rz", commit))
-            self._trees[commit] = {path: about for about, path in entries if " blob " in about}
-        return self._trees[commit]
+    def _tree(self, commit: str) -> Mapping[str, str]:
+        return trees.files(self._git, commit)
 
     def _read(self, entries: Iterable[str]) -> list[str]:
         """Return the texts of tree entries. A binary or empty file is represented by its id."""
         blobs = [entry.rpartition(" ")[2] for entry in entries]
-        if missing := set(blobs) - self._texts.keys():
-            output = io.BytesIO(self._git.run("cat-file", "--batch", stdin="\n".join(missing).encode()))
-            for blob in missing:
-                size = output.readline().split()[-1]
-                if not size.isdigit():
-                    raise GitError(f"the gates cannot read the object {blob}")
-                data = output.read(int(size) + 1)[:-1].replace(b"\r\n", b"\n")
-                self._texts[blob] = data.decode(errors="replace") if data and b"\0" not in data else blob
+        for blob, content in self._git.blobs(set(blobs) - self._texts.keys()).items():
+            data = content.replace(b"\r\n", b"\n")
+            self._texts[blob] = data.decode(errors="replace") if data and b"\0" not in data else blob
         return [self._texts[blob] for blob in blobs]

@@ -5,6 +5,7 @@ Why: docs/decisions/swarm.md#git-may-be-killed-too
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import signal
@@ -22,7 +23,7 @@ from tessera.swarm.git import ref_files
 
 NETWORK_SECONDS: Final = 600.0  # time limit of a fetch or push
 FACTS_MAX: Final = 1_000
-FACT_BYTES_MAX: Final = 10_000
+FACT_BYTES_MAX: Final = 50_000
 LOCK_TRIES: Final = 5
 LOCK_RETRY_SECONDS: Final = 0.3
 DISK_FULL: Final = re.compile("No space left|quota exceeded|out of diskspace|unable to write", re.IGNORECASE)
@@ -258,6 +259,20 @@ class Git:
         options = ("-r", "-z", "--no-renames", "--ignore-submodules=none")
         return os.fsdecode(self._fact("diff-tree", *options, before, after)).split("\0")[:-1]
 
+    def blobs(self, ids: Iterable[str]) -> dict[str, bytes]:
+        """Return the contents of objects, by their ids. Raise `GitError` if one is missing."""
+        known = {each: (self.facts or {}).get(("blob", each)) for each in ids}
+        found = {each: content for each, content in known.items() if content is not None}
+        if missing := known.keys() - found.keys():
+            output = io.BytesIO(self.run("cat-file", "--batch", stdin="\n".join(missing).encode()))
+            for each in missing:
+                size = output.readline().split()[-1]
+                if not size.isdigit():
+                    raise GitError(f"git cannot read the object {each}")
+                found[each] = output.read(int(size) + 1)[:-1]
+                self._remember(("blob", each), found[each])
+        return found
+
     def is_enabled(self, setting: str) -> bool:
         """Return True if a boolean git setting is true."""
         return self.text("config", "--type=bool", "--get", setting, exit_codes=(0, 1)) == "true"
@@ -287,11 +302,14 @@ class Git:
         if known is not None:
             return known
         output = self.run(*args)
-        if len(output) <= FACT_BYTES_MAX:
+        self._remember(args, output)
+        return output
+
+    def _remember(self, key: tuple[str, ...], value: bytes) -> None:
+        if self.facts is not None and len(value) <= FACT_BYTES_MAX:
             if len(self.facts) >= FACTS_MAX:
                 self.facts.clear()
-            self.facts[args] = output
-        return output
+            self.facts[key] = value
 
     def _location(self) -> list[str]:
         if self.git_dir is None:

@@ -21,7 +21,7 @@ from tessera.swarm.git.command import NETWORK_SECONDS, Git, GitError
 from tessera.swarm.git.worktree import Worktree
 
 FILE: Final = ".gitmodules"
-_GITLINK: Final = "160000"  # the mode of a submodule in a tree
+GITLINK: Final = "160000"  # the mode of a submodule in a tree
 _COPIED: Final = ("HEAD", "index", "config", "packed-refs", "refs", "shallow")
 
 
@@ -80,7 +80,7 @@ def check_out(worktree: Worktree, commit: str, base: str) -> str | None:
         replace(git, env=env).run("submodule", "update", "--force", "--recursive", timeout=NETWORK_SECONDS)
     except GitError as error:
         changes = git.fields("diff-tree", "-r", "-z", "--no-renames", base, "HEAD")[::2]
-        if any(change.split()[1] == _GITLINK for change in changes):
+        if any(change.split()[1] == GITLINK for change in changes):
             return f"it records a submodule commit that cannot be fetched:\n\n{error}"
     finally:
         for name in names:
@@ -129,14 +129,14 @@ def _borrowing_files(source: Path) -> dict[str, bytes]:
 def paths(git: Git) -> list[str]:
     """Return the paths of the submodules in a repository's index."""
     entries = git.fields("ls-files", "--stage", "-z")
-    return [entry.partition("\t")[2] for entry in entries if entry.startswith(_GITLINK)]
+    return [entry.partition("\t")[2] for entry in entries if entry.startswith(GITLINK)]
 
 
 def _nested(worktree: Worktree) -> Iterator[str]:
     """Yield the paths of submodules and nested repositories that contain files."""
     entries = worktree.git.fields("ls-files", "-t", "--stage", "--others", "--exclude-standard", "-z")
     tagged = [(entry[0], entry[2:]) for entry in entries]
-    found = [rest.partition("\t")[2] for tag, rest in tagged if tag != "?" and rest.startswith(_GITLINK)]
+    found = [rest.partition("\t")[2] for tag, rest in tagged if tag != "?" and rest.startswith(GITLINK)]
     found += [rest.removesuffix("/") for tag, rest in tagged if tag == "?" and rest.endswith("/")]
     return (path for path in found if untrusted_files.names(worktree.path, path))
 

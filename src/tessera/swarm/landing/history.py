@@ -47,23 +47,28 @@ class History:
             self.commit(f"{commit}^{{tree}}", [], "Test the signer")
 
     def add(
-        self, worktree: Worktree, onto: str, candidate: Candidate, *, squash: bool = False
+        self, worktree: Callable[[], Worktree], onto: str, candidate: Candidate, *, squash: bool = False
     ) -> str | NeedsChanges:
         """Apply `candidate`'s own change on top of the commit `onto`, and return the resulting commit.
 
-        Return `NeedsChanges` if there are conflicts or a submodule cannot be fetched.
+        Return `NeedsChanges` if there are conflicts or a submodule cannot be fetched. `worktree` is called
+        only if files must be checked out, and must always return the same one.
         """
         squash |= Cause.GATES in candidate.causes  # its first commits may contain a secret
         work = candidate.work
         strategy = "squash" if squash else self._repository.landing.strategy
         excluded = candidate.excluded_commits(self._repository, onto)
         start = self.with_ancestors(onto, excluded)
-        worktree.reset(start)
-        if conflicts := worktree.merge(work.commit):
-            cause = Cause.CONFLICT if self._has_lost_race(work, onto) else Cause.MERGE_QUEUE
-            why = self._describe_conflicts(start, work.commit, conflicts)
-            return NeedsChanges(why, cause, conflicts=tuple(conflicts))
-        tree = worktree.git.text("write-tree")
+        is_ahead = self._git.is_ancestor(start, work.commit) and not self._changes_submodule(
+            start, work.commit
+        )
+        if not is_ahead:
+            worktree().reset(start)
+            if conflicts := worktree().merge(work.commit):
+                cause = Cause.CONFLICT if self._has_lost_race(work, onto) else Cause.MERGE_QUEUE
+                why = self._describe_conflicts(start, work.commit, conflicts)
+                return NeedsChanges(why, cause, conflicts=tuple(conflicts))
+        tree = self._git.tree(work.commit) if is_ahead else worktree().git.text("write-tree")
         message = message_of(candidate)
         included = [c for c in work.includes if c not in excluded and not self._git.is_ancestor(c, start)]
         sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
@@ -77,13 +82,17 @@ class History:
             # The first commits of repaired work did not work, and one title needs one commit.
             is_one_commit = candidate.causes or "title" in candidate.context.lease.brief
             rebased = (
-                self._rebase(worktree, onto, f"{start}..{work.commit}", tree, trailers)
+                self._rebase(worktree(), onto, f"{start}..{work.commit}", tree, trailers)
                 if strategy == "rebase" and not is_one_commit
                 else None
             )
             tip = rebased or self.commit(tree, [onto], with_trailers(message, sources))
-        problem = submodules.check_out(worktree, tip, base=onto)
+        problem = None if is_ahead else submodules.check_out(worktree(), tip, base=onto)
         return NeedsChanges(problem) if problem else tip
+
+    def _changes_submodule(self, before: str, after: str) -> bool:
+        lines = self._git.changed_entries(before, after)[::2]
+        return any(line.split()[1] == submodules.GITLINK for line in lines)
 
     def with_ancestors(self, commit: str, ancestors: Sequence[str]) -> str:
         """Return a throwaway commit with the files of `commit`, in which `ancestors` count as merged."""

@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from tessera.swarm.git import trees
 from tessera.swarm.git.command import Git
 from tessera.swarm.landing.candidate import Candidate
 from tessera.swarm.lifecycle.outcomes import NeedsChanges
@@ -31,7 +32,7 @@ def clash(git: Git, candidate: Candidate, tip: str, merged: str) -> NeedsChanges
     if not own:
         return None
     start = git.text("merge-base", tip, candidate.work.commit, exit_codes=(0, 1))
-    seen = set(git.fields("ls-tree", "-rz", "--name-only", candidate.work.commit))
+    seen = trees.files(git, candidate.work.commit)
     others = (
         {position: path for path, position in _added(git, start, tip) if path not in seen} if start else {}
     )
@@ -48,8 +49,8 @@ def clash(git: Git, candidate: Candidate, tip: str, merged: str) -> NeedsChanges
 
 def _added(git: Git, before: str, after: str) -> Iterator[tuple[str, _Position]]:
     """Yield the migrations that are new in `after`, each with its position."""
-    options = ("-r", "-z", "--name-only", "--no-renames", "--diff-filter=A")
-    for path in filter(_MIGRATION.search, git.fields("diff-tree", *options, before, after)):
+    added = (path for path, (old, _) in trees.differences(git, before, after).items() if not old)
+    for path in filter(_MIGRATION.search, added):
         text = git.text("cat-file", "blob", f"{after}:{path}") if path.endswith(".py") else ""
         if parent := _PARENT.search(text):
             yield path, (posixpath.dirname(path), parent[1])

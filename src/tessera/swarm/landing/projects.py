@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import cached_property
 from typing import Final, NamedTuple
 
@@ -12,6 +12,7 @@ from tessera.swarm.checks.results import CheckResult, Status
 from tessera.swarm.config import Landing, Part
 from tessera.swarm.gates import check_commands
 from tessera.swarm.gates.languages import TEST_FILES
+from tessera.swarm.git import trees
 from tessera.swarm.git.command import Git
 
 
@@ -71,17 +72,17 @@ class Files:
         self._git = git
         self._commit = commit
 
-    @cached_property
-    def paths(self) -> set[str]:
+    @property
+    def paths(self) -> Collection[str]:
         """All paths, relative to the repository's root."""
-        return set(self._git.fields("ls-tree", "-rz", "--name-only", self._commit))
+        return trees.files(self._git, self._commit)
 
     @cached_property
     def projects(self) -> dict[str, set[Project]]:
         """The projects, by directory."""
         found: dict[str, set[Project]] = {}
         any_manifest = re.compile("|".join(each.manifests for each in ECOSYSTEMS))
-        for directory, name in map(posixpath.split, self.paths):
+        for directory, _, name in (path.rpartition("/") for path in self.paths):
             if any_manifest.fullmatch(name) and not re.search(_DATA, directory):
                 kinds = (each for each in ECOSYSTEMS if re.fullmatch(each.manifests, name))
                 found.setdefault(directory or ".", set()).update(

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tessera.swarm.git import trees
 from tessera.swarm.git.changelogs import is_changelog
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.landing.candidate import Candidate
@@ -57,10 +58,10 @@ def _edits(repository: Repository, candidate: Candidate, work: Work) -> Iterator
     plan = source_in(candidate.task.brief)
     if work.base and repository.obtain(work.commit):
         paths = git.changed_files(work.base, work.commit)
+        entries = trees.differences(git, work.base, work.commit)
         # A changelog only describes the other changes, if there are any.
         for path in [each for each in paths if not is_changelog(each)] or paths:
-            versions = (
-                git.run("cat-file", "blob", f"{commit}:{path}", exit_codes=(0, 128))
-                for commit in (work.base, work.commit)
-            )
+            ids = [entry.rpartition(" ")[2] for entry in entries.get(path, ("", ""))]
+            blobs = git.blobs(filter(None, ids))
+            versions = (blobs.get(each, b"") for each in ids)
             yield Edit.COMMENTS if plan and path == plan.file else classify(path, *versions)

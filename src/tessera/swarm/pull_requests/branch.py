@@ -100,7 +100,9 @@ class Branches:
         messages = self._git.text("log", "--format=%B", f"{tip}..{work.commit}", "--")
         closes_issues = texts.without_actions(messages) != messages
         with self._checker.worktree(tip) as worktree:
-            added = self._history.add(worktree, tip, replace(candidate, work=work), squash=closes_issues)
+            added = self._history.add(
+                lambda: worktree, tip, replace(candidate, work=work), squash=closes_issues
+            )
         if not isinstance(added, str):
             return added
         if self.tree(added) == self.tree(tip):

@@ -67,7 +67,7 @@ def merged(
         except (GitError, OSError) as error:
             raise Blocked(Kind.SETUP, repository.explain_worktree_error(error)) from error
         baseline = history.baseline(repository, worktree, candidate, onto)
-        tip = History(repository, say, may_sign=False).add(worktree, onto, candidate)
+        tip = History(repository, say, may_sign=False).add(lambda: worktree, onto, candidate)
         if isinstance(tip, NeedsChanges):
             yield tip
             return
