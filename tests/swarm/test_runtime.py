@@ -79,3 +79,15 @@ def test_a_batch_waits_for_more_branches(store, world, tasks, per_second, second
     gathering = turns.Turns(spec, store, world.runtime(), batch_size=32)
     gathering.wait_for_more(lambda: 1 + per_second * world.elapsed_us // SECOND_US)
     assert world.elapsed_us / SECOND_US == pytest.approx(seconds, abs=1.5 * turns.GATHER_POLL_SECONDS)
+
+
+def test_a_batch_does_not_wait_for_a_task_that_is_postponed(store, world):
+    for queue in ("fixes", "fixes.landing"):
+        store.define_queue(queue)
+    store.enqueue(queue="fixes.landing", kind="land", brief={}, recipient="lander")
+    store.enqueue(queue="fixes", kind="code", brief={}, recipient="agent", delay_seconds=60)
+    spec = WorkerSpec(
+        "lander", "/", ("fixes",), addresses=("lander",), landing=config.Landing(check="exit 0")
+    )
+    turns.Turns(spec, store, world.runtime(), batch_size=32).wait_for_more(lambda: 1)
+    assert world.elapsed_us == 0

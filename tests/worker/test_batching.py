@@ -18,6 +18,7 @@ from tessera.core.errors import NotFound, Unavailable
 from tessera.core.network.trace_context import current
 from tessera.library import Door, Tessera
 from tessera.worker import Context, Worker
+from tessera.worker.worker import wake_on_arrival
 from tests.worker.conftest import RecordingListener
 
 TIMEOUT_SECONDS = 120
@@ -313,3 +314,21 @@ def test_only_a_recorded_trace_is_submitted_alone(store, tap, flags, verb) -> No
 
     assert [name for name, _ in tap.requests if name in SUBMITS] == [verb, "submit_and_claim"]
     assert [store.results(task_id)[0].output for task_id in ids] == [traceparent, None]
+
+
+def test_a_new_task_can_end_the_pause_of_a_worker_that_must_ask(store) -> None:
+    arrivals = []
+    worker = Worker("q", store, poll_seconds=600)
+    wake_on_arrival(worker, lambda: arrivals.append(True))
+    store.define_queue("q")
+
+    async def permit() -> float:
+        if not arrivals:
+            enqueue(store, 1)
+        return 0 if arrivals else 600
+
+    worker.ask_before_claims(permit)
+    worker.handles()(echo)
+    worker.run(once=True)
+
+    assert store.counts().queues["q"].done == 1

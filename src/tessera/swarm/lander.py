@@ -38,7 +38,7 @@ from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.worker import Context, Listener, Worker
-from tessera.worker.worker import survive_pauses
+from tessera.worker.worker import survive_pauses, wake_on_arrival
 
 RECONCILE_US: Final = 30 * SECOND_US
 
@@ -124,7 +124,7 @@ def create_worker(
 
     @worker.handles()
     def land(lease: Lease, context: Context) -> Any:
-        turns.claimed()
+        turns.skip_delay()
         with recording.attempt(context, known_secrets.of_worker(spec, runtime)):
             if lease.kind == CHECK_KIND:
                 return called_checks.run(repository, lane_of(None).checker, context, say)
@@ -150,6 +150,7 @@ def create_worker(
         return await turns.may_claim()
 
     survive_pauses(worker)
+    wake_on_arrival(worker, turns.skip_delay)
     worker.ask_before_claims(may_claim)
     return worker
 
@@ -169,7 +170,11 @@ def _lane(
     workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
     checker = Checker(repository, workspaces, None if quiet else say)
     destination = destinations.for_repository(repository, say)
-    review = review_stage(spec, store, workspaces, destination, say, runtime)
+
+    def fails_early(candidate: Candidate, *conditions: Callable[[], bool]) -> bool:
+        return isinstance(target, MergeQueue) and target.fails_early(candidate, *conditions)
+
+    review = review_stage(spec, store, workspaces, destination, say, runtime, fails_early)
     stages: list[Stage] = [FetchWork(repository, destination)]
     repairs = Repairs(store, runtime, say, has_agents=spec.is_supervised)
     # A pull request can stay open for days, so no other waits for it.

@@ -31,6 +31,7 @@ from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import RECIPIENT
 from tessera.features.queue.models import Announced, Counts, Empty, Lease, Leases, QueueCounts
 from tessera.library import Tessera
+from tessera.worker import arrivals
 from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async
 from tessera.worker.batches import TRANSIENT_ERRORS, HeartbeatBatcher, Refill, ResultBatcher
@@ -78,6 +79,7 @@ class Settings(Struct, frozen=True):
     pause_seconds: Callable[[], float] | None = None
     runner: str | None = None  # what it tells the store in its claims, if it runs programs
     handover: bool = False  # each lease includes its task's handover
+    on_arrival: Callable[[], object] | None = None  # if set, a new task ends a pause despite `may_claim`
 
 
 class WorkerRun:
@@ -143,6 +145,7 @@ class WorkerRun:
         self._timer = SharedTimer()
         self._next_key_warning_us = 0
         self._announcing: asyncio.Task[None] | None = None
+        self._watching: asyncio.Task[None] | None = None
         self._idle_line: IdleLine | None = None
         on_delay = getattr(listener, "cannot_hand_in", Log().cannot_hand_in)  # optional in a listener
         results = ResultBatcher(async_store, self._refill)
@@ -179,9 +182,9 @@ class WorkerRun:
                 await self._until_done()
                 raise
             finally:
-                if self._announcing is not None:
-                    self._announcing.cancel()
-                    await asyncio.wait([self._announcing])
+                for task in filter(None, (self._announcing, self._watching)):
+                    task.cancel()
+                    await asyncio.wait([task])
                 await self._link.background.finish(self._settings.grace_seconds)
         if self._error is not None:
             raise self._error
@@ -253,8 +256,19 @@ class WorkerRun:
         if (is_awaited or not self._is_single) and (seconds := await self._unless_stopped(self._announce())):
             self._announcing = asyncio.create_task(self._keep_announcing(seconds))
         self._idle_line = self._new_idle_line()
+        if settings.on_arrival is not None:
+            self._watching = asyncio.create_task(
+                arrivals.watch(self._async_store, settings.queues, self._wake)
+            )
         for slots in self._dispatched:
             self._spawn(self._dispatch(slots))
+
+    def _wake(self) -> None:
+        """Have one idle slot claim. If it gets a task, the next change of the counts wakes another."""
+        assert self._settings.on_arrival is not None
+        self._settings.on_arrival()
+        if idle := next((slots for slots in self._dispatched if slots.free > 0), None):
+            idle.changed.set()
 
     def _new_idle_line(self) -> IdleLine | None:
         """Return a line in which to take turns with other idle workers, if this run can."""

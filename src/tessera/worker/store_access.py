@@ -115,6 +115,16 @@ class LoopTransport(ThreadedTransport):
         self._woken_at = loop.time()
         self._wake_seconds = min(2 * self._wake_seconds or WAKE_SECONDS_MIN, WAKE_SECONDS_MAX)
 
+    async def has_changed(self, queues: Collection[str]) -> bool:
+        """Return True if a commit since the last claim or call may have made a task ready. Do not wait."""
+        try:
+            async with asyncio.timeout(0):
+                await self._writes.changed(queues)
+        except TimeoutError:
+            return False
+        self._writes.forget_changes()
+        return True
+
     def as_key(self, secret: str) -> LoopTransport:
         """Return an adapter that authenticates with the given API key."""
         return LoopTransport(self._local.as_key(secret), self._threads, self._writes)

@@ -382,6 +382,11 @@ def claim_with_handover(worker: Worker) -> None:
     worker._settings = replace(worker._settings, handover=True)
 
 
+def wake_on_arrival(worker: Worker, on_arrival: Callable[[], object] = lambda: None) -> None:
+    """Make a new task call `on_arrival` and end the pause of a worker that uses `ask_before_claims`."""
+    worker._settings = replace(worker._settings, on_arrival=on_arrival)
+
+
 def survive_pauses(worker: Worker) -> None:
     """Make a worker's running programs continue after a pause of the machine. Call this before it runs.
 

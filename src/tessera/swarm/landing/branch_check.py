@@ -35,6 +35,7 @@ class BranchCheck:
     base: str
     should_stop: Callable[[], bool]
     on_start: Callable[[], object] = lambda: None
+    is_in_background: bool = False  # then the branches' progress and problems are another thread's
     result: CheckResult = field(default_factory=CheckResult)  # of the last call to `failure`
 
     def failure(self, commit: str) -> CheckFailure | None:
@@ -115,11 +116,13 @@ class BranchCheck:
         others = f" with {len(group) - 1} other branches" if len(group) > 1 else ""
 
         def announce() -> None:
-            for candidate in group:
-                candidate.context.progress(f"running {(self.repository.landing.tests or '')[:150]}{others}")
             recording.current().add(
                 "notice", f"Checking {subject or 'the merged state' + others} ({commit[:12]})"
             )
+            if self.is_in_background:
+                return
+            for candidate in group:
+                candidate.context.progress(f"running {(self.repository.landing.tests or '')[:150]}{others}")
             self.on_start()
 
         label = label_for([subject] if subject else [candidate.title for candidate in group])

@@ -11,17 +11,19 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from functools import cache
 from typing import Final
 
 import msgspec
 
-from tessera.core.errors import RateLimited, Unavailable
+from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.features.user_tasks.calls import call_in
 from tessera.swarm import blockers
+from tessera.swarm.blocked_hosts import HostsNeeded
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.checks.checker import Checker
 from tessera.swarm.checks.results import CheckFailure, CheckResult
@@ -43,6 +45,7 @@ from tessera.swarm.landing.turns import Turns
 from tessera.swarm.levels import Detail
 from tessera.swarm.lifecycle import tasks
 from tessera.swarm.lifecycle.outcomes import Checked, Landed, NeedsChanges, Outcome, Postponed, Redundant
+from tessera.swarm.processes.launcher import never
 from tessera.worker import Failed, Stopped
 
 WAKE_SECONDS: Final = 0.2  # how soon a waiting thread notices its result
@@ -112,6 +115,41 @@ class MergeQueue:
         if isinstance(result, NeedsChanges) and not tasks.is_held(candidate.context):
             return Postponed()  # a cancelled landing must not start an agent
         return result
+
+    def fails_early(
+        self, candidate: Candidate, is_cancelled: Callable[[], bool], is_too_late: Callable[[], bool]
+    ) -> bool:
+        """Check a branch that is not in the queue yet, once the queue is idle. Return True if it fails.
+
+        This decides nothing. It gives way to any branch that arrives, which is about to outdate its result.
+        """
+
+        def should_stop() -> bool:
+            return is_cancelled() or _is_withdrawn(candidate) or bool(self._waiting())
+
+        while self._repository.landing.tests and not is_too_late():
+            if should_stop():
+                self._runtime.sleep(WAKE_SECONDS)
+            elif self._stepping.acquire(timeout=WAKE_SECONDS):
+                try:
+                    return self._fails_alone(candidate, should_stop)
+                except Stopped:
+                    continue
+                except (Blocked, Failed, GitError, HostsNeeded, TesseraError):
+                    break  # the queue meets the same problem, and reports it
+                finally:
+                    self._stepping.release()
+        return False
+
+    def _fails_alone(self, candidate: Candidate, should_stop: Callable[[], bool]) -> bool:
+        with self._turns.checking(should_stop):
+            base = self._destination.base()
+            merged = self._add(_Batch(base, {}, self._now()), base.commit, candidate)
+            if not isinstance(merged, str):
+                return False
+            with self._checking([candidate], base, should_stop) as check:
+                check.is_in_background = True
+                return check.failure(self._ticks.add(base.commit, merged, candidate)) is not None
 
     def _wait(self, candidate: Candidate) -> Outcome | Exception:
         """Take turns at running the queue until there is a result for `candidate`."""
@@ -274,7 +312,8 @@ class MergeQueue:
             # `_without_landed` has already searched the target branch.
             if tip != batch.base.tip and provenance.landed_as(git, work.commit, tip, *work.bases):
                 return tip
-            with self._checker.worktree(tip) as worktree:
+            with ExitStack() as stack:
+                worktree = cache(lambda: stack.enter_context(self._checker.worktree(tip)))
                 added = self._history.add(worktree, tip, candidate)
             if not isinstance(added, str):
                 # It takes its place now, before the next branch of the batch can pass it.
@@ -425,7 +464,9 @@ class MergeQueue:
         return has_moved
 
     @contextmanager
-    def _checking(self, group: Sequence[Candidate], base: Base) -> Iterator[BranchCheck]:
+    def _checking(
+        self, group: Sequence[Candidate], base: Base, should_stop: Callable[[], bool] = never
+    ) -> Iterator[BranchCheck]:
         """Yield checks that raise `Stopped` if a branch is withdrawn, or the target changes from `base`."""
         with self._watch.watching(base) as is_outdated:
             started = self._now()
@@ -435,7 +476,7 @@ class MergeQueue:
                     self._checker,
                     group,
                     base.commit,
-                    lambda: is_outdated() or any(map(_is_withdrawn, group)),
+                    lambda: should_stop() or is_outdated() or any(map(_is_withdrawn, group)),
                     lambda: _unblock(group),
                 )
             except Stopped:

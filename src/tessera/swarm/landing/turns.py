@@ -64,8 +64,8 @@ class Turns:
             return POLL_SECONDS / 50
         return POLL_SECONDS if await asyncio.to_thread(self.other_lander) else 0
 
-    def claimed(self) -> None:
-        """Record a successful claim, so that the next `may_claim` skips its polling delay."""
+    def skip_delay(self) -> None:
+        """Make the next `may_claim` skip its polling delay, because a claim is likely to succeed."""
         with suppress(InvalidStateError):
             self._claimed.set_result(None)
 
@@ -139,6 +139,12 @@ class Turns:
 
     def _expects_more(self, count: int) -> bool:
         with suppress(Forbidden, NotFound, ScopeDenied):
-            backlogs = [self._store.backlog(queue) for queue in (*self._spec.queues, *self._queues)]
-            return sum(backlog.ready + backlog.leased for backlog in backlogs) > count
+            return sum(map(self._under_way, (*self._spec.queues, *self._queues))) > count
         return False
+
+    def _under_way(self, queue: str) -> int:
+        """Count a queue's running and claimable tasks. A delayed one may be waiting for this batch."""
+        addresses = self._spec.addresses
+        backlog = self._store.backlog(queue, by_recipient=bool(addresses))
+        due = sum((backlog.recipients or {}).values()) if addresses else backlog.ready
+        return backlog.leased + max(0, due - backlog.held_back)

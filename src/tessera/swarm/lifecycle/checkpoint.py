@@ -5,12 +5,17 @@ Each step of the merge has its own key.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+import threading
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
 
 import msgspec
 
 if TYPE_CHECKING:
     from tessera.worker import Context
+
+# A landing's review and its early check run in two threads.
+_locks: Final[WeakKeyDictionary[Context, threading.Lock]] = WeakKeyDictionary()
 
 
 def read(context: Context, key: str) -> Any:
@@ -23,7 +28,8 @@ def save(context: Context, key: str, value: Any) -> None:
 
     Other keys are kept. All saved values together are limited to 64 KiB.
     """
-    context.checkpoint(_current(context) | {key: msgspec.to_builtins(value)})
+    with _locks.setdefault(context, threading.Lock()):
+        context.checkpoint(_current(context) | {key: msgspec.to_builtins(value)})
 
 
 def _current(context: Context) -> dict[str, Any]:

@@ -11,7 +11,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.task_addresses import recipient_of
 from tessera.core.times.timestamps import instant_us
 from tessera.features.triage.models import FoundTask
-from tessera.features.user_tasks.names import TEAM_QUEUES
+from tessera.features.user_tasks.calls import call_in
+from tessera.features.user_tasks.names import TEAM_QUEUE, TEAM_QUEUES
 from tessera.library import Tessera
 from tessera.swarm import blockers
 from tessera.swarm.git.checkout import Checkout
@@ -20,6 +21,7 @@ from tessera.swarm.supervisor.team_service import unblocked
 # A blocked task is retried after a share of the time for which it has been blocked, within these bounds.
 RETRY_SECONDS_MIN: Final = 30
 RETRY_SECONDS_MAX: Final = 600
+CHANGES_READ_MAX: Final = 10
 _NANOSECONDS_PER_US: Final = 1_000
 
 
@@ -40,7 +42,12 @@ def read(
         for task in tasks
         if task.state == "leased" or (recipient_of(task.labels) in available and task.queue not in paused)
     ]
-    demand = Demand({recipient_of(task.labels) for task in unblocked(store, tasks)}, set())
+    runnable = list(unblocked(store, tasks))
+    demand = Demand({recipient_of(task.labels) for task in runnable}, set())
+    first = [task for task in runnable if task.queue == TEAM_QUEUE][:CHANGES_READ_MAX]
+    # A change's lander starts while its agent works, so that the finished change need not wait for it.
+    changes = (call_in(store.task(task.task_id).brief).change for task in first)
+    demand.busy.update(change.lander for change in changes if change and change.lander in available)
     problems = {
         asked.task_id: asked for name in TEAM_QUEUES for asked in blockers.open_questions(store, name)
     }

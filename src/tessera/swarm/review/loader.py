@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from tessera.swarm.landing.destinations import Destination
     from tessera.swarm.landing.pipeline import Stage
     from tessera.swarm.lifecycle.outcomes import Outcome
+    from tessera.swarm.review.early_check import Check
     from tessera.swarm.spec import WorkerSpec
     from tessera.swarm.workspace.workspaces import Workspaces
 
@@ -38,6 +39,7 @@ def review_stage(
     destination: Destination,
     say: Callable[[str], object],
     runtime: Runtime,
+    check: Check,
 ) -> Stage:
     """Return the pre-merge step that enforces `[review]`, a lead's options and the default reviews.
 
@@ -63,7 +65,7 @@ def review_stage(
 
                 own = replace(spec, review=settings)
                 loaded[settings, blocks] = ReviewStage(
-                    own, blocks, store, workspaces, destination, say, runtime
+                    own, blocks, store, workspaces, destination, say, runtime, check
                 )
         return loaded[settings, blocks](candidate)
 

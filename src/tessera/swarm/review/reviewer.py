@@ -94,8 +94,16 @@ class Reviewer:
             return min(seconds, PAUSE_WAIT_SECONDS_MAX)
         return 0 if self._approvals.may_start(self._allowance, queue, has_work=True) else BUDGET_WAIT_SECONDS
 
-    def review(self, candidate: Candidate, preview: Preview, save: Callable[[Verdict], object]) -> None:
+    def review(
+        self,
+        candidate: Candidate,
+        preview: Preview,
+        save: Callable[[Verdict], object],
+        poll: Callable[[], None],
+    ) -> None:
         """Have the reviewer agent judge the trial merge `preview`, and pass its verdict to `save`.
+
+        `poll` is called regularly, and stops the agent by raising an exception.
 
         Raises:
             AgentError: The program failed, and may succeed next time.
@@ -116,7 +124,7 @@ class Reviewer:
             with closing(Share(self._allowance, candidate.task.queue, program, can_resume=False)) as share:
                 if share.usd == 0:
                     raise Limited
-                asyncio.run(self._run(context, preview, review_id, request, share, save))
+                asyncio.run(self._run(context, preview, review_id, request, share, save, poll))
         except (CannotRun, SandboxUnavailable, OSError) as error:
             raise Blocked(Kind.PROGRAM, recorder.redact(f"the reviewer cannot start: {error}")) from error
         except ShareUsedUp as error:
@@ -169,6 +177,7 @@ class Reviewer:
         request: str,
         share: Share,
         save: Callable[[Verdict], object],
+        poll: Callable[[], None],
     ) -> None:
         redact = recording.current().redact
 
@@ -194,7 +203,7 @@ class Reviewer:
             status = "incomplete"
             conversation = asyncio.ensure_future(_converse(agent, review_id, request))
             try:
-                await self._wait(conversation, context, jobs)
+                await self._wait(conversation, context, jobs, poll)
                 save(conversation.result())
                 status = "completed"
             finally:
@@ -203,11 +212,14 @@ class Reviewer:
                 await agent.close()
                 jobs.note(status)
 
-    async def _wait(self, conversation: asyncio.Future[Verdict], context: Context, jobs: _Jobs) -> None:
+    async def _wait(
+        self, conversation: asyncio.Future[Verdict], context: Context, jobs: _Jobs, poll: Callable[[], None]
+    ) -> None:
         deadline_us = self._runtime.elapsed_us() + self._timeout_seconds * SECOND_US
         polls = 0
         while not (await asyncio.wait({conversation}, timeout=POLL_SECONDS))[0]:
             context.check()
+            poll()
             if self._runtime.elapsed_us() >= deadline_us:
                 raise GaveUp(f"The reviewer did not finish within {self._timeout_seconds:g} seconds.")
             polls = polls + 1

@@ -1,6 +1,7 @@
 """The review stage: first the reviewer agent decides, then a person.
 
-The merge queue runs the stage before its check, and again after it if a person has yet to decide.
+The stage runs before the merge queue, and again after its check if a person has yet to decide. The check also
+runs while the agent reviews. If it fails, the agent is stopped, and starts again only once the check passes.
 
 Each commit is merged by its own task, which also stores the review: the diff, the agent's verdict and the
 approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
@@ -14,7 +15,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -41,6 +42,7 @@ from tessera.swarm.lifecycle.outcomes import Checked, NeedsApproval, NeedsChange
 from tessera.swarm.lifecycle.work import Cause, fitted
 from tessera.swarm.read_only.agent import AgentError
 from tessera.swarm.review import feedback, history, preview, unchecked
+from tessera.swarm.review.early_check import Check, CheckFailed, EarlyCheck
 from tessera.swarm.review.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
 from tessera.swarm.spec import WorkerSpec
 from tessera.swarm.transcript import recording
@@ -52,6 +54,13 @@ RETRY_SECONDS: Final = 10.0  # after each such failure
 ESCALATION_BYTES_MAX: Final = 600
 CHECK_BYTES_MAX: Final = 800
 COMMAND_CHARS_MAX: Final = 100
+
+
+class _Session(NamedTuple):
+    """What the reviewer agents examine, and the check that runs meanwhile."""
+
+    preview: preview.Preview
+    early: EarlyCheck
 
 
 class ReviewStage:
@@ -66,9 +75,11 @@ class ReviewStage:
         destination: Destination,
         say: Callable[[str], object],
         runtime: Runtime,
+        check: Check,
     ) -> None:
         """Create the stage. `blocks` are the reviewer agents, of which the first that can run is used."""
         self._settings = spec.review
+        self._check = check
         self._lacks_check = unchecked.is_missing(spec.landing, spec.forge)
         self._workspaces = workspaces
         self._git = workspaces.repository.clone.git
@@ -88,7 +99,25 @@ class ReviewStage:
         """
         review = candidate.saved_review()
         if review and candidate.checked:
+            if review.awaits_check and self._needs_agent(review):
+                _save(candidate.context, replace(review, awaits_check=False))
+                return Postponed()  # the merge queue must not wait for the agent
             return self._decide(candidate, replace(review, check=_result_text(candidate.checked)))
+        early = EarlyCheck(self._check, candidate)
+        outcome: Outcome | None = Postponed()
+        try:
+            outcome = self._before_queue(candidate, review, early)
+        except CheckFailed:
+            self._say(f"the review was stopped, because the check fails: {candidate.title}")
+            stopped = candidate.saved_review()
+            assert stopped is not None
+            _save(candidate.context, replace(stopped, awaits_check=True))
+            outcome = None
+        finally:
+            early.close(is_needed=outcome is None)
+        return outcome
+
+    def _before_queue(self, candidate: Candidate, review: Review | None, early: EarlyCheck) -> Outcome | None:
         work = candidate.work
         onto = self._target()
         if provenance.landed_as(self._git, work.commit, onto, *work.bases):
@@ -106,8 +135,11 @@ class ReviewStage:
                 checkpoint.save(candidate.context, CHECKPOINT_KEY, None)
                 return None
             _save(candidate.context, review)
+        is_checked_first = review and review.awaits_check and self._needs_agent(review)
+        if is_checked_first and not self._workspaces.repository.uses_pull_requests:
+            return None
         if review is None or self._needs_agent(review) or not self._git.is_ancestor(review.onto, onto):
-            prepared = self._prepare(candidate, review)
+            prepared = self._prepare(candidate, review, early)
             if not isinstance(prepared, Review):
                 return prepared
             review = prepared
@@ -122,7 +154,7 @@ class ReviewStage:
     def _needs_agent(self, review: Review) -> bool:
         return bool(self._reviewers) and not (review.verdict or review.escalation)
 
-    def _prepare(self, candidate: Candidate, saved: Review | None) -> Review | Outcome:
+    def _prepare(self, candidate: Candidate, saved: Review | None, early: EarlyCheck) -> Review | Outcome:
         """Save the branch's diff for review, and run the reviewer agent if its verdict is still needed."""
         context = candidate.context
         with self._slot(context):
@@ -141,7 +173,10 @@ class ReviewStage:
                 if review.approvers and self._needs_agent(review):  # the settings have gained the agent
                     review = replace(review, approvers=(), was_asked=False)  # a person's answer still counts
                 _save(context, review)
-                return self._ask_agent(candidate, new, review) if self._needs_agent(review) else review
+                if not self._needs_agent(review):
+                    return review
+                early.start()
+                return self._ask_agent(candidate, _Session(new, early), review)
 
     def _delay(self, candidate: Candidate) -> float:
         return min((self._delay_of(reviewer, candidate) for reviewer in self._reviewers), default=0)
@@ -161,11 +196,11 @@ class ReviewStage:
         finally:
             self._slots.release()
 
-    def _ask_agent(self, candidate: Candidate, new: preview.Preview, review: Review) -> Review | Postponed:
+    def _ask_agent(self, candidate: Candidate, session: _Session, review: Review) -> Review | Postponed:
         *preferred, last = self._reviewers
         for reviewer in (each for each in preferred if not self._delay_of(each, candidate)):
             try:
-                self._run(reviewer, candidate, new, review)
+                self._run(reviewer, candidate, session, review)
             except (AgentError, Blocked, GaveUp, Limited) as error:
                 cause = one_line(recording.current().redact(str(error) or "it has reached its usage limit"))
                 self._say(f"{reviewer.name} cannot review, so another program does: {cause}")
@@ -174,23 +209,26 @@ class ReviewStage:
                 return candidate.saved_review() or review
         if preferred and (seconds := self._delay_of(last, candidate)):
             return Postponed(seconds)
-        return self._ask_last(last, candidate, new, review)
+        return self._ask_last(last, candidate, session, review)
 
-    def _run(self, reviewer: Reviewer, candidate: Candidate, new: preview.Preview, review: Review) -> None:
+    def _run(self, reviewer: Reviewer, candidate: Candidate, session: _Session, review: Review) -> None:
         review = replace(review, reviewer=reviewer.name)
         self._say(f"{reviewer.name} is reviewing: {candidate.title}")
         reviewer.review(
-            candidate, new, lambda verdict: _save(candidate.context, replace(review, verdict=verdict))
+            candidate,
+            session.preview,
+            lambda verdict: _save(candidate.context, replace(review, verdict=verdict)),
+            session.early.require_no_failure,
         )
 
     def _ask_last(
-        self, reviewer: Reviewer, candidate: Candidate, new: preview.Preview, review: Review
+        self, reviewer: Reviewer, candidate: Candidate, session: _Session, review: Review
     ) -> Review | Postponed:
         """Run a reviewer that no other can replace, so that a person decides if it keeps failing."""
         context = candidate.context
         review = replace(review, reviewer=reviewer.name)
         try:
-            self._run(reviewer, candidate, new, review)
+            self._run(reviewer, candidate, session, review)
         except Limited:
             return Postponed(self._delay(candidate))
         except GaveUp as reason:

@@ -29,7 +29,7 @@ from tessera.worker.circuit_breaker import CircuitBreaker
 from tessera.worker.command_handler import GRACE_SECONDS
 from tessera.worker.reports import Listener
 from tessera.worker.slots import MayClaim
-from tessera.worker.worker import survive_pauses
+from tessera.worker.worker import survive_pauses, wake_on_arrival
 
 LONG_POLL_SECONDS: Final = 20
 
@@ -129,6 +129,7 @@ def agent_worker(
         verified = verification.Gate(spec, workspaces, say).guard(watched)
         worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(verified))
         survive_pauses(worker)
+        wake_on_arrival(worker)
         worker.ask_before_claims(before_claim)
         yield worker
 

@@ -133,7 +133,7 @@ class Review(Struct, frozen=True, omit_defaults=True):
     revision: Revision | None = None
     lacks_check: bool = False  # a person was asked because no check is set, and need not be once one is
     author: str = ""  # the agent, with its model
-    awaits_check: bool = False  # a person is asked once the check has passed
+    awaits_check: bool = False  # a person, or a reviewer that was stopped, is asked once the check has passed
     check: str = ""  # what it has shown, if it ran before a person was asked
     attempt: str = ""  # such as "1 of 2", if only one of several attempts may land
 
