@@ -187,8 +187,10 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
     """The `[workspace]` section: how a worktree is prepared for an agent or the pre-merge check.
 
     Attributes:
-        setup: A shell command that runs before the agent or the check. Servers that it starts run until
-            teardown.
+        install: A shell command that installs dependencies in `node_modules` or a virtual environment,
+            before `setup`. Its result is reused while the manifests and lock files are the same.
+        setup: A shell command that runs whole before the agent or the check, every time. Servers that it
+            starts run until teardown.
         teardown: A shell command that runs before the worktree is removed, and before setup is repeated. It
             must tolerate a partial setup.
         env: Variables for setup, agents, hooks and the check. `$X`, `${X}` and `${X:-default}` are expanded,
@@ -202,7 +204,7 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
             `node_modules`, which `npm ci` empties.
         ports: How many free, consecutive ports each worktree leases, as `TESSERA_PORT_0`, `TESSERA_PORT_1`,
             and so on.
-        timeout_seconds: The time limit of setup, of teardown and of each commit hook.
+        timeout_seconds: The time limit of each of these commands, and of each commit hook.
     """
 
     setup: NonBlank | None = None
@@ -213,6 +215,12 @@ class Workspace(Struct, frozen=True, forbid_unknown_fields=True):
     ports: Annotated[int, Meta(ge=0, le=1_000)] = 10
     timeout_seconds: PositiveFloat = 1_800
     include: tuple[NonBlank, ...] | None = None
+    install: NonBlank | None = None
+
+    @property
+    def commands(self) -> str:
+        """`install` and `setup` as one command, to show or to search. It is empty if there are none."""
+        return " && ".join(filter(None, (self.install, self.setup)))
 
     def __post_init__(self) -> None:
         for name, value in self.env.items():

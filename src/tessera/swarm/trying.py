@@ -64,7 +64,7 @@ def prepare(
     except (GitError, OSError) as error:
         raise InvalidState(repository.explain_worktree_error(error)) from error
     try_directories.remove_unused(workspaces)
-    if workspaces.settings.setup is None:
+    if not workspaces.settings.commands:
         say(f"No dependencies were installed, because {config.FILE} has no `setup` under [workspace].")
     if (prepared.path / ".venv/bin/activate").exists():
         say("To use its Python environment: . .venv/bin/activate")
@@ -91,7 +91,7 @@ def _workspaces(
 ) -> Workspaces:
     root, swarm = _settings(current, directory)
     repository = Repository(root, runtime, swarm.landing if swarm else None, say)
-    if swarm is None or not (swarm.workspace.setup or swarm.workspace.teardown):  # no command runs
+    if swarm is None or not (swarm.workspace.commands or swarm.workspace.teardown):  # no command runs
         return Workspaces(repository, swarm.workspace if swarm else config.Workspace(), say)
     # An edit of the file does not release code that was written in a sandbox.
     sandbox = structs.replace(swarm.sandbox, enabled=swarm.sandbox.enabled or repository.clone.is_sandboxed)

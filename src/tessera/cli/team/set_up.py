@@ -152,7 +152,7 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
         undo.clear(checkout, config.Workspace(), "", [], click.echo, runtime)
     else:
         if records.belongs(root):
-            undo.remove_tried(Checkout(root, runtime), click.echo, runtime)
+            undo.remove_spare_files(Checkout(root, runtime), click.echo, runtime)
         if (root / config.FILE).exists():
             click.echo(f"kept: {config.FILE}. To remove it and the agents' worktrees: tessera down --undo")
     kept = options.without_password(location)

@@ -51,6 +51,7 @@ def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
         "agents": f"up to {', '.join(map(_block, blocks))} at a time, {_LIFETIME}",
         "logins": _logins(swarm, blocks),
         "budget": f"{_budget(swarm, blocks)}; beyond that, you are asked",
+        "install": swarm.workspace.install or "",
         "setup": swarm.workspace.setup or "",
         "check": _check(swarm),
         "review": _review(swarm, blocks),

@@ -83,7 +83,7 @@ def _is_needed(swarm: Swarm, checkout: Checkout) -> bool:
     hooks = checkout.hooks_directory()
     has_hooks = swarm.landing.hooks and any((hooks / name).is_file() for name in HOOKS)
     return swarm.landing.preflight != "skip" and bool(
-        swarm.workspace.setup or swarm.landing.parts or has_hooks
+        swarm.workspace.commands or swarm.landing.parts or has_hooks
     )
 
 

@@ -218,6 +218,7 @@ def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan, runtime: Runti
         "sandbox": (plan.backend and f"on ({plan.backend}), with a closed network")
         if plan.is_wanted
         else "off",
+        "install": swarm.workspace.install,
         "setup": swarm.workspace.setup,
         "check": ("\n" + " " * 12).join(part.text for part in swarm.landing.listed_parts),
         "reads": ", ".join(swarm.sandbox.read),
@@ -249,7 +250,7 @@ def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[
     from tessera.swarm.runners.launching import missing_access
 
     yield from missing_access.all_warnings(swarm, checkout, os.environ)
-    commands = f"{swarm.workspace.setup} {swarm.landing.tests}".split()
+    commands = f"{swarm.workspace.commands} {swarm.landing.tests}".split()
     tools = [tool.program for tool in detected.toolchains if tool.program in commands]
     for program in dict.fromkeys(
         [*(block.program.split()[0] for block in swarm.agents if block.program), *tools]

@@ -20,15 +20,17 @@ from tessera.swarm.checks.observation import Observation
 from tessera.swarm.checks.results import CheckResult, PartResult, Status, abridged
 from tessera.swarm.config import Part
 from tessera.swarm.git import submodules
-from tessera.swarm.git.command import GitError
+from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.state_directory import remove_tree
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.levels import Detail, step
 from tessera.swarm.processes.launcher import never
+from tessera.swarm.workspace.installations.pool import Pool
+from tessera.swarm.workspace.installations.reuse import Reuse
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
-from tessera.worker import Failed
+from tessera.worker import Failed, Stopped
 
 FLAKY_TESTS_MAX: Final = 10
 SHOWN_CHARS: Final = 100  # of a command or a title in a progress line
@@ -105,9 +107,13 @@ class Checker:
             earlier = self.stored(commit)
             if earlier and earlier.has_started and reuses(earlier):
                 return earlier
+            # A second run settles a doubt, so it relies on nothing from the first.
+            reuse = Reuse("check", lambda: commit == repository.local_target(), is_cold=earlier is not None)
             with self.worktree(commit) as worktree:
                 on_start()
-                result = self._run_in(worktree, commit, excused, should_stop, label, examine)
+                result = self._run_in(worktree, commit, excused, should_stop, label, examine, reuse)
+            if earlier and earlier.failure_beyond(result):  # a kept installation may have been the cause
+                Pool(worktree.area).clear()
             result = replace(
                 _after(earlier, _without_retries(result)), finished_at=repository.runtime.now_us()
             )
@@ -115,6 +121,23 @@ class Checker:
         if result.tests:
             self._say(Detail(f"{label}: {result.summary}"))
         return result
+
+    def warm(self, key: str, should_stop: Callable[[], bool]) -> None:
+        """Install the dependencies of the target branch for later checks, unless the pool has `key`.
+
+        A failure is left for the next check to report.
+        """
+        pool = Pool(self._repository.clone.areas[0])
+        with suppress(SetupFailed, Stopped, Blocked, GitError, GitKilled, OSError):
+            if pool.has(key, "check"):
+                return
+            with self.worktree(self._repository.local_target()) as worktree:
+                try:
+                    if not pool.has(key, "check"):  # a running check had it
+                        reuse = Reuse("check", lambda: True)
+                        self._workspaces.prepare(worktree, should_stop=should_stop, again=True, reuse=reuse)
+                finally:
+                    self._workspaces.release(worktree)
 
     def note_target(self, result: CheckResult) -> None:
         """Remember the tests that fail in `result` as the target branch's."""
@@ -130,12 +153,13 @@ class Checker:
         should_stop: Callable[[], bool],
         label: str,
         examine: Examine,
+        reuse: Reuse,
     ) -> CheckResult:
         result = CheckResult(in_sandbox=self._workspaces.sandbox is not None, excused=excused)
         try:
             submodules.check_out(worktree, commit, base=commit)
-            with self._announced(label, "the setup", self._workspaces.settings.setup):
-                self._workspaces.prepare(worktree, should_stop=should_stop, again=True)
+            with self._announced(label, "the setup", self._workspaces.settings.commands):
+                self._workspaces.prepare(worktree, should_stop=should_stop, again=True, reuse=reuse)
             parts = self._repository.landing.parts
             result = replace(
                 result,

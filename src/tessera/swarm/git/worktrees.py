@@ -9,6 +9,8 @@ import fcntl
 import hashlib
 import os
 import re
+import tempfile
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -32,6 +34,7 @@ PLAN_WORKTREE: Final = "plan."  # followed by the process id of `tessera plan`; 
 REVIEW_WORKTREE: Final = "review."  # followed by the process id of a lander; holds no work
 TASK_FILE: Final = "tessera-task"  # in a worktree's git directory
 _DETACHED_AT: Final = "tessera-detached-at"
+_TRASH: Final = "trash."  # starts the name of a directory with the files of a removed worktree
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
 
 
@@ -250,8 +253,14 @@ class Worktrees:
                 self.discard(worktree)
 
     def discard(self, worktree: Worktree) -> None:
-        """Delete a worktree without saving its files."""
+        """Delete a worktree without saving its files. The disk space is freed in the background."""
         (worktree.git_dir / COMPLETE).unlink(missing_ok=True)
+        with suppress(OSError):
+            trash = Path(tempfile.mkdtemp(prefix=_TRASH, dir=worktree.area))
+            try:
+                worktree.path.rename(trash / "files")
+            finally:
+                threading.Thread(target=remove_tree, args=[trash]).start()
         remove_tree(worktree.path)
         with locked(self._clone.state / "worktrees.lock"):
             self._unregister(worktree)
@@ -261,6 +270,8 @@ class Worktrees:
         with locked(self._clone.state / "worktrees.lock"):
             for name in self._names():
                 self._remove_incomplete(Worktree(self._clone, name))
+        for trash in [each for area in self._clone.areas for each in area.glob(f"{_TRASH}*")]:
+            remove_tree(trash)
 
     def _remove_incomplete(self, worktree: Worktree) -> bool:
         """Delete a worktree if it is incomplete and no process is changing it. Return True if it is gone."""

@@ -13,7 +13,8 @@ from tessera.core.text.safe_text import shortened
 from tessera.swarm.config import Landing, Part
 from tessera.swarm.git import submodules
 from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.init import evidence, projects, siblings, workflows
+from tessera.swarm.init import evidence, installing, projects, siblings, workflows
+from tessera.swarm.init.installing import Commands
 from tessera.swarm.init.toolchain import Directory, Toolchain
 
 GAP_CHARS_MAX: Final = 100
@@ -33,6 +34,7 @@ class Detected(Struct, frozen=True):
     """The `swarm.toml` settings that were detected from a checkout's files."""
 
     toolchains: tuple[Toolchain, ...]
+    install: str | None
     setup: str | None
     check: str | dict[str, str] | None
     test_commands: tuple[str, ...]  # ways to run tests other than the check
@@ -74,12 +76,15 @@ def detect(checkout: Checkout) -> Detected:
         env |= {name: value for name, value in toolchain.env.items() if name not in env}
     if sum("VIRTUAL_ENV" in toolchain.env for toolchain in toolchains) > 1:
         del env["VIRTUAL_ENV"]  # tools find each project's own `.venv`
-    setups = _by_directory((toolchain.directory, toolchain.setup) for toolchain in toolchains)
+    # Dependencies may be in a submodule, which is not there before the setup.
+    split = installing.split if _SUBMODULES not in toolchains else lambda each: Commands([], each.setup)
+    commands = [(toolchain.directory, split(toolchain)) for toolchain in toolchains]
     checks = _by_directory((toolchain.directory, _check(toolchain, toolchains)) for toolchain in toolchains)
     manifests = (posixpath.normpath(f"{tool.directory}/{tool.manifest}") for tool in toolchains)
     return Detected(
         toolchains=tuple(toolchains),
-        setup=" && ".join(Part(*part).text for part in setups.items()) or None,
+        install=_as_one((directory, each.install) for directory, each in commands),
+        setup=_as_one((directory, each.setup) for directory, each in commands),
         check=checks if checks.keys() - {"."} else checks.get("."),
         test_commands=tuple(command for toolchain in toolchains for command in toolchain.test_commands),
         env=env,
@@ -121,6 +126,10 @@ def _by_directory(commands: Iterable[tuple[str, Sequence[str]]]) -> dict[str, st
     for directory, listed in commands:
         grouped.setdefault(directory, []).extend(listed)
     return {directory: " && ".join(listed) for directory, listed in grouped.items() if listed}
+
+
+def _as_one(commands: Iterable[tuple[str, Sequence[str]]]) -> str | None:
+    return " && ".join(Part(*part).text for part in _by_directory(commands).items()) or None
 
 
 def _remote(checkout: Checkout) -> str | None:

@@ -7,7 +7,9 @@ import re
 import shlex
 from typing import Any, Final, NamedTuple
 
-from tessera.swarm.init.toolchain import NOT_PROJECTS, Directory, Toolchain, matches, table
+from tessera.swarm.init.toolchain import Directory, Toolchain, matches, table
+from tessera.swarm.lifecycle.manifests import NOT_PROJECTS
+from tessera.swarm.workspace.installations.inputs import INSTALL_SCRIPTS
 
 _MANIFEST: Final = "package.json"
 _PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"
@@ -33,6 +35,7 @@ class _Manager(NamedTuple):
     install_unlocked: str
     test_member: str  # runs the tests of one package of a workspace
     test_members: str | None = None  # runs the tests of every package that has some
+    run_members: str | None = None  # runs a script in every package that has it
 
 
 _NPM: Final = _Manager(
@@ -43,6 +46,7 @@ _NPM: Final = _Manager(
     "npm install --no-package-lock --no-audit --no-fund",
     "npm test --workspace {path}",
     "npm test --workspaces --if-present",
+    "npm run {script} --workspaces --if-present",
 )
 _PNPM: Final = _Manager(
     "pnpm",
@@ -52,6 +56,7 @@ _PNPM: Final = _Manager(
     "pnpm install --no-lockfile",
     "pnpm --dir {path} test",
     "pnpm --recursive --if-present test",
+    "pnpm --recursive --if-present run {script}",
 )
 _YARN: Final = _Manager(
     "Yarn classic",
@@ -133,7 +138,23 @@ def detect(directory: Directory) -> Toolchain | None:
         script=script,
         covers=tuple(members),
         links=tuple(re.findall(r'"(?:file:|link:|portal:)([^"]+)"', directory.text(_MANIFEST))),
+        scripts=_install_scripts(manager, package, members),
         activation=_ACTIVATION if _WATCH_OPTION.search(script) else None,
+    )
+
+
+def _install_scripts(
+    manager: _Manager, package: dict[str, Any], members: dict[str, dict[str, Any]]
+) -> tuple[str, ...] | None:
+    """Return commands that rerun the project's own install scripts, or None if that is not possible."""
+    of_members = [
+        name for name in INSTALL_SCRIPTS if any(name in table(m, "scripts") for m in members.values())
+    ]
+    if manager is _BERRY or (of_members and manager.run_members is None):  # Berry keeps its state elsewhere
+        return None
+    return (
+        *((manager.run_members or "").format(script=name) for name in of_members),
+        *(f"{manager.program} run {name}" for name in INSTALL_SCRIPTS if name in table(package, "scripts")),
     )
 
 

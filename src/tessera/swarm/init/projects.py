@@ -10,7 +10,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.swarm.init import build_tools, cmake, evidence, javascript, python, workflows
-from tessera.swarm.init.toolchain import NOT_PROJECTS, Directory, Toolchain, matches
+from tessera.swarm.init.toolchain import Directory, Toolchain, matches
+from tessera.swarm.lifecycle.manifests import NOT_PROJECTS
 
 _DETECTORS: Final = (python.detect, javascript.detect, build_tools.cargo, build_tools.go)
 # A manifest, or Python tests, which need none. The group is the project's directory.

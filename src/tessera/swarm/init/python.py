@@ -12,7 +12,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from tessera.swarm.init import interpreter
-from tessera.swarm.init.toolchain import NOT_PROJECTS, Directory, Toolchain, matches, strings, table
+from tessera.swarm.init.toolchain import Directory, Toolchain, matches, strings, table
+from tessera.swarm.lifecycle.manifests import NOT_PROJECTS
 
 _PYPROJECT: Final = "pyproject.toml"
 PYTHON: Final = ".venv/bin/python"

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from tessera.swarm.init.toolchain import NOT_PROJECTS, Directory
+from tessera.swarm.init.toolchain import Directory
+from tessera.swarm.lifecycle.manifests import NOT_PROJECTS
 
 _MANIFESTS: Final = ("package.json", "pyproject.toml", "setup.py", "Cargo.toml", "go.mod")
 _DECLARES: Final = re.compile(

@@ -121,10 +121,15 @@ def _download_caches(detected: Detected) -> str:
 
 def _workspace(choices: Choices, detected: Detected) -> str:
     setup = detected.setup if choices.setup is None else choices.setup.strip() or None
+    install = detected.install if choices.setup is None else None
     return _section(
         "[workspace]",
+        "# Installs dependencies. Its result is reused until a manifest or lock file changes."
+        if install
+        else None,
+        _setting("install", install),
         "# Prepares each new worktree, for an agent or for the check.",
-        _setting("setup", setup, example="make install"),
+        _setting("setup", setup, example="make generate" if install else "make install"),
         _setting("copy", None, "ignored files to copy, which agents can then read", example=[".env"]),
         *(_setting(f"env.{name}", value) for name, value in detected.env.items()),
     )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import posixpath
-import re
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
@@ -17,12 +16,6 @@ from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.text.text_decoding import strip_bom
 
 MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
-# Matches a path through a directory of fixtures, examples, templates or other people's code.
-NOT_PROJECTS: Final = re.compile(
-    r"(^|/)(\.[^/]*|_*(docs?|tests?|specs?|e2e|bench(es|marks?)?|demos?|playgrounds?|test.?data|mocks)_*"
-    r"|([^/]*[-_])?(examples?|samples?|fixtures?|templates?)_*|(example|fixture|template)-[^/]*|[^/]*\{\{[^/]*"
-    r"|_?vendor(ed)?|(third|3rd).?party|extern(al)?|deps|node_modules|bower_components|site-packages)(/|$)"
-)
 
 
 class Toolchain(Struct, frozen=True):
@@ -31,7 +24,7 @@ class Toolchain(Struct, frozen=True):
     name: str
     program: str  # must be installed
     manifest: str  # the file that identifies the tool
-    setup: tuple[str, ...] = ()  # commands that install the dependencies
+    setup: tuple[str, ...] = ()  # commands that install the dependencies and the project
     check: tuple[str, ...] = ()  # commands that run the tests
     test_commands: tuple[str, ...] = ()  # other common ways to run tests, which agents may use
     path: tuple[str, ...] = ()  # directories to put at the front of PATH
@@ -49,6 +42,7 @@ class Toolchain(Struct, frozen=True):
     covers: tuple[str, ...] = ()  # patterns for the directories whose projects its check tests
     links: tuple[str, ...] = ()  # the paths of local dependencies
     activation: str | None = None  # puts its programs first on PATH, if its check relies on that
+    scripts: tuple[str, ...] | None = None  # rerun what JavaScript's install command runs; None if impossible
     read: tuple[str, ...] = ()  # what the sandbox must expose for it
 
     @property

@@ -24,6 +24,12 @@ _NAMES: Final = re.compile(
     )$""",
     re.VERBOSE,
 )
+# Matches a path through a directory of fixtures, examples, templates or other people's code.
+NOT_PROJECTS: Final = re.compile(
+    r"(^|/)(\.[^/]*|_*(docs?|tests?|specs?|e2e|bench(es|marks?)?|demos?|playgrounds?|test.?data|mocks)_*"
+    r"|([^/]*[-_])?(examples?|samples?|fixtures?|templates?)_*|(example|fixture|template)-[^/]*|[^/]*\{\{[^/]*"
+    r"|_?vendor(ed)?|(third|3rd).?party|extern(al)?|deps|node_modules|bower_components|site-packages)(/|$)"
+)
 _SECTION: Final = re.compile(
     r"depend|^requires?\b|^(imports|overrides|patch|resolutions|sources|workspaces)$", re.I
 )

@@ -22,7 +22,8 @@ from tessera.swarm.supervisor import consent as consents
 from tessera.team.started.proposal import NAMES, Proposal
 from tessera.team.started.records import Consent, Records
 
-TRIED: Final = ("workspace.setup", "landing.check")  # any agent could run these commands in its sandbox
+# Any agent could run these commands in its sandbox.
+TRIED: Final = ("workspace.install", "workspace.setup", "landing.check")
 
 
 def applied(swarm: Swarm, proposal: Proposal) -> Swarm:

@@ -69,7 +69,7 @@ def select(checkout: Checkout, settings: Workspace) -> dict[str, str]:
 def is_installed(name: str, settings: Workspace) -> bool:
     """Return True if a path is in a directory that the setup command creates, such as `.venv`."""
     commands = (_INSTALLED[part] for part in name.split("/") if part in _INSTALLED)
-    return any(re.search(command, settings.setup or "") for command in commands)
+    return any(re.search(command, settings.commands) for command in commands)
 
 
 def copy(checkout: Checkout, worktree: Worktree, settings: Workspace) -> None:

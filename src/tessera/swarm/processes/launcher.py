@@ -80,7 +80,7 @@ class Launcher:
         """Return the complete environment for a command. The variables in `extra` override all others."""
         path = self.worktree.path
         settings = self._settings
-        inherited = environment.inherited(self._repository.root, path, has_setup=settings.setup is not None)
+        inherited = environment.inherited(self._repository.root, path, has_setup=bool(settings.commands))
         inherited = self.without_tokens(inherited)
         env = self._inherit(inherited) | strays.marks(path) | ports.environment(self.worktree)
         env |= caches.environment(self._repository.clone.state, settings.caches)

@@ -30,6 +30,7 @@ from tessera.swarm.processes import strays
 from tessera.swarm.runners.live import listing
 from tessera.swarm.supervisor.advice import LINES_MAX
 from tessera.swarm.workspace import try_directories
+from tessera.swarm.workspace.installations import pool
 from tessera.swarm.workspace.workspaces import SCRATCH_PREFIX, Workspaces
 from tessera.wake.system.processes import started
 
@@ -63,6 +64,7 @@ def collect(store: Tessera, repository: Repository, workspaces: Workspaces) -> N
             if _is_unused(store, repository, worktree, live):
                 workspaces.remove(worktree, f"Unfinished: {worktree.name}")
     try_directories.remove_unused(workspaces)
+    pool.trim_all(repository.runtime.now_us())
     with suppress(Forbidden, GitError, ScopeDenied):
         unlanded.delete_abandoned(store, repository)
 

@@ -209,7 +209,7 @@ class Preflight:
             outlook = "Agents start anyway. The first task that needs these hosts asks you"
         elif found.has_failed_setup:
             raise InvalidRequest(
-                f"no agent was started: {found.describe()}\nFix `setup` under [workspace] in {FILE}."
+                f"no agent was started: {found.describe()}\nFix that command under [workspace] in {FILE}."
             )
         elif found.has_failed_hook:
             outlook = "Agents start anyway, but their work may then wait for this hook"

@@ -21,6 +21,7 @@ from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktrees import CHECK_WORKTREE
 from tessera.swarm.supervisor import console, leftovers
 from tessera.swarm.workspace import try_directories
+from tessera.swarm.workspace.installations.pool import Pool
 from tessera.swarm.workspace.workspaces import Workspaces
 
 
@@ -45,7 +46,7 @@ def clear(
         # Each teardown runs in the sandbox that its worktree has recorded.
         workspaces = Workspaces(repository, workspace, say)
         _remove_worktrees(repository, workspaces)
-        try_directories.remove_all(workspaces, say)
+        _remove_spare_files(workspaces, say)
         repository.clone.import_commit(head)
         leftovers.delete_merged(repository, head)
         for name in (console.LOG, console.OLDER_LOG):
@@ -77,13 +78,19 @@ def clear(
         settings.unlink()
 
 
-def remove_tried(checkout: Checkout, say: Callable[[str], object], runtime: Runtime) -> None:
-    """Remove only the directories of `tessera try`, unless they have edits."""
+def remove_spare_files(checkout: Checkout, say: Callable[[str], object], runtime: Runtime) -> None:
+    """Remove only the pool of installations, and the directories of `tessera try` that have no edits."""
     if state_directory.find(checkout):
         workspace = Workspace()
         with suppress(InvalidRequest):  # without valid settings, there is no teardown
             workspace = config.read(checkout.root / FILE).workspace
-        try_directories.remove_all(Workspaces(Repository(checkout, runtime), workspace, say), say)
+        _remove_spare_files(Workspaces(Repository(checkout, runtime), workspace, say), say)
+
+
+def _remove_spare_files(workspaces: Workspaces, say: Callable[[str], object]) -> None:
+    try_directories.remove_all(workspaces, say)
+    for area in workspaces.repository.clone.areas:
+        Pool(area).clear()
 
 
 def _remove_worktrees(repository: Repository, workspaces: Workspaces) -> None:

@@ -79,9 +79,9 @@ class _Search:
         if any(each.code is None for each in self._result.parts):
             yield f"If the check needs more time, raise timeout_seconds under [landing] in {FILE}."
         if _STALE_LOCK.search(self._result.setup_error or ""):
-            yield "The lock file is stale. Renew and commit it, or remove `--locked` from `setup`."
-        if self._workspaces.settings.setup is None and self._result.cannot_run and self._lacks_packages():
-            yield 'Nothing installs the dependencies. Install them with a `setup` command, such as "npm ci".'
+            yield "The lock file is stale. Renew and commit it, or remove `--locked` under [workspace]."
+        if not self._workspaces.settings.commands and self._result.cannot_run and self._lacks_packages():
+            yield 'Nothing installs the dependencies. Set an `install` command, such as "npm ci".'
 
     def hosts(self) -> Iterator[str]:
         """Yield the blocked connections that no failure has reported, as a test may skip itself instead."""

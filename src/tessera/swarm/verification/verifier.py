@@ -23,6 +23,7 @@ from tessera.swarm.processes.launcher import CommandResult, never
 from tessera.swarm.runners.committing.commit_hooks import CommitHooks, Rejected
 from tessera.swarm.transcript import recording
 from tessera.swarm.verification import causes
+from tessera.swarm.workspace.installations.pool import Pool
 from tessera.swarm.workspace.workspaces import Workspaces
 from tessera.team.started.verification import Verification
 from tessera.worker import Failed
@@ -77,6 +78,7 @@ class Verifier:
                 return replace(self._blank(commit), obstacle=str(error))
         if not self.is_trial:
             checker.note_target(result)
+        Pool(self.workspaces.repository.clone.areas[0]).copy_for_agents()
         return self.of_result(commit, result)
 
     def of_result(self, commit: str, result: CheckResult) -> Verification:

@@ -128,8 +128,10 @@ def _set_up(workspaces: Workspaces, worktree: Worktree, commit: str, say: Callab
     if problem := submodules.check_out(worktree, commit, commit):
         say(f"warning: {problem}")
     siblings.link(worktree, workspaces.sandbox_settings or config.Sandbox())
-    if settings.setup:
-        say(f"Running the setup {'in the' if workspaces.sandbox else 'without a'} sandbox: {settings.setup}")
+    if settings.commands:
+        say(
+            f"Running the setup {'in the' if workspaces.sandbox else 'without a'} sandbox: {settings.commands}"
+        )
     try:
         own.prepare(worktree, env=_OWN_PACKAGES)
     except SetupFailed as error:

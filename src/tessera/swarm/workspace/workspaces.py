@@ -8,7 +8,9 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable, Mapping
-from typing import Final
+from contextlib import suppress
+from functools import partial
+from typing import Final, Literal
 
 import msgspec
 
@@ -31,6 +33,9 @@ from tessera.swarm.sandbox.policy import NO_ACCESS, Access
 from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
 from tessera.swarm.transcript import recording
 from tessera.swarm.workspace import agent_settings
+from tessera.swarm.workspace.installations import inputs
+from tessera.swarm.workspace.installations.pool import Pool
+from tessera.swarm.workspace.installations.reuse import Reuse, Run
 
 ERROR_CHARS_MAX: Final = 1_500  # of a failed command's output
 SCRATCH_PREFIX: Final = "tessera-agent."  # of agents' private temporary directories
@@ -136,11 +141,12 @@ class Workspaces:
         env: Mapping[str, str] = NO_VARIABLES,
         should_stop: Callable[[], bool] = never,
         again: bool = False,
+        reuse: Reuse | None = None,
     ) -> None:
-        """Set up a worktree: reserve ports, link caches, copy ignored files and run the setup command.
+        """Set up a worktree: reserve ports, link caches, copy ignored files, and run `install` and `setup`.
 
-        The setup command gets the additional variables in `env`. Files that setup creates are kept out of
-        commits.
+        The commands get the additional variables in `env`. Files that they create are kept out of commits.
+        With `reuse`, an earlier installation may take the place of `install`.
 
         A worktree that is already set up is left alone, unless `again` is true, the settings have changed, or
         a server that the setup command started has stopped. Teardown runs before setup is repeated.
@@ -160,19 +166,21 @@ class Workspaces:
                 return
             self._tear_down(worktree)
             ports.lease(worktree, self.settings.ports)
-            self._set_up(worktree, env, should_stop)
+            self._set_up(worktree, env, should_stop, reuse)
         except (OSError, GitError) as error:
             raise SetupFailed(f"cannot prepare the worktree {worktree.path}: {error}") from error
 
     def release(self, worktree: Worktree) -> None:
         """Stop a worktree's processes, run its teardown command and free its ports, but keep its files.
 
-        Teardown runs only if setup has run. Problems are reported as warnings.
+        Teardown runs only if setup has run. A reusable installation goes to the pool. Problems are reported
+        as warnings.
         """
         self.launcher(worktree).end_processes()
         try:
             self._tear_down(worktree)
             ports.release(worktree)
+            Pool(worktree.area).take_back(worktree)
         except (OSError, GitError, GitKilled) as error:
             self._say(f"could not clean up after the worktree {worktree.path}: {error}")
         if self.sandbox is not None:
@@ -214,11 +222,11 @@ class Workspaces:
         # A teardown command suggests resources such as containers, which a restart may have stopped.
         return self.settings.teardown is None or strays.is_alive(preparation.owner)
 
-    def _set_up(self, worktree: Worktree, env: Mapping[str, str], should_stop: Callable[[], bool]) -> None:
+    def _set_up(
+        self, worktree: Worktree, env: Mapping[str, str], should_stop: Callable[[], bool], reuse: Reuse | None
+    ) -> None:
         settings = self.settings
         repository = self.repository
-        recorded = {name: env[name] for name in _RECORDED if name in env}
-        record = _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
         if not worktree.is_disposable:
             included_files.copy(repository.checkout, worktree, settings)
@@ -228,26 +236,59 @@ class Workspaces:
             submodules.provide(worktree)
         if isinstance(launcher := self.launcher(worktree), SandboxLauncher):
             launcher.provide_siblings()
+            launcher.create_home()
+        key = inputs.key_of(worktree, settings, self.sandbox_settings) if reuse and settings.install else None
         if worktree.is_disposable:
+            if reuse and key:
+                reuse.borrow(worktree, key)
             return
-        if settings.setup is not None:
-            with worktree.generating():
-                _write(worktree, record)
-                result = self.launcher(worktree).run(
-                    settings.setup,
-                    env=env,
-                    timeout=settings.timeout_seconds,
-                    should_stop=should_stop,
-                    keep_children=True,
-                    label="setup",
-                )
-                record = msgspec.structs.replace(record, servers=result.servers)
-                _write(worktree, record)
-            blocked = self.blocked_hosts(worktree, result.output)
-            if not result.ok:
-                message = self._failure("setup", settings.setup, result, blocked.note)
-                raise SetupFailed(message, result.output, blocked)
-        _write(worktree, msgspec.structs.replace(record, settings=self._digest))
+        recorded = {name: env[name] for name in _RECORDED if name in env}
+        record = _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
+        self._run_commands(worktree, reuse, key, partial(self._run, worktree, record, env, should_stop))
+        _write(worktree, msgspec.structs.replace(_read(worktree) or record, settings=self._digest))
+
+    def _run_commands(self, worktree: Worktree, reuse: Reuse | None, key: str | None, run: Run) -> None:
+        """Run `install`, unless the pool has its result, and then `setup`."""
+        if reuse and key:
+            lent = reuse.borrow(worktree, key)
+            if lent is None:
+                reuse.install(worktree, key, run)
+                return
+            with suppress(SetupFailed):  # only a cold start shows whose fault it is
+                run("setup")
+                if lent.is_complete():
+                    return
+            self._tear_down(worktree)
+            lent.delete(worktree)
+        run("install")
+        run("setup")
+
+    def _run(
+        self,
+        worktree: Worktree,
+        record: _Preparation,
+        env: Mapping[str, str],
+        should_stop: Callable[[], bool],
+        name: Literal["install", "setup"],
+    ) -> None:
+        """Run one of the two commands, if it is set. Only `setup` can leave servers running."""
+        command = self.settings.install if name == "install" else self.settings.setup
+        if command is None:
+            return
+        with worktree.generating():
+            _write(worktree, record)
+            result = self.launcher(worktree).run(
+                command,
+                env=env,
+                timeout=self.settings.timeout_seconds,
+                should_stop=should_stop,
+                keep_children=name == "setup",
+                label=name,
+            )
+            _write(worktree, msgspec.structs.replace(record, servers=result.servers))
+        blocked = self.blocked_hosts(worktree, result.output)
+        if not result.ok:
+            raise SetupFailed(self._failure(name, command, result, blocked.note), result.output, blocked)
 
     def _tear_down(self, worktree: Worktree) -> None:
         """Run the teardown command and stop the servers that setup started.
@@ -290,7 +331,7 @@ class Workspaces:
             self._say(confined._failure("teardown", command, result))
 
     def _failure(self, setting: str, command: str, result: CommandResult, note: str = "") -> str:
-        """Return the error message for a failed `command`. `setting` is "setup" or "teardown"."""
+        """Return the error message for a failed `command`. `setting` is its name in `swarm.toml`."""
         if result.timed_out:
             cause = f"did not finish within {self.settings.timeout_seconds:g} s ([workspace] timeout_seconds)"
         elif result.code < 0:

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 NAMES: Final = (
     *(
+        "workspace.install",
         "workspace.setup",
         "workspace.teardown",
         "workspace.env",

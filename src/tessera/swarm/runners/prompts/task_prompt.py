@@ -16,6 +16,7 @@ from tessera.library.briefing.sections import as_text, bullets, indented, sectio
 from tessera.mcp.answer_authors import attributed
 from tessera.swarm import gates
 from tessera.swarm.checks.results import listed
+from tessera.swarm.config import Workspace
 from tessera.swarm.git.worktrees import TaskBranch
 from tessera.swarm.lifecycle.origin import ORIGIN
 from tessera.swarm.lifecycle.work import Cause, Returned, split_brief, title_of, work_in
@@ -178,7 +179,7 @@ def first(
         server=TOOL_SERVER,
     )
     if call.snapshot:
-        how = _on_snapshot(call.snapshot, place, rules, spec.workspace.setup)
+        how = _on_snapshot(call.snapshot, place, rules)
     parts += [
         *situation,
         section(
@@ -192,14 +193,21 @@ def first(
     return "\n\n".join(filter(None, parts))
 
 
-def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules, setup: str | None = None) -> str:
+def missing_setup(settings: Workspace, *, has_dependencies: bool) -> list[str]:
+    """Return a note about the commands that have not run in a copy of a lead's checkout."""
+    if has_dependencies:
+        rest = f" Before you run the project's code, run its setup command: `{settings.setup}`"
+        return [f"The dependencies are installed.{rest if settings.setup else ''}"]
+    advice = f"If you need the dependencies, run the project's setup command: `{settings.commands}`"
+    return [advice] if settings.commands else []
+
+
+def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules) -> str:
     """Describe a copy of a lead's checkout, and how to end the task."""
     changes = "It has no uncommitted changes."
     if snapshot.changed:
         changes = "`git diff HEAD` shows its uncommitted changes, including new files."
     lines = [_SNAPSHOT.format(path=place.path, checkout=snapshot.checkout, changes=changes)]
-    if setup:
-        lines.append(f"If you need the dependencies, run the project's setup command: `{setup}`")
     if snapshot.subdirectory != ".":
         lines.append(f"The sender works in the subdirectory {snapshot.subdirectory}.")
     if snapshot.omitted:
@@ -230,7 +238,8 @@ def _of_change(change: Change) -> str:
 
 def _landing_rules(spec: WorkerSpec, failing: Sequence[str]) -> str:
     lines = (
-        spec.workspace.setup and "The project's setup command, which installs dependencies, has already run.",
+        spec.workspace.commands
+        and "The project's setup command, which installs dependencies, has already run.",
         spec.landing.tests
         and f"Run the check before you report. Your work is merged only if it passes: `{spec.landing.tests}`",
         spec.landing.gates and gates.RULES,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +17,7 @@ from tessera.features.queue.models import Lease, TaskView
 from tessera.features.user_tasks.calls import CALL_KIND, call_in
 from tessera.swarm import blockers
 from tessera.swarm.blockers import Blocked, Kind
+from tessera.swarm.checks.checker import Checker
 from tessera.swarm.dependencies import stacking
 from tessera.swarm.git import side_work
 from tessera.swarm.git.checkout import HEADS
@@ -32,6 +34,8 @@ from tessera.swarm.runners.launching.choices import Choice
 from tessera.swarm.runners.prompts import issue_messages, task_prompt
 from tessera.swarm.runners.prompts.mailbox import Mailbox
 from tessera.swarm.runners.starting import earlier_work
+from tessera.swarm.workspace.installations import installation
+from tessera.swarm.workspace.installations.reuse import Reuse
 from tessera.swarm.workspace.workspaces import SetupFailed, Workspaces
 from tessera.team.started.records import Records
 from tessera.worker import Context
@@ -213,7 +217,11 @@ class Attempts:
         """
         has_work = is_resumed or worktree.head() != saved.worktree.base or bool(worktree.staged_files())
         notes = []
-        has_setup = self.workspaces.settings.setup and not worktree.is_disposable
+        settings = self.workspaces.settings
+        has_setup = settings.commands and not worktree.is_disposable
+        repository = self.repository.toward(call_in(context.lease.brief).change)
+        base = saved.worktree.base
+        reuse = Reuse("agents", lambda: not has_work and base == repository.local_target())
         if has_setup:
             context.progress("preparing the workspace")
         context.shows_life(lambda: True)  # setup has its own time limit
@@ -223,6 +231,7 @@ class Attempts:
                 env=lease_environment(context.lease),
                 should_stop=lambda: context.lost or context.stopping,
                 again=self.shared_worktree() is not None,
+                reuse=reuse,
             )
         except SetupFailed as failure:
             is_stuck = not (has_work or call_in(context.lease.brief).after)
@@ -237,12 +246,22 @@ class Attempts:
             context.shows_life(lambda: False)
         if has_setup:
             context.progress("working")
+        key = installation.key_in(worktree)
+        if worktree.is_disposable and not is_resumed:
+            notes += task_prompt.missing_setup(settings, has_dependencies=key is not None)
+        elif key and not has_work and repository.landing.parts:
+            self._warm_check(context, repository, key)
         if not is_resumed:
             ignored_files.record(worktree)
             side_work.record_start(worktree, saved.worktree.branch)
         if saved.answer is None:
             blockers.resolve(context, keep=Kind.PROGRAM)
         return notes
+
+    def _warm_check(self, context: Context, repository: Repository, key: str) -> None:
+        """Install the check's dependencies while the agent works."""
+        checker = Checker(repository, self.workspaces)
+        threading.Thread(target=checker.warm, args=[key, lambda: context.stopping], daemon=True).start()
 
     def _may_lack_setup(self, lease: Lease) -> bool:
         """Return True for a lead's change, if the user lets it start although the setup fails."""
