@@ -12,8 +12,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
-from tessera.swarm.init import edits
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.init import detection, edits
 from tessera.swarm.processes import environment
 
 TESSERA = (sys.executable, "-P", "-m", "tessera")
@@ -86,6 +88,15 @@ def edit_command(file: str, line: str) -> str:
     return f"printf '%s\\n' {'$number'.join(map(shlex.quote, line.split('{}')))} >> {shlex.quote(file)}"
 
 
+def plain_setup(copy: Copy, workspace: config.Workspace) -> str:
+    """Return what a person would run. Generated settings split that in two commands, which overlap."""
+    detected = detection.detect(Checkout(copy.root, real_runtime()))
+    if (workspace.install, workspace.setup) != (detected.install, detected.setup):
+        return workspace.commands
+    tools = (each for each in detected.toolchains if each.setup)
+    return " && ".join(config.Part(each.directory, " && ".join(each.setup)).text for each in tools)
+
+
 def by_hand(copy: Copy, swarm: config.Swarm, edit: str, number: int) -> Timing:
     """Make a change in a new worktree, with the settings' own commands."""
     worktree = copy.root.with_name(f"worktree-{number}")
@@ -100,9 +111,10 @@ def by_hand(copy: Copy, swarm: config.Swarm, edit: str, number: int) -> Timing:
         for command in filter(None, commands):
             copy.run("sh", "-c", command, cwd=worktree, env=env)
 
+    setup = plain_setup(copy, swarm.workspace)
     started = time.monotonic()
     copy.run("git", "worktree", "add", "--quiet", "-b", worktree.name, str(worktree))
-    run(swarm.workspace.setup)
+    run(setup)
     ready = time.monotonic()
     run(edit)
     worked = time.monotonic()

@@ -129,9 +129,8 @@ def _set_up(workspaces: Workspaces, worktree: Worktree, commit: str, say: Callab
         say(f"warning: {problem}")
     siblings.link(worktree, workspaces.sandbox_settings or config.Sandbox())
     if settings.commands:
-        say(
-            f"Running the setup {'in the' if workspaces.sandbox else 'without a'} sandbox: {settings.commands}"
-        )
+        where = "in the" if workspaces.sandbox else "without a"
+        say(f"Running the setup {where} sandbox: {settings.commands}")
     try:
         own.prepare(worktree, env=_OWN_PACKAGES)
     except SetupFailed as error:
