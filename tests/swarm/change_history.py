@@ -20,7 +20,10 @@ from tests.swarm.team_history import AMPLE_USD, Actions
 
 BRANCHES = ("main", "feature")
 AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("wishing_agent.py"))])
+# Agents spoil their dependencies, which must reach neither the check nor another agent.
+WORKSPACE = {"install": "mkdir -p node_modules; echo intact > node_modules/library"}
 CHECK = """
+test "$(cat node_modules/*)" = intact || echo spoiled check >> $SCRIPTED_SESSIONS/history
 sleep 0.5
 for file in $(grep -ls flawed wish-*-broken); do echo "$file is flawed"; failed=1; done
 test -z "$failed" && echo "passed $(git rev-parse HEAD^{tree})" >> $SCRIPTED_SESSIONS/history
@@ -87,6 +90,7 @@ class ChangeHistory(Actions):
             {"name": "two", "program": AGENT},
             {"name": "critic", "command": f"sh {team.sessions}/critic"},
             landing={"check": f"sh {team.sessions}/check", "strategy": strategy, "gates": True},
+            workspace=WORKSPACE,
             budgets={"team-agents": {"day_usd": AMPLE_USD}},
         )
         for queue in TEAM_QUEUES:
@@ -112,6 +116,7 @@ class ChangeHistory(Actions):
         """Compare git with what was asked for, and with what the leads are told in the end."""
         log = [line.split() for line in self.log.read_text().splitlines()]
         passed = {words[1] for words in log if words[0] == "passed"}
+        assert not any(words[0] == "spoiled" for words in log)
         reviewed = {wish for words in log if words[0] == "reviewed" for wish in words}
         for branch in BRANCHES:
             for line in self.project.git("log", "-g", "--format=%T %H %s", branch).splitlines():

@@ -10,7 +10,10 @@ import pytest
 from click.testing import CliRunner
 
 from tessera.cli.main import main
+from tessera.core.runtime import real_runtime
 from tessera.swarm import config
+from tessera.swarm.git.checkout import Checkout
+from tessera.swarm.init import detection
 from tests.swarm.project import IDENTITY
 
 
@@ -42,6 +45,14 @@ class Repository:
     @property
     def swarm(self) -> config.Swarm:
         return config.read(self.path / config.FILE)
+
+    @property
+    def whole_setup(self) -> str | None:
+        """The detected commands, before they are split into `install` and `setup`."""
+        detected = detection.detect(Checkout(self.path, real_runtime()))
+        workspace = self.swarm.workspace
+        assert (workspace.install, workspace.setup) == (detected.install, detected.setup)
+        return detection._as_one((each.directory, each.setup) for each in detected.toolchains)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from tessera.core.errors import TesseraError
 from tessera.features.user_tasks.names import TEAM_QUEUES
 from tests.support.waiting import until
-from tests.swarm.change_history import AGENT, CHECK, WISH
+from tests.swarm.change_history import AGENT, CHECK, WISH, WORKSPACE
 from tests.swarm.team_history import AMPLE_USD, Actions
 
 FILES = "files"
@@ -43,6 +43,7 @@ class PlaceHistory(Actions):
         team.set_up(
             {"name": "wishing", "program": AGENT, "count": 3},
             landing={"check": f"sh {team.sessions}/check", "strategy": "squash", "gates": True},
+            workspace=WORKSPACE,
             budgets={"team-agents": {"day_usd": AMPLE_USD}},
         )
         for queue in TEAM_QUEUES:
@@ -77,6 +78,7 @@ class PlaceHistory(Actions):
         """Compare each place with what was asked for."""
         git = self.project.git
         passed = set(re.findall(r"^passed (\w+)", self.log.read_text(), re.MULTILINE))
+        assert not re.search("^spoiled", self.log.read_text(), re.MULTILINE)
         on_disk = [path.name for path in self.project.path.iterdir()]
         assert self._wishes(on_disk) == self._asked(FILES) | self._asked("main")
         assert all((self.project.path / wish).read_text() == "granted\n" for wish in self._wishes(on_disk))

@@ -357,11 +357,65 @@ def test_detection(
     repository.commit(files)
     output = repository.init("--no-sandbox")
     swarm = repository.swarm
-    assert (swarm.workspace.setup, swarm.landing.check) == (setup, check)
+    assert (repository.whole_setup, swarm.landing.check) == (setup, check)
     assert swarm.landing.preflight == ("require" if check else "warn")
     assert ("each change will wait for your approval" in output) == (check is None)
     assert check is None or Rules(swarm.agents[0].allow).allow(Request("execute", check), "/")
     assert str(repository.path) not in (repository.path / config.FILE).read_text()
+
+
+SYNC = "uv sync --locked"
+ONLY_DEPENDENCIES = "--no-install-workspace --compile-bytecode"
+WITH_SCRIPT = {"workspaces": ["a"], "scripts": {"test": "mocha", "prepare": "husky"}}
+MEMBER = {"a/package.json": package(scripts={"postinstall": "tsc"})}
+# The committed files, and the expected `install` and `setup`.
+SPLITS = {
+    "uv": (UV, f"{SYNC} {ONLY_DEPENDENCIES}", SYNC),
+    "uv without pytest": (
+        UV | {"pyproject.toml": "[project]"},
+        f"{SYNC} {ONLY_DEPENDENCIES} && uv pip install --quiet --python .venv pytest",
+        f"{SYNC} --inexact",
+    ),
+    "Poetry": (
+        {"pyproject.toml": "[tool.poetry.dev-dependencies]\npytest = '*'", **TESTS},
+        f"{POETRY} --no-root --compile",
+        POETRY,
+    ),
+    "requirements": ({"requirements.txt": "pytest", **TESTS}, f"{VENV} -r requirements.txt", None),
+    "a package": (
+        {"pyproject.toml": "[project.optional-dependencies]\ntest = ['pytest']", **TESTS},
+        f"{VENV} -e '.[test]'",
+        f"{PIP} --no-deps -e .",
+    ),
+    "npm and Cargo": (
+        {"package.json": package(), "Cargo.toml": "", "a.rs": "#[test]"},
+        NPM_INSTALL,
+        "cargo fetch",
+    ),
+    "install scripts": (
+        {"package.json": json.dumps(WITH_SCRIPT), **MEMBER},
+        NPM_INSTALL,
+        "npm run postinstall --workspaces --if-present && npm run prepare",
+    ),
+    "install scripts that Yarn cannot rerun": (
+        {"package.json": json.dumps(WITH_SCRIPT), "yarn.lock": "", **MEMBER},
+        None,
+        "yarn install --frozen-lockfile",
+    ),
+    "submodules": (
+        {"package.json": package(), ".gitmodules": ""},
+        None,
+        f"git submodule update --init --recursive && {NPM_INSTALL}",
+    ),
+}
+
+
+@pytest.mark.parametrize(("files", "install", "setup"), SPLITS.values(), ids=SPLITS)
+def test_the_project_is_built_apart_from_its_dependencies(repository, files, install, setup):
+    repository.commit(files)
+    repository.init("--no-sandbox")
+    assert (repository.swarm.workspace.install, repository.swarm.workspace.setup) == (install, setup)
+    assert "install =" not in repository.init("--print", "--setup", "make")
 
 
 @pytest.mark.external

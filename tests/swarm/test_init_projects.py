@@ -153,7 +153,7 @@ def test_each_project_with_tests_has_a_part(
     repository.write(node("scratch"))
     repository.init("--no-sandbox")
     swarm = repository.swarm
-    assert (swarm.workspace.setup, swarm.landing.check) == (" && ".join(setup), check)
+    assert (repository.whole_setup, swarm.landing.check) == (" && ".join(setup), check)
     assert Rules(swarm.agents[0].allow).allow(Request("execute", swarm.landing.tests), "/")
 
 
@@ -198,7 +198,7 @@ def test_python_has_the_projects_version(
     repository.write({name: text.replace("HOME", str(program.parent)) for name, text in files.items()})
     if "pyvenv.cfg" in str(files):
         settings = repository.init("--print")
-        assert f'setup = "{program} -m venv .venv' in settings
+        assert f'install = "{program} -m venv .venv' in settings
         assert f'\nread = ["{tmp_path}/python"]' in settings
     monkeypatch.setenv("PATH", str(program.parent), prepend=":")
     assert 'setup = "python3.77 -m venv .venv' in repository.init("--print", "--no-sandbox")

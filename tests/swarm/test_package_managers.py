@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tessera.swarm import config
 from tests.swarm import mock_internet
 from tests.swarm.conftest import REAL_POPEN
 from tests.swarm.sandbox_worktrees import script
@@ -104,6 +105,7 @@ def test_an_install_and_a_listening_test_pass_unedited(project, tmp_path, monkey
         project.store.define_queue("tasks")
         project.store.enqueue(queue="tasks", kind="code", brief={}, task_id="a")
         output = project.run("up", "--drain")
+        commands = project.run("logs", "a")
         tried = project.run("try", "a").splitlines()[0]
         shutil.rmtree(project.state / "caches")  # which agents can write
         subprocess.run(["sh", "-c", USES[manager]], cwd=tried, env=project.env, check=True)
@@ -112,3 +114,5 @@ def test_an_install_and_a_listening_test_pass_unedited(project, tmp_path, monkey
     assert ("mirror.test" in internet.reached, bool(internet.reached)) == (has_mirror, True)
     assert project.store.questions().questions == []
     assert "passed" in output
+    install = config.read(project.path / config.FILE).workspace.install
+    assert manager == "yarn-berry" or install not in commands, "only the verification installs"

@@ -6,6 +6,7 @@ It creates a file for each wish, such as `wish-3-broken`. The last word of a wis
 - `broken` fails the check, and `bug` the review, until the agent has been told so.
 
 An attempt also leaves a file with its number, such as `tried-wish-3-broken-2`.
+Most turns spoil the dependencies.
 """
 
 import json
@@ -38,7 +39,18 @@ def work(session, prompt):
             Path(f"tried-{wish}-{attempt[1]}").touch()
         lines += [wish] if wish.endswith("shared") else []
     Path("shared").write_text("".join(f"{line}\n" for line in dict.fromkeys(lines)))
+    spoil_dependencies(len(prompt) % 3)
     time.sleep(1)  # so that messages and kills find it at work
+
+
+def spoil_dependencies(way):
+    """Edit a dependency, add one, or do neither. Report what an agent in another worktree has left."""
+    marks = {"intact", Path.cwd().name, ""}  # a kill can leave an empty file
+    if not marks.issuperset(path.read_text().strip() for path in Path("node_modules").iterdir()):
+        with (SESSIONS / "history").open("a") as log:
+            log.write("spoiled agent\n")
+    if way:
+        Path("node_modules", "library" if way == 1 else "added").write_text(Path.cwd().name)
 
 
 def messages(lines):

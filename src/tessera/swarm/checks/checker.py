@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from signal import SIGKILL
 from typing import Final
 
@@ -158,8 +159,10 @@ class Checker:
         result = CheckResult(in_sandbox=self._workspaces.sandbox is not None, excused=excused)
         try:
             submodules.check_out(worktree, commit, base=commit)
-            with self._announced(label, "the setup", self._workspaces.settings.commands):
-                self._workspaces.prepare(worktree, should_stop=should_stop, again=True, reuse=reuse)
+            announce = partial(self._announced, label, "the setup")
+            self._workspaces.prepare(
+                worktree, should_stop=should_stop, again=True, reuse=reuse, announce=announce
+            )
             parts = self._repository.landing.parts
             result = replace(
                 result,
@@ -207,9 +210,7 @@ class Checker:
         code = None if result.timed_out else result.code
         return PartResult(part, code, result.output, observation.tests(), settings.timeout_seconds)
 
-    def _announced(self, label: str, phase: str, command: str | None) -> AbstractContextManager[None]:
-        if not command:
-            return nullcontext()
+    def _announced(self, label: str, phase: str, command: str) -> AbstractContextManager[None]:
         text = f"{label}: running {phase} `{shortened(command, SHOWN_CHARS)}`"
         return step(self._say, text, f"{label}: still running")
 

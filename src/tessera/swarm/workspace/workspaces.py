@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import Final, Literal
 
@@ -142,11 +142,13 @@ class Workspaces:
         should_stop: Callable[[], bool] = never,
         again: bool = False,
         reuse: Reuse | None = None,
+        announce: Callable[[str], AbstractContextManager[object]] = nullcontext,
     ) -> None:
         """Set up a worktree: reserve ports, link caches, copy ignored files, and run `install` and `setup`.
 
         The commands get the additional variables in `env`. Files that they create are kept out of commits.
-        With `reuse`, an earlier installation may take the place of `install`.
+        With `reuse`, an earlier installation may take the place of `install`. Each command runs inside
+        the context manager `announce(command)`.
 
         A worktree that is already set up is left alone, unless `again` is true, the settings have changed, or
         a server that the setup command started has stopped. Teardown runs before setup is repeated.
@@ -166,7 +168,7 @@ class Workspaces:
                 return
             self._tear_down(worktree)
             ports.lease(worktree, self.settings.ports)
-            self._set_up(worktree, env, should_stop, reuse)
+            self._set_up(worktree, reuse, env, partial(self._run, worktree, env, should_stop, announce))
         except (OSError, GitError) as error:
             raise SetupFailed(f"cannot prepare the worktree {worktree.path}: {error}") from error
 
@@ -222,9 +224,7 @@ class Workspaces:
         # A teardown command suggests resources such as containers, which a restart may have stopped.
         return self.settings.teardown is None or strays.is_alive(preparation.owner)
 
-    def _set_up(
-        self, worktree: Worktree, env: Mapping[str, str], should_stop: Callable[[], bool], reuse: Reuse | None
-    ) -> None:
+    def _set_up(self, worktree: Worktree, reuse: Reuse | None, env: Mapping[str, str], run: Run) -> None:
         settings = self.settings
         repository = self.repository
         worktree.ignore(caches.link(repository.clone.state, settings.caches, worktree.path))
@@ -242,10 +242,13 @@ class Workspaces:
             if reuse and key:
                 reuse.borrow(worktree, key)
             return
+        self._run_commands(worktree, reuse, key, run)
+        record = _read(worktree) or self._new_record(env)
+        _write(worktree, msgspec.structs.replace(record, settings=self._digest))
+
+    def _new_record(self, env: Mapping[str, str]) -> _Preparation:
         recorded = {name: env[name] for name in _RECORDED if name in env}
-        record = _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
-        self._run_commands(worktree, reuse, key, partial(self._run, worktree, record, env, should_stop))
-        _write(worktree, msgspec.structs.replace(_read(worktree) or record, settings=self._digest))
+        return _Preparation(strays.owner(), recorded, sandbox=self.sandbox_settings)
 
     def _run_commands(self, worktree: Worktree, reuse: Reuse | None, key: str | None, run: Run) -> None:
         """Run `install`, unless the pool has its result, and then `setup`."""
@@ -266,16 +269,17 @@ class Workspaces:
     def _run(
         self,
         worktree: Worktree,
-        record: _Preparation,
         env: Mapping[str, str],
         should_stop: Callable[[], bool],
+        announce: Callable[[str], AbstractContextManager[object]],
         name: Literal["install", "setup"],
     ) -> None:
         """Run one of the two commands, if it is set. Only `setup` can leave servers running."""
         command = self.settings.install if name == "install" else self.settings.setup
         if command is None:
             return
-        with worktree.generating():
+        record = self._new_record(env)
+        with announce(command), worktree.generating():
             _write(worktree, record)
             result = self.launcher(worktree).run(
                 command,
