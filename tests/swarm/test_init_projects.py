@@ -201,14 +201,14 @@ def test_python_has_the_projects_version(
         assert f'install = "{program} -m venv .venv' in settings
         assert f'\nread = ["{tmp_path}/python"]' in settings
     monkeypatch.setenv("PATH", str(program.parent), prepend=":")
-    assert 'setup = "python3.77 -m venv .venv' in repository.init("--print", "--no-sandbox")
+    assert 'install = "python3.77 -m venv .venv' in repository.init("--print", "--no-sandbox")
 
 
 def test_a_committed_environment_chooses_no_program(repository: Repository) -> None:
     repository.write({"bin/python3.77": "#!/bin/sh\ntouch ran; echo Python 3.77.1"})
     (repository.path / "bin/python3.77").chmod(0o755)
     repository.commit(python() | {"env/pyvenv.cfg": "home = bin\nversion = 3.77.1"})
-    assert 'setup = "python3 -m venv' in repository.init("--print", "--no-sandbox")
+    assert 'install = "python3 -m venv' in repository.init("--print", "--no-sandbox")
     assert not (repository.path / "ran").exists()
 
 
