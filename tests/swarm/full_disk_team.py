@@ -4,6 +4,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+import tessera
 from tests.support.waiting import until
 from tests.swarm.project import Project
 from tests.swarm.started_team import Team
@@ -14,6 +15,13 @@ def fill(path):
     with suppress(OSError), path.open("ab", buffering=0) as file:
         while True:
             file.write(bytes(4_096))
+
+
+def has_no_log(store):
+    """The last connection deletes SQLite's log, but a killed process may hold its own a little longer."""
+    with tessera.open(store) as opened:
+        opened.counts()
+    return not Path(f"{store}-wal").exists()
 
 
 def main(directory):
@@ -37,6 +45,7 @@ def main(directory):
         surfaces.until_none_says(reason)
 
     project.store.close()
+    until(lambda: has_no_log(project.env["TESSERA_STORE"]))
     fill(filler)  # without any process, the store cannot even be opened
     assert reason in project.run("status", code=1)
 
