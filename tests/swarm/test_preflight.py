@@ -80,7 +80,7 @@ def test_a_failing_setup_refuses_to_start(project: Project, cli: InProcess) -> N
     project.task("a")
     output = cli.run("up", "--drain", code=1)
     assert "failed with exit code 3:\nno registry\n" in output
-    assert "Fix `setup` under [workspace]" in output
+    assert "Fix that command under [workspace]" in output
     assert project.store.task("a").attempts == 0
 
 
@@ -103,7 +103,7 @@ def test_a_failing_check(project: Project, cli: InProcess) -> None:
     for _ in range(2):  # a failure is not remembered
         output = cli.run("up", "--drain")
         assert "warning: `.venv/bin/pytest` fails on main" in output
-        assert "Install them with a `setup` command" in output
+        assert "Set an `install` command" in output
         assert "Agents start anyway" in output
 
     project.task("a")

@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import socket
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,6 +18,7 @@ import tessera
 from tessera.core.runtime import real_runtime
 from tessera.swarm import blockers
 from tessera.swarm.config import Workspace
+from tessera.swarm.git import worktrees
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.processes import ports, strays
 from tessera.swarm.processes.launcher import OUTPUT_BYTES_MAX
@@ -450,3 +452,23 @@ def test_up_prepares_the_worktrees_of_agents_and_of_the_check(project: Project, 
     assert lines.count("passed check") == 2  # before the agents start, and for the landing
     for name in ("slow", "late", "check"):
         assert lines.count(f"setup {name}") == lines.count(f"teardown {name}") > 0
+
+
+def test_a_removal_does_not_wait_until_the_files_are_deleted(
+    trees: WorktreeFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    worktree = trees.prepared()
+    trees.run(worktree, "touch work")
+    may_delete = threading.Event()
+    delete = worktrees.remove_tree
+
+    def slowly(path: Path) -> None:
+        assert not any(path.rglob("work")) or may_delete.wait(300)
+        delete(path)
+
+    monkeypatch.setattr(worktrees, "remove_tree", slowly)
+
+    assert trees.remove(worktree) == ["work"]
+    assert list(worktree.area.glob("trash.*/files/work"))
+    may_delete.set()
+    until(lambda: not list(worktree.area.glob("trash.*")))

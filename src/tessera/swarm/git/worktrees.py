@@ -233,10 +233,11 @@ class Worktrees:
         file = worktree.git_dir / _DETACHED_AT
         return file.exists() and file.read_text() == commit
 
-    def remove(self, worktree: Worktree, message: str, before_removal: Callable[[], object]) -> None:
+    def remove(self, worktree: Worktree, message: str | None, before_removal: Callable[[], object]) -> None:
         """Commit a worktree's changes to a branch, call `before_removal`, and delete the worktree.
 
-        The worktree is kept if a submodule or nested repository in it has unsaved work.
+        Without a `message`, the work is already saved. The worktree is kept if a submodule or nested
+        repository in it has unsaved work.
         """
         with suppress(FileNotFoundError), _directory_lock(worktree, wait=True):
             if self.find(worktree.name) is None:
@@ -244,7 +245,8 @@ class Worktrees:
             has_work = not (worktree.is_empty() or worktree.is_disposable)
             has_nested_work = has_work and bool(submodules.unsaved(worktree))
             try:
-                self.save(worktree, message)
+                if message is not None:
+                    self.save(worktree, message)
             except GitError:
                 if not has_nested_work:  # git cannot add a nested repository that has no commit
                     raise

@@ -270,7 +270,7 @@ class TaskHandler(ABC):
         finally:
             if not keep or self._shared_worktree() is not None:
                 await asyncio.to_thread(
-                    self._attempts.leave, worktree, saved.worktree, f"Unfinished: {_title(context)}"
+                    self._attempts.leave, worktree, saved, f"Unfinished: {_title(context)}"
                 )
 
     def _may_continue(self, saved: Checkpoint) -> bool:

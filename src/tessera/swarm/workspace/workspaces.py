@@ -198,10 +198,11 @@ class Workspaces:
             self.sandbox.backend.release(worktree.path)
         return bool(servers)
 
-    def remove(self, worktree: Worktree, message: str) -> None:
+    def remove(self, worktree: Worktree, message: str | None) -> None:
         """Delete `worktree`, after stopping its processes and committing any changes with `message`.
 
-        This also runs the teardown command and frees the worktree's ports.
+        Without a `message`, the work is already saved. This also runs the teardown command and frees the
+        worktree's ports.
         """
         self.launcher(worktree).end_processes()
         self.repository.worktrees.remove(worktree, message, lambda: self.release(worktree))

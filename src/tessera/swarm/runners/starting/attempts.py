@@ -25,7 +25,7 @@ from tessera.swarm.git.command import GitError, GitKilled
 from tessera.swarm.git.markerless_conflicts import UNDECIDED_NOTE
 from tessera.swarm.git.repository import Repository
 from tessera.swarm.git.worktree import Worktree
-from tessera.swarm.git.worktrees import TaskBranch, name_of
+from tessera.swarm.git.worktrees import name_of
 from tessera.swarm.lifecycle import unlanded
 from tessera.swarm.lifecycle.work import Cause, Work, split_brief
 from tessera.swarm.runners.checkpoint import Checkpoint
@@ -269,16 +269,18 @@ class Attempts:
         verification = found and Records(found).verification()
         return bool(verification and verification.goes_ahead and verification.has_failed_setup)
 
-    def leave(self, worktree: Worktree, place: TaskBranch, message: str) -> None:
+    def leave(self, worktree: Worktree, saved: Checkpoint, message: str) -> None:
         """Commit a worktree's remaining changes with `message`, then remove the worktree.
 
         A live session (an interactive agent) reuses one worktree for all its tasks, so that worktree is kept,
         with a detached HEAD. The task's branch is deleted if it has no new commits.
         """
+        place = saved.worktree
         try:
-            if (
-                self.repository.checkout.git.resolve(HEADS + place.branch) is None
-            ):  # it has not been submitted
+            if saved.finished and saved.finished.commit != place.base and self.shared_worktree() is None:
+                self.workspaces.remove(worktree, None)  # the landing waits for this
+                return
+            if self.repository.checkout.git.resolve(HEADS + place.branch) is None:  # it was not submitted
                 message = ignored_files.noted_in(message, worktree)
             if self.shared_worktree() is None:
                 self.workspaces.remove(worktree, message)
