@@ -56,7 +56,7 @@ def test_a_change_lands_with_npms_dependency_beside_the_repository(
     project.commit("package-lock.json", (project.path / "package-lock.json").read_text())
     invoke(project, "init", "--agent", "sh")
     settings = config.read(project.path / config.FILE)
-    swarm.workspace = {"setup": settings.workspace.setup}
+    swarm.workspace = {"setup": settings.workspace.commands}
     swarm.sandbox = {"read": list(settings.sandbox.read), "write": [str(tmp_path / "scripts")]}
     swarm.task("a", "npm test; touch ../fare/written || touch a")
 

@@ -84,7 +84,7 @@ class _Repair:
         tried = proposals.for_trial(self._swarm, proposal)
         if tried == self._swarm:
             return (
-                "Nothing was tried: before the user accepts, only setup and check can be, and only in a"
+                "Nothing was tried: before the user accepts, only the commands can be, and only in a"
                 f" sandbox. {_NEXT}"
             )
         outcome = self._outcome(tried, self._records.trial, "Call again with the same settings")

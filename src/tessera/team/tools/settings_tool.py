@@ -72,6 +72,6 @@ TOOL: Final = own_tool(
     _propose,
     "Repair Tessera's swarm.toml if tests fail or are skipped only in agents' worktrees. Tries a new setup"
     " and check in the sandbox. Without settings, shows what fails and why.",
-    settings="whole values, by a name such as workspace.setup",
+    settings="whole values, by a name such as workspace.install or workspace.setup",
     ask_user="ask the user to accept them",
 )
