@@ -1,6 +1,6 @@
 """Compare the cost of operations, steps and tasks with that at an earlier commit.
 
-    python -m benchmarks.against COMMIT [--only operations|worker]
+    python -m benchmarks.against COMMIT [--only operations|submits|worker]
     python -m benchmarks.against COMMIT --rates
 
 The first form counts instructions and bytes written, and requires valgrind. An operation's counts do not

@@ -124,6 +124,25 @@ def operations(directory: str) -> None:
             scenes(opened)
 
 
+def submits(directory: str) -> None:
+    """Count submits without their claims."""
+    with tessera.open(f"{directory}/submits.db") as store:
+        store.define_queue("q", heartbeat_seconds=600, lease_seconds=3_600)
+        store.enqueue_batch([{"queue": "q", "kind": "k", "brief": BRIEF}] * 800)
+        results = [
+            dict(
+                task_id=each.task_id,
+                fencing_token=each.fencing_token,
+                output=BRIEF,
+                idempotency_key=each.task_id,
+            )
+            for _ in range(8)
+            for each in store.claim_batch("q", "w", 100)
+        ]
+        count("submit", 150, lambda _: store.submit(**results.pop()))
+        count("submit_batch of 100", 4, lambda _: store.submit_batch([results.pop() for _ in range(100)]))
+
+
 def worker(directory: str) -> None:
     """Count steps and tasks through a worker."""
     from tessera.worker import batches, shared_timer, watchdog
@@ -138,7 +157,7 @@ def worker(directory: str) -> None:
         worker_scenes.run(scene, WORKER_CALLS, directory, counted.start, counted.end)
 
 
-GROUPS = {"operations": operations, "worker": worker}
+GROUPS = {"operations": operations, "submits": submits, "worker": worker}
 
 if __name__ == "__main__":
     for group in sys.argv[2:]:

@@ -28,7 +28,7 @@ POSTGRES_HEADER = """\
 """
 _STATEMENT = re.compile(
     r"""(?P<above>(?:^--.*\n)*)
-        (?P<sql>\w(?:--.*|'[^']*'|\$\$(?s:.*?)\$\$|[^;])*+);?
+        (?P<sql>\w(?:--.*|'[^']*'|\$\$(?s:.*?)\$\$|[ ]begin\n(?s:.*?)\nend|[^;])*+);?
         (?P<beside>[ ]+--.*|)
       | --.*  # a comment that belongs to no statement""",
     re.MULTILINE | re.VERBOSE,

@@ -50,7 +50,9 @@ class Row(Struct, frozen=True, dict=True):
     provisional: bool = False  # responds immediately, with data that may not be durable yet
     body: str = "json"  # "bytes": the body is the upload; fields go in the path, query and header
     response_body: str = "json"  # "bytes": the response body is the content; metadata goes in headers
-    is_multi_transaction: bool = False  # has a JSON body but needs several transactions and the ordered log
+    is_multi_transaction: bool = (
+        False  # has a JSON body, but may need several transactions or the ordered log
+    )
     flag: str | None = None  # the query flag that selects this operation among those with the same path
     tool: Tool = None  # the MCP tool set that includes the operation
     many: Verb | str | None = None  # a variant that handles many callers' requests together
@@ -633,6 +635,7 @@ _ROWS: tuple[Row, ...] = (
     Row(
         "search.search.search", "Search", "SearchHits", "/v1/search",
         "any key; results are limited to its queues and scopes", "search --ranked", is_query=True,
+        is_multi_transaction=True, slow=True,
     ),
     Row(
         "data.recall.search.search_nouns", "SearchNouns", "Nouns", "/v1/nouns", _STORE, "documents search",

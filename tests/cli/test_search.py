@@ -6,7 +6,6 @@ import shlex
 import pytest
 
 from tessera.errors import NotFound
-from tessera.features.search import scan
 from tessera.library import Tessera
 from tests.features.search.scene import ANSWERS, fill, finish
 
@@ -38,44 +37,6 @@ def test_programs_and_filters_get_only_tasks(cli, store):
         assert re.findall("solved|Dana", cli(*line.split()).stdout) == ["solved"]
     assert len(cli.json("search", "thumbnail", "--ranked")["hits"]) == len(ANSWERS)
     assert "--state" in cli("search", "thumbnail", "--ranked", "--state", "done", code=2).stderr
-
-
-def test_an_incomplete_search_can_be_continued(cli, store, monkeypatch):
-    monkeypatch.setattr(scan, "SCANNED_ITEMS_MAX", 1)
-    store.define_queue("q")
-    finish(store, "old", {}, "one needle")
-    finish(store, "new", {}, "hay")
-    finish(store, "newer", {}, "another needle")
-    result = cli("search", "--", "--needles")
-
-    assert result.output.startswith("Ranked only 1 of the newest results, notes and feed items.\n")
-    assert "one needle" not in result.output
-    assert "one needle" in follow(cli, result.stderr)
-
-
-@pytest.mark.parametrize("flags", [[], ["--ranked"]])
-def test_a_search_continues_until_a_match_is_close(cli, store, monkeypatch, flags):
-    monkeypatch.setattr(scan, "SCANNED_ITEMS_MAX", 1)
-    store.define_queue("q")
-    for task_id, output in {"old": "the needle is rusty", "weak": "a needle", "new": "hay"}.items():
-        finish(store, task_id, {}, output)
-    result = cli("search", "Why do needles rust and get rusty?", *flags)
-
-    assert re.findall(r"Ranked only (\d)", result.output) == ["1", "2"]
-    assert re.findall("is rusty|a needle", result.stdout) == ["is rusty", "a needle"]
-    assert "--after" not in result.output
-
-
-def test_a_program_pages_through_a_search_itself(cli, store, monkeypatch):
-    monkeypatch.setattr(scan, "SCANNED_ITEMS_MAX", 1)
-    store.define_queue("q")
-    finish(store, "old", {}, "needle")
-    finish(store, "new", {}, "hay")
-    first = cli.json("search", "needle", "--ranked")
-    second = cli.json("search", "needle", "--ranked", "--after", first["next"])
-
-    assert (first["hits"], first["scanned"]) == ([], 1)
-    assert ([hit["ref"] for hit in second["hits"]], second["next"]) == (["old"], None)
 
 
 def test_an_older_service_still_lists_tasks(cli, store, monkeypatch):

@@ -8,7 +8,7 @@ import pytest
 from tessera.core.runtime import real_runtime
 from tessera.features.access.grants import OWNER
 from tessera.features.access.guard import Guarded
-from tessera.features.search import scan
+from tessera.features.search import indexing
 from tessera.models import AskTask, CountTasks, FindTasks, MatchReflex, Search, SearchNouns
 from tessera.storage.postgres.engine import PostgresLoopEngine
 from tessera.storage.sqlite.guest_engine import GuestEngine
@@ -16,8 +16,8 @@ from tessera.storage.sqlite.loop_engine import LoopEngine
 from tests.service.asgi_host import Host
 from tests.service.peer import in_loop
 
-LONG = [Search("a"), FindTasks(text="a"), CountTasks(text="a")]
-SHORT = [SearchNouns("a"), MatchReflex("a"), FindTasks(error="a"), CountTasks(min_priority=0)]
+LONG = [FindTasks(text="a"), CountTasks(text="a")]
+SHORT = [Search("a"), SearchNouns("a"), MatchReflex("a"), FindTasks(error="a"), CountTasks(min_priority=0)]
 
 
 @pytest.mark.costly
@@ -47,7 +47,7 @@ async def test_a_task_is_read_while_searches_wait(tmp_path, monkeypatch):
     host = Host(tmp_path / "store.db")
     task_id = host.store.enqueue(queue="q", kind="k", brief={})
     was_read = threading.Event()
-    monkeypatch.setattr(scan, "_sources", lambda *_: was_read.wait() and [])
+    monkeypatch.setattr(indexing, "is_due", lambda *_: not was_read.wait())
     with host.store:
         async with host.app.lifespan():
             await host.call("/v1/counts")  # the key is cached from here on, so requests keep their order

@@ -10,10 +10,18 @@ from tessera.storage.dialects import POSTGRES
 STATEMENTS = catalogue.load(dialect=POSTGRES)
 GROWING = ("tasks", "leases", "results", "jobs", "task_deps", "events", "briefs", "records", "record_heads",
            "feed_items", "objects", "object_heads", "blobs", "chunks", "topic_messages", "nouns", "reflexes",
-           "nouns_words", "reflexes_words", "reflexes_parts", "claims", "claim_requests",
-           "usage_events", "notes", "questions", "removed_tasks", "removed_keys")  # fmt: skip
+           "nouns_words", "reflexes_words", "reflexes_parts", "search_entries", "search_words", "claims",
+           "claim_requests", "usage_events", "notes", "questions", "removed_tasks",
+           "removed_keys")  # fmt: skip
 # Partial indexes of in-progress rows. They stay small, so scanning them is fine.
-OPEN = ("claims_reserved", "claims_pending", "jobs_uncounted")
+OPEN = (
+    "claims_reserved",
+    "claims_pending",
+    "jobs_uncounted",
+    "results_unindexed",
+    "notes_unindexed",
+    "feed_items_unindexed",
+)
 # Maintenance statements scan whole tables by design.
 UPKEEP = {
     "not_exported",  # generated from the declarations of the tables

@@ -59,7 +59,7 @@ def test_only_the_recount_scans_a_growing_table(writer: Writer) -> None:
         name
         for name, statement in catalogue.stores().items()
         for row in writer.execute(f"explain query plan {statement.text}", (None,) * len(statement.params))
-        if walks.match(row[3])
+        if walks.match(row[3]) and not row[3].endswith("_unindexed")  # a search empties these partial indexes
     }
 
     assert walkers - upkeep == {"recount", "last_instant"}  # last_instant stops at the last event

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +9,7 @@ import pytest
 
 import tessera
 from benchmarks import lists
+from tests.storage.vm_steps import steps
 
 
 @pytest.fixture(scope="module")
@@ -21,22 +21,6 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Any:
         lists.store(str(directory / "large.db"), 4_000) as large,
     ):
         yield small, large
-
-
-def steps(store: tessera.Tessera, query: Callable[[], Any]) -> int:
-    """Return the number of SQLite VM steps that a query takes."""
-    query()  # opens a reader
-    (reader,) = store._transport._engine._readers._idle
-    counted = [0]
-
-    def count() -> bool:
-        counted[0] += 1
-        return False
-
-    reader.connection.set_progress_handler(count, 1)
-    query()
-    reader.connection.set_progress_handler(None)
-    return counted[0]
 
 
 @pytest.mark.parametrize("name", lists.queries(None, 100))

@@ -72,7 +72,9 @@ UPDATED = {20: {"jobs"}, 23: {"queues", "tasks", "task_groups"}, 33: {"questions
 def test_migrations_only_add() -> None:
     """No migration removes data, or rewrites any that is not listed above. It may drop its own tables."""
     for version, _, text in migrate.migrations():
-        sql = re.sub(r"--.*", "", text)
+        sql = re.sub(
+            r"--.*| begin\n(?s:.*?)\nend", "", text
+        )  # a trigger's body does not run in the migration
         for statement in filter(None, map(str.split, sql.split(";"))):
             operation, name = statement[:2]
             if operation == "drop":

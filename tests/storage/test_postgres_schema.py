@@ -102,7 +102,7 @@ def test_both_engines_have_the_same_versions_and_columns(dsn: str) -> None:
     assert ours.pop("count_slots") == ["queue", "slot", *theirs["counts"][1:]]
     assert ours.pop("meta") == [*theirs.pop("meta"), "words"]
     how_nodes_agree = {"generation", "marks"}
-    searched_by = {"nouns_words", "reflexes_words", "reflexes_parts"}
+    searched_by = {"nouns_words", "reflexes_words", "reflexes_parts", "search_words"}
     assert ours.keys() - theirs.keys() == how_nodes_agree | searched_by
     assert {table: ours[table] for table in theirs} == theirs
 

@@ -12,7 +12,6 @@ from mcp.client.stdio import stdio_client
 
 import tessera
 from tessera.errors import InvalidRequest, NotFound
-from tessera.features.search import scan
 from tessera.team.tools import hit_texts, search_tool
 from tests.features.search.scene import ANSWERS, fill, finish
 from tests.service.running import serving
@@ -79,18 +78,6 @@ def test_an_older_service_is_named_as_the_cause(store, monkeypatch):
     monkeypatch.setattr(type(store), "search", missing)
     with pytest.raises(NotFound, match="older version"):
         call(store, query="needle")
-
-
-def test_an_incomplete_search_says_how_to_continue(store, monkeypatch):
-    monkeypatch.setattr(scan, "SCANNED_ITEMS_MAX", 1)
-    finish(store, "old", {}, "needle")
-    finish(store, "new", {}, "hay")
-    first = call(store, query="needle")
-    second = call(store, query="needle", after=re.search(r'after "(.+)"', first)[1])
-
-    assert first.startswith("[Ranked only 1 of the newest results")
-    assert second.startswith("[Ranked only 1 older results")
-    assert "result:old" in second
 
 
 def test_wrong_refs_are_errors(store, lease):

@@ -3599,10 +3599,10 @@ class AsyncVerbs:
         Args:
             query: Words, a question or an error. Search operators are not supported.
             limit: The maximum number of hits, up to 100.
-            after: The `next` cursor of an earlier search, to search what that one did not reach.
+            after: Has no effect, because a search covers everything.
 
         Returns:
-            The best `hits`, and a `next` cursor if older results, notes or feed items were not searched.
+            The best `hits`.
         """
         return await self._call("search", query=query, limit=limit, after=after)
 

@@ -20,6 +20,7 @@ from tessera.core.settings import Settings
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
 from tessera.features.access.grants import OWNER
 from tessera.features.lite.ordered_log import OrderedLog
+from tessera.features.search import indexing
 from tessera.service.endpoints.prometheus import GaugeSource
 from tessera.service.pages.access.user_mail import MailReader
 from tessera.service.pages.monitoring.attention import StallReader
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
     from tessera.features.alerts.notifier import Notifier
 
 START_SECONDS_MAX: Final = 60  # how long a starting service waits for its database to come up
+INDEX_CHECK_SECONDS: Final = 10
+INDEX_PAUSE_SECONDS: Final = 0.25  # between pages, so that indexing takes a few percent of the writer's time
 START_RETRY_SECONDS: Final = 1  # the interval between those connection attempts
 SAMPLE_SECONDS: Final = 10  # the dashboard's sampling interval
 
@@ -114,10 +117,15 @@ def _timers(parts: ServiceParts, engine: AsyncEngine, service: Service) -> Itera
             SURFACE["recover_claims"].function(Nothing(), parts.ordered_log), engine, OWNER
         )
 
+    def index_for_search() -> Awaitable[None]:
+        return run_steps_async(indexing.catch_up_if_due(INDEX_PAUSE_SECONDS), engine, OWNER)
+
     yield run_slot_timer(engine, parts.runtime, service.listening, rest_seconds)
     yield every(parts.settings.reap_seconds, lambda: engine.submit(reap, OWNER, Nothing()))
     yield every(parts.settings.reap_seconds, finish_interrupted_lite_claims)
     yield run_rollup_timer(engine, is_billed=is_billed)
+    if not is_billed:  # there, only searches update the index
+        yield every(INDEX_CHECK_SECONDS, index_for_search)
     yield every(SAMPLE_SECONDS, service.sample, immediately=True)
     if parts.alerts is not None:
         yield parts.alerts.run(engine, service.listening)

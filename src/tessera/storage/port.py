@@ -134,6 +134,19 @@ Verb = Callable[..., Any]  # called as operation(tx, runtime, caller, request)
 OverdueStep = Callable[[Transaction, Runtime], int]  # processes overdue work and returns the number of items
 
 
+class OptionalWrite:
+    """Wraps a write that only saves time later. It runs last, and fails rather than upgrade a store."""
+
+    low_priority = True
+
+    def __init__(self, verb: Verb) -> None:
+        self._verb = verb
+        self.__name__ = verb.__name__
+
+    def __call__(self, *args: Any) -> Any:
+        return self._verb(*args)
+
+
 class Answer(Protocol):
     """A future for an operation's result, such as `concurrent.futures.Future` or `asyncio.Future`."""
 

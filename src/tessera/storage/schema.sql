@@ -1,4 +1,4 @@
--- Version 51 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
+-- Version 52 of the SQLite and D1 schema. Do not edit: add a migration, and run `make generate`.
 -- Times are integer microseconds since the Unix epoch. States, effects, wait reasons and event types are
 -- indexes into the tuples in states.py and names.py. A task's `serial` is internal, unlike its `task_id`.
 
@@ -187,9 +187,12 @@ create table results (
   error text,
   sha256 text not null,
   submitted_at integer not null,
-  state integer not null
+  state integer not null,
+  -- 1 once the row has its search entries. Every version's writes leave it 0.
+  is_indexed integer not null default 0
 ) strict;
 create index results_of_task on results (serial);
+create index results_unindexed on results (serial) where is_indexed = 0 and ok = 1;
 
 -- API keys, stored as hashes, with their grants as canonical JSON.
 create table keys (
@@ -346,8 +349,11 @@ create table feed_items (
   cursor integer not null,
   payload text not null,
   published_at integer not null,
+  -- 1 once the row has its search entries.
+  is_indexed integer not null default 0,
   primary key (feed, cursor)
 ) strict, without rowid;
+create index feed_items_unindexed on feed_items (feed, cursor) where is_indexed = 0;
 
 -- Tenants. A workspace's queues are visible only to its own API keys and to admin keys. Its claims are decided by an
 -- ordered log, in which ids appear as commitments derived from `secret`.
@@ -513,13 +519,16 @@ create table notes (
   text text not null,
   created_at integer not null,
   kind text,
-  subject text
+  subject text,
+  -- 1 once the row has its search entries.
+  is_indexed integer not null default 0
 ) strict;
 create index notes_of_task on notes (serial, note) where serial is not null;
 create index notes_of_queue on notes (queue, note) where serial is null;
 -- Lets a queue's notes and questions be paged without scanning those of other queues.
 create index notes_in_queue on notes (queue, note);
 create index notes_declared on notes (queue) where kind is not null;
+create index notes_unindexed on notes (note) where is_indexed = 0;
 
 -- Questions from lease holders, with their answers. The answer to a park's question is its input in `task_inputs`.
 create table questions (
@@ -1226,6 +1235,50 @@ create table held_locks (
 ) strict, without rowid;
 create index held_locks_expiring on held_locks (queue, expires_at);
 
+-- The search entries of results (kind 0: `position` is the task's serial), notes (1: their number) and feed items
+-- (2: their cursor). `owner` is the queue or feed. A long text has several parts. `is_own` marks Tessera's own tasks,
+-- and `is_private` the input of a workspace's task. Triggers remove the entries, whichever version removes the text.
+create table search_entries (
+  entry integer primary key,
+  kind integer not null,
+  position integer not null,
+  owner integer not null,
+  part integer not null,
+  size integer not null,
+  is_own integer not null,
+  is_private integer not null,
+  unique (kind, position, owner, part)
+) strict;
+
+-- The contentless full-text index of `search_entries`.
+create virtual table search_words using fts5 (title, text, content = '', contentless_delete = 1,
+  tokenize = "unicode61 remove_diacritics 2 categories 'L* N* Co Mn Mc'");
+
+create trigger search_entry_deleted after delete on search_entries begin
+  delete from search_words where rowid = old.entry;
+end;
+
+create trigger result_deleted after delete on results when old.is_indexed begin
+  delete from search_entries where kind = 0 and position = old.serial;
+end;
+
+create trigger result_emptied after update of output on results when old.is_indexed begin
+  delete from search_entries where kind = 0 and position = old.serial;
+  update results set is_indexed = 0 where result = old.result;
+end;
+
+create trigger note_deleted after delete on notes when old.is_indexed begin
+  delete from search_entries where kind = 1 and position = old.note;
+end;
+
+create trigger note_moved after update of queue on notes when old.is_indexed begin
+  update search_entries set owner = new.queue where kind = 1 and position = old.note;
+end;
+
+create trigger feed_item_deleted after delete on feed_items when old.is_indexed begin
+  delete from search_entries where kind = 2 and position = old.cursor and owner = old.feed;
+end;
+
 -- The built-in buckets. They have no creation time of their own.
 insert into buckets (name, description) values
   ('nouns', 'What there is: facts, documents, summaries'),
@@ -1235,3 +1288,4 @@ insert into buckets (name, description) values
   ('provisions', 'What work starts from: inputs and settings'),
   ('traces', 'What work leaves behind: logs and transcripts');
 insert into nouns_words (nouns_words, rank) values ('rank', 'bm25(4.0, 1.0)');
+insert into search_words (search_words, rank) values ('rank', 'bm25(3.0, 1.0)');

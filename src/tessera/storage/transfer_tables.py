@@ -24,7 +24,8 @@ Row = tuple[Any, ...]
 MARK: Final = "moving"  # the `meta` row that marks an incomplete copy and identifies its source
 # small tables that a new store already has rows in; copied whole
 SMALL_TABLES: Final = frozenset({"migrations", "meta"})
-DERIVED: Final = ("nouns_words", "reflexes_words", "reflexes_parts")  # indexes that are rebuilt, not copied
+# indexes that are rebuilt, not copied
+DERIVED: Final = ("nouns_words", "reflexes_words", "reflexes_parts", "search_words")
 _DOCUMENTS: Final = frozenset(
     {"bytes", "brief", "output", "value", "payload", "input", "input_schema", "text", "message", "checkpoint"}
 )

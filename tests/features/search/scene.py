@@ -1,5 +1,9 @@
-"""A store in which every kind of hit mentions thumbnails."""
+"""A store in which every kind of hit mentions thumbnails, and queries of its search index."""
 
+from tessera.features.search import indexing
+from tessera.storage.operations import run_steps
+
+MANY = indexing.UNINDEXED_ITEMS_MAX + 1  # so that a search indexes them
 FILLER = "The größe of each batch was checked and found in order.\n" * 1_500
 # The text that reading each kind of hit must show.
 ANSWERS = {
@@ -21,6 +25,27 @@ def finish(store, task_id, brief, output=None, *, error=None, queue="q", kind="k
 def end_next(store, output=None, *, error=None, queue="q"):
     lease = store.claim(queue, "w")
     store.submit(lease.task_id, lease.fencing_token, output, lease.task_id, ok=error is None, error=error)
+
+
+def refs(store, query, **options):
+    return [hit.ref for hit in store.search(query, **options).hits]
+
+
+def unindexed(store):
+    return store._transport.engine.read(lambda tx, _: tx.one("count_unindexed_items").value)
+
+
+def indexed(store, word):
+    """Count the entries with a word, whether or not their items exist."""
+    terms = f'[{{"fts5": "{word}", "tsquery": "{word}"}}]'
+    scope = dict(is_whole=1, queues="[]", feeds=1, private=1)
+    return store._transport.engine.read(lambda tx, _: tx.all("find_item_counts", terms=terms, **scope))[
+        1
+    ].value
+
+
+def index(store):
+    run_steps(indexing.catch_up(), store._transport.engine, None)
 
 
 def fill(store, queue="q"):

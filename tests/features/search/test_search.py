@@ -1,21 +1,23 @@
-"""One search finds everything that a key may read, and says what it has not read."""
+"""One search finds everything that a key may read, whether or not the index has it yet."""
 
 import json
 
 import pytest
 
 import tessera
-from tessera.features.search import scan, shortlist
+from tessera.features.data.recall import candidates
+from tessera.features.search import indexing, item_candidates
 from tests.features.lite.workspace_helpers import agents_key, put, set_up_workspace, won
-from tests.features.search.scene import ANSWERS, FILLER, end_next, fill, finish
+from tests.features.search.scene import ANSWERS, FILLER, end_next, fill, finish, refs
 from tests.mcp.store_urls import url  # noqa: F401
 from tests.support.refusals import refused
 
 pytestmark = pytest.mark.costly
 
 
-def refs(store, query, **options):
-    return [hit.ref for hit in store.search(query, **options).hits]
+@pytest.fixture(autouse=True, params=["indexed", "unindexed"])
+def _index_state(request, monkeypatch):
+    monkeypatch.setattr(indexing, "is_due", lambda _: request.param == "indexed")
 
 
 def test_every_kind_is_found_once_on_each_engine(url):  # noqa: F811
@@ -60,12 +62,13 @@ def test_results_match_as_indexed_documents_do(store, output, query):
 
 
 def test_an_old_result_with_a_rare_word_beats_many_with_common_ones(store, monkeypatch):
-    monkeypatch.setattr(shortlist, "_TEXTS_MAX", 2)
+    monkeypatch.setattr(item_candidates, "_UNINDEXED_CANDIDATES_MAX", 2)
+    monkeypatch.setattr(candidates, "SPARE_CANDIDATES", 1)
     finish(store, "old", {}, "ERR_LOCKFILE")
     for number in range(8):
         finish(store, f"t{number}", {}, "The nightly build failed")
 
-    assert refs(store, "nightly build failed with ERR_LOCKFILE")[0] == "old"
+    assert refs(store, "nightly build failed with ERR_LOCKFILE", limit=1) == ["old"]
 
 
 def test_the_end_of_a_long_query_counts(store):
@@ -116,10 +119,8 @@ def test_a_key_finds_only_what_it_may_read(harness, store):
 
     assert ({hit.kind for hit in default.hits}, default.store_searched) == ({"result", "note"}, False)
     assert {hit.kind for hit in other.search("thumbnails").hits} == {"record", "file", "reflex", "feed_item"}
-    assert refs(store, "thumbnails", after="r1-99") == ["solved"]
-    assert refs(other, "thumbnails", after="r1-99") == []
     refused(harness, "not_found", other.notes, note_id=note)
-    refused(harness, "invalid_request", store.search, "thumbnails", after="solved")
+    refused(harness, "invalid_request", store.search, "thumbnails", limit=0)
 
 
 def test_secrets_are_redacted(store):
@@ -181,28 +182,6 @@ def test_erased_and_expired_tasks_are_not_found(store, world):
     assert "retention" in store.search("scaling").hits[0].summary
 
 
-@pytest.mark.parametrize(("bound", "size"), [("SCANNED_ITEMS_MAX", 8), ("SCANNED_BYTES_MAX", 900)])
-def test_a_bounded_scan_is_fair_and_can_be_continued(url, monkeypatch, bound, size):  # noqa: F811
-    monkeypatch.setattr(scan, bound, size)
-    with tessera.open(url) as store:
-        for queue in ("q", "busy"):
-            store.define_queue(queue)
-        finish(store, "oldest", {}, "needle")
-        for number in range(8):
-            text = "needle" + " hay" * 40
-            finish(store, f"t{number}", {}, text, queue="busy", kind=f"k{number % 2}")
-            store.note(text, queue="busy")
-            store.publish_feed("f", text)
-        pages = [store.search("needle", limit=100)]
-        while pages[-1].next:
-            pages.append(store.search("needle", limit=100, after=pages[-1].next))
-
-    found = [hit.ref for page in pages for hit in page.hits]
-    assert {"oldest", "t7", "f/8"} <= {hit.ref for hit in pages[0].hits}
-    assert len(pages) > 2
-    assert len(found) == len(set(found)) == 25
-
-
 def test_a_workspace_keeps_its_results_and_its_keys_see_no_inputs(harness, store):
     set_up_workspace(store)
     set_up_workspace(store, "ws_b", "letters")
@@ -212,6 +191,7 @@ def test_a_workspace_keeps_its_results_and_its_keys_see_no_inputs(harness, store
 
     assert refs(store, "lanterns") == refs(own, "vinegar") == ["t"]
     assert refs(own, "lanterns") == []
+    assert own.search("vinegar lanterns") == own.search("vinegar zeppelins")
     assert "anterns" not in repr(own.search("vinegar"))
     assert refs(agents_key(store, "ws_b"), "vinegar") == refs(harness.key(scopes=["store"]), "vinegar") == []
 

@@ -224,4 +224,10 @@ DAMAGE = [
     ),
     ("update nouns set key = 'gone' where key = 'log'", "nouns", "noun traces/gone", "no record or object"),
     ("delete from nouns_words", "nouns", "noun facts/one", "missing from the full-text index"),
+    (
+        "update results set is_indexed = 1 where ok = 1",
+        "nouns",
+        "the result of task",
+        "missing from the search index",
+    ),
 ]

@@ -10,7 +10,6 @@ from tessera.core.limits import DAY_SECONDS
 from tessera.core.names import APP_SIGNATURES
 from tessera.service.pages.wording import kind_hint
 from tessera.testing import World
-from tests.features.search.scene import finish
 from tests.service.pages.every_page import signed_in
 from tests.service.pages.retried_tasks import check_counts, fail_next
 
@@ -36,17 +35,6 @@ def test_search_shows_one_dead_end_for_each_cause_and_marks_the_words(service, q
     page = ui_client(service.admin).http.get("/admin/store/search?text=Gateway+timeout").text
     assert page.count("Dead end in") == 1
     assert page.count("<mark>gateway</mark>") == 1
-
-
-@pytest.mark.costly
-def test_search_says_first_how_little_it_ranked(tmp_path):
-    url = str(tmp_path / "tessera.db")
-    with signed_in(url, tmp_path) as ui, tessera.open(url) as store:
-        store.define_queue("q")
-        for number in range(20):
-            finish(store, f"t{number}", {}, "." * 1_000_000)
-        page = ui.http.get("/admin/store/search?text=needle").text
-    assert page.index("Ranked only 17 of the newest") < page.index("Nothing matches among them")
 
 
 @pytest.mark.costly

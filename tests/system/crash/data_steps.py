@@ -6,6 +6,7 @@ import io
 from typing import Any
 
 import tessera
+from tests.features.search.scene import index
 from tests.support import raw_sql
 from tests.system.crash.resumable_script import ResumableScript
 
@@ -55,6 +56,7 @@ class DataSteps(ResumableScript):
         self.expect_error("overtaken", "version_conflict", lambda: put("b", "two", ConflictingUpload(store)))
         self.step("upgrade", self.clear_search_index)
         self.step("sweep", store.reap)
+        self.step("index items", lambda: index(store))
 
     def clear_search_index(self) -> None:
         """Clear the search index, as after an upgrade from an older version, so the reaper rebuilds it."""

@@ -224,11 +224,14 @@ def upgrade_store(url: str) -> None:
     """
     from tessera.app import LocalTransport, existing
     from tessera.features.data.recall import backfill
+    from tessera.features.search import indexing
+    from tessera.storage.operations import run_steps
 
     existing(url)
     with tessera.open(url) as store, progress() as on_progress:
         if isinstance(store._transport, LocalTransport):  # a service completes its own index
             backfill.finish(store._transport.engine, on_progress)
+            run_steps(indexing.catch_up(on_progress), store._transport.engine, None)
     click.echo("The store is up to date.")
 
 

@@ -110,9 +110,9 @@ def find(
     if ranked:
         if task_flags or not words:
             raise click.UsageError(f"--ranked cannot be used with {task_flags or 'an empty search'}")
-        found = best_matches.find(store, query, hits_max, after)
+        found = best_matches.find(store, query, hits_max)
         emit(found)
-        best_matches.explain(found, query, after)
+        best_matches.explain(found)
         return
     if words:
         filters["text"] = " ".join(filter(None, (*words, filters["text"])))
@@ -145,7 +145,7 @@ def _search_everything(
         emit(found)
     if fits_filter:
         list_tasks(found.hits)
-    best_matches.explain(found, query)
+    best_matches.explain(found)
 
 
 def _list_tasks(

@@ -15,9 +15,9 @@ from tessera.core.failures.subtask_errors import failed_subtasks, readable_error
 from tessera.core.names import TOMBSTONES
 from tessera.core.states import DONE
 from tessera.features.access.grants import Caller, sees_queue
-from tessera.features.data.recall import lookups, terms
+from tessera.features.data.recall import lookups, relevance, terms
 from tessera.features.data.recall.index import DEAD_END
-from tessera.features.data.recall.plain_text import ExtractedText
+from tessera.features.data.recall.relevance import Document, Text
 from tessera.features.data.recall.summaries import fitted
 from tessera.features.data.records import dead_ends
 from tessera.features.queue.rows import TaskRow
@@ -25,7 +25,6 @@ from tessera.features.queue.state import tasks
 from tessera.features.queue.state.lineages import Lineages
 from tessera.features.search import previews
 from tessera.features.search.models import SearchHit
-from tessera.features.search.shortlist import shortlist
 from tessera.features.triage.task_causes import causes_of
 from tessera.storage.port import Transaction
 
@@ -76,14 +75,18 @@ def _scored(
     indexed = _indexed_texts(tx, caller, query)
     records = tx.all("first_versions", store=TOMBSTONES, keys=json_text(list({*indexed, *proposed})))
     found = [tombstone for record in records if (tombstone := lenient.decode(record.value, _Tombstone))]
-    texts = [
-        ExtractedText(each.task_id, f"{indexed.get(each.task_id, '')}\n{each.last_error or ''}")
+    if not found:
+        return {}
+    documents = [
+        Document(Text(each.task_id), Text(f"{indexed.get(each.task_id, '')}\n{each.last_error or ''}"))
         for each in found
     ]
+    sought = terms.meaningful(terms.parse(query))
+    counts = (sum(document.has(term) for document in documents) for term in sought)
     scores = {each: score for each in found if (score := proposed.get(each.task_id))}
-    for index, score in shortlist(query, texts, len(texts)).scores(len(texts)).items():
-        tombstone = found[index]
-        scores[tombstone] = max(score, scores.get(tombstone, 0))
+    for hit in relevance.rank(relevance.weighed(sought, counts, len(documents)), documents):
+        tombstone = found[hit.index]
+        scores[tombstone] = max(hit.score, scores.get(tombstone, 0))
     return scores
 
 

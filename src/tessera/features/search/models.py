@@ -17,9 +17,9 @@ class Search(Model, frozen=True):
     """Words, a question or an error. Of a long text, the first and last 2,048 characters are used."""
     limit: Scents = SCENTS_DEFAULT
     after: str | None = None
-    """The `next` of an earlier response, to search only what that one did not reach."""
+    """Has no effect, because a search covers everything."""
 
-    _read_lane: ClassVar[str] = "long"
+    _read_lane: ClassVar[str] = "short"
 
 
 class SearchHit(Answer, frozen=True):
@@ -50,16 +50,6 @@ class SearchHits(Listing, frozen=True):
     store_searched: bool
     """False if the key lacks the `store` scope, so that only results and notes were searched."""
     next: str | None
-    """Set if older results, notes or feed items were not searched. Pass it as `after` to search them."""
+    """Always null, because a search covers everything."""
     scanned: int | None = None
-    """How many results, notes and feed items this call ranked. Older services omit it."""
-
-    def coverage(self, after: str | None = None) -> str:
-        """Say how little was ranked, or return an empty string if everything was.
-
-        Args:
-            after: The cursor that the search was given.
-        """
-        number = "some" if self.scanned is None else f"{self.scanned:,}"
-        which = "older" if after else "of the newest"
-        return f"Ranked only {number} {which} results, notes and feed items." if after or self.next else ""
+    """Always null."""

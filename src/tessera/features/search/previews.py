@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -17,6 +16,9 @@ from tessera.features.queue.state import titles
 from tessera.storage.port import Transaction
 
 _BESIDE_NOTE_CHARS: Final = 150  # of an output, if a note has the match
+_TEXT_BYTES_MAX: Final = (
+    4 << 20
+)  # text can be longer than its JSON, because each item repeats its array's name
 
 
 class TaskContext(NamedTuple):
@@ -38,8 +40,8 @@ def task_contexts(
 
 
 def plain(value: Any) -> str:
-    """Return all the text of a JSON value."""
-    return plain_text.of_value([value], "", sys.maxsize).text  # in a list, no part of it becomes the title
+    """Return the text of a JSON value."""
+    return plain_text.of_value([value], "", _TEXT_BYTES_MAX).text  # in a list, no part becomes the title
 
 
 def title(text: str) -> str:

@@ -1,50 +1,61 @@
-"""The `search` operation, which merges the matches of the index with those of a scan.
-
-Results, notes and feed items are not indexed. Writing them therefore costs nothing extra, and erasure and
-retention have no copy to remove.
-"""
+"""The `search` operation, which merges the matching items with the matching documents."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
+from tessera.core.errors import TesseraError
 from tessera.core.limits import QUERY_CHARS_MAX
 from tessera.core.names import is_own_store
 from tessera.core.runtime import Runtime
 from tessera.features.access.grants import Caller
-from tessera.features.search import indexed_hits, scanned_hits
+from tessera.features.access.guard import Guarded
+from tessera.features.search import document_hits, indexing, item_hits
+from tessera.features.search.item_candidates import ItemCandidates
 from tessera.features.search.models import Search, SearchHit, SearchHits
-from tessera.features.search.scan import Scan
+from tessera.storage.operations import Operation, ReadStep
 from tessera.storage.port import Transaction
 
 _STRONG_SHARE: Final = 0.5  # of the best score
 
 
-def search(tx: Transaction, runtime: Runtime, caller: Caller, request: Search) -> SearchHits:
+def search(request: Search, log: object = None) -> Operation[SearchHits]:
     """Search results, records, files, reflexes, dead ends, notes and feed items, best match first.
 
     A result is found by its task's title, input, output and notes. Failures with one cause are one hit, and
     are omitted once a retry has succeeded. A key without the `store` scope finds only results and notes.
-
-    One call reads the newest 12,000 results, notes and feed items, or 16 MiB of them, divided evenly among
-    the queues and feeds. If any are left, `next` continues the search.
     """
+    found: SearchHits | None = yield ReadStep(Guarded(_search_unless_behind), request)
+    if found is None:
+        with suppress(TesseraError):  # the store may be read-only, older or busy, which only slows the search
+            yield from indexing.catch_up()
+        found = yield ReadStep(Guarded(_search), request)
+    return found
+
+
+def _search_unless_behind(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: Search
+) -> SearchHits | None:
+    return None if request.query.strip() and indexing.is_due(tx) else _search(tx, runtime, caller, request)
+
+
+def _search(tx: Transaction, runtime: Runtime, caller: Caller, request: Search) -> SearchHits:
     has_store = "store" in caller.scopes
     query = _shortened(request.query.strip())
     if not query:
-        return SearchHits([], has_store, None, 0)
+        return SearchHits([], has_store, None)
     limit = request.limit
-    scan = Scan(tx, caller, request.after)
-    items = list(scanned_hits.read(tx, scan))
-    found = scanned_hits.find(tx, caller, query, [item for item in items if not item.is_own], limit)
-    if has_store and not request.after:
-        found += indexed_hits.find(tx, runtime, caller, query, limit)
+    candidates = ItemCandidates(tx, caller, query)
+    found = item_hits.find(tx, caller, candidates, limit, own=False)
+    if has_store:
+        found += document_hits.find(tx, runtime, caller, query, limit)
 
     hits = _best([hit for hit in found if not _is_own_record(hit)], limit)
     if room := limit - len(hits):
-        own = scanned_hits.find(tx, caller, query, [item for item in items if item.is_own], room)
+        own = item_hits.find(tx, caller, candidates, room, own=True)
         hits += _best([*own, *filter(_is_own_record, found)], room)
-    return SearchHits(hits, has_store, scan.next, len(items))
+    return SearchHits(hits, has_store, None)
 
 
 def _shortened(query: str) -> str:

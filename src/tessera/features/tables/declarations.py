@@ -259,6 +259,7 @@ _RECORDS: Final = (
     ),
     Table("nouns", Erasure.ERASED, Exported("records")),
     Table("reflexes", Erasure.ERASED, Exported("records")),
+    Table("search_entries", Erasure.NO_TEXT, Rebuilt()),
     Table("erased_versions", Erasure.NO_TEXT, Exported("erased"), imported_by=("save_erased_version",)),
 )
 

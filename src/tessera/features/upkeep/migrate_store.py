@@ -12,13 +12,18 @@ from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 from typing import Any, Final
 
+from msgspec.structs import asdict
+
 from tessera.core.errors import Unavailable
 from tessera.core.names import REFLEXES, TOMBSTONES
 from tessera.core.operations.progress import ProgressCallback
 from tessera.core.runtime import Runtime
 from tessera.features.data.recall import index
+from tessera.features.search import indexing, items
+from tessera.features.search.rows import ItemKey
 from tessera.features.upkeep.models import Moved, Verified
 from tessera.features.upkeep.verify import require_sound, verify
+from tessera.storage.port import Transaction
 from tessera.storage.transfer_tables import SMALL_TABLES, Row, Source, Table, Target, tables
 
 MOVE_ROWS_PAGE: Final = 5_000  # rows per transaction when migrating a store to another engine
@@ -114,6 +119,18 @@ def rebuild_search_index(target: Target) -> None:
                 rows_by_statement.setdefault(statement, []).append(words)
         for statement, parameters in rows_by_statement.items():
             target.write(statement, parameters)
+    for page in _pages(target.rows(all_tables["search_entries"])):
+        keys = [
+            ItemKey(kind, position, owner, size)
+            for _, kind, position, owner, part, size, *_ in page
+            if not part
+        ]
+        for some in items.pages_of(keys):
+            target.write("index_search_entry", map(asdict, target.look(_search_entries, some)))
+
+
+def _search_entries(tx: Transaction, runtime: Runtime, keys: list[ItemKey]) -> list[indexing.Entry]:
+    return [entry for item in items.read(tx, keys) for entry in indexing.entries_of(item)]
 
 
 def _pages(rows: Iterable[Row]) -> Iterator[list[Row]]:

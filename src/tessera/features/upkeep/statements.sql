@@ -75,7 +75,7 @@ update approvals set expires_at = :now where key_id is null and expires_at > :no
 -- connection's cached view of an index, which may be stale, so each index is queried first to refresh it.
 with looked (found) as (
   select (select count(*) from nouns_words where rowid = 0) + (select count(*) from reflexes_words where rowid = 0)
-    + (select count(*) from reflexes_parts where rowid = 0)
+    + (select count(*) from reflexes_parts where rowid = 0) + (select count(*) from search_words where rowid = 0)
 )
 select integrity_check as value from looked cross join pragma_integrity_check where found = 0;
 
@@ -423,7 +423,26 @@ where case n.in_bucket
 -- row: ProblemRow
 -- Search entries that are missing from the full-text index.
 select 'noun ' || n.place || '/' || n.key as thing, 'is missing from the full-text index' as says
-from nouns n where n.noun not in (select rowid from nouns_words);
+from nouns n where n.noun not in (select rowid from nouns_words)
+union all
+select 'search entry ' || e.entry, 'is missing from the full-text index'
+from search_entries e where e.entry not in (select rowid from search_words);
+
+-- name: search_entries_wrong
+-- row: ProblemRow
+-- Results, notes and feed items whose search entries are missing, and entries without such an indexed row.
+select case kind when 0 then 'the result of task number ' when 1 then 'note number ' else 'feed item ' end || position as thing,
+  case sum(side) when 1 then 'is missing from the search index' else 'is in the search index by mistake' end as says
+from (
+  select 0 as kind, r.serial as position, t.queue as owner, 1 as side
+  from results r cross join tasks t on t.serial = r.serial where r.is_indexed = 1
+  union all
+  select 1, note, queue, 1 from notes where is_indexed = 1
+  union all
+  select 2, cursor, feed, 1 from feed_items where is_indexed = 1
+  union all
+  select kind, position, owner, -1 from search_entries where part = 0
+) s group by kind, position, owner having sum(side) <> 0;
 
 -- name: exported_results
 -- row: ExportedResult

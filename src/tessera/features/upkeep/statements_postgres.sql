@@ -202,7 +202,10 @@ where r.result > :after order by r.result limit :limit;
 -- row: ProblemRow
 -- Search entries that are missing from the full-text index.
 select 'noun ' || n.place || '/' || n.key as thing, 'is missing from the full-text index' as says
-from nouns n where not exists (select 1 from nouns_words w where w.noun = n.noun);
+from nouns n where not exists (select 1 from nouns_words w where w.noun = n.noun)
+union all
+select 'search entry ' || e.entry, 'is missing from the full-text index'
+from search_entries e where not exists (select 1 from search_words w where w.entry = e.entry);
 
 -- name: restores
 -- row: RestoredAt

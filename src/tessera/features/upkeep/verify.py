@@ -304,6 +304,7 @@ def _check_search_index(tx: Transaction) -> Iterator[Problem]:
     """Check the search index. Entries may be missing while the index is still being built."""
     yield from _query_problems(tx, "nouns_wrong", all_indexed=int(not backfill.lacks_entries(tx)))
     yield from _query_problems(tx, "nouns_unindexed")
+    yield from _query_problems(tx, "search_entries_wrong")
 
 
 def _check_events(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:

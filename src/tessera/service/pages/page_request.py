@@ -26,6 +26,7 @@ from tessera.service.http.responses import NO_STORE, NOSNIFF, Response
 from tessera.service.pages.access.cookies import Cookies
 from tessera.service.pages.access.sessions import Session, Sessions, form_token, split_prefix, tokens_equal
 from tessera.service.pages.templates_rendering import page
+from tessera.storage.operations_async import run_steps_async
 from tessera.storage.port import AsyncEngine, Transaction
 from tessera.surface import SURFACE
 
@@ -124,6 +125,8 @@ class PageActions:
 
     async def read(self, request: PageRequest, operation: str | Guarded, params: Any) -> Any:
         """Run a read-only operation as the signed-in caller."""
+        if isinstance(operation, str) and (row := SURFACE[operation]).is_multi_transaction:
+            return await run_steps_async(row.start(request.caller, params), self.engine, request.caller)
         run = self._operations[operation] if isinstance(operation, str) else operation
         return await self.engine.read(run, request.caller, params)
 

@@ -11,9 +11,10 @@ import threading
 from concurrent.futures import Executor
 from typing import Any
 
+from tessera.core.errors import Unavailable
 from tessera.core.runtime import Runtime
 from tessera.storage.jobs import Job
-from tessera.storage.port import LoopWrites, Transaction, Verb
+from tessera.storage.port import LoopWrites, OptionalWrite, Transaction, Verb
 from tessera.storage.postgres.connection import Connection
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.engine import PostgresEngine
@@ -75,6 +76,8 @@ class DeferredUpgradeEngine(PostgresEngine):
         return super().read(query, *args)
 
     def _start(self, job: Job) -> None:
+        if self._older_version is not None and isinstance(job.verb, OptionalWrite):
+            raise Unavailable("the store has an older schema: run `tessera upgrade-store`", definite=True)
         self._upgrade()
         super()._start(job)
 

@@ -12,13 +12,16 @@ from tessera.storage.postgres.migrate import migrations
 from tessera.storage.postgres.migration_steps import statements_of
 
 _NEW_TABLE: Final = re.compile(r"create table (?P<name>\w+) \(")
-_TYPE: Final = "bigint|integer|smallint|text|bytea|double precision"
+_TYPE: Final = "bigint|integer|smallint|text|bytea|double precision|tsvector"
 _COLUMN: Final = re.compile(rf"[(,]\s*(\w+) ({_TYPE})\b")
 _NEW_COLUMN: Final = re.compile(
     rf'alter table (\w+) add column (\w+) ({_TYPE})(?: collate "C")?(?: not null)?'
     r"(?: default (-?[\d.]+|'\w*'))?"
 )
-_CHANGES_NO_RESULT: Final = re.compile(r"(create|create unique|drop) index |alter table \w+ add primary key ")
+_CHANGES_NO_RESULT: Final = re.compile(
+    r"(create|create unique|drop) index |alter table \w+ add primary key "
+    r"|create trigger |create function \w+\(\) returns trigger "
+)
 _REPLACED_VIEW: Final = re.compile(r"drop view (\w+);\s*create view \1 as\s[^;]*;")
 _WITH: Final = re.compile(r"with (recursive )?")
 

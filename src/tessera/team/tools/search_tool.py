@@ -29,7 +29,6 @@ class Search(Model, frozen=True):
     query: str | None = None
     ref: str | None = None
     first: After = 0
-    after: str | None = None
 
 
 TOOL: Final = own_tool(
@@ -47,25 +46,21 @@ def run(store: Tessera, request: Search) -> str:
     if request.ref:
         return _read(store, request.ref, request.first)
     if request.query:
-        return _search(store, request.query, request.after)
+        return _search(store, request.query)
     raise InvalidRequest("pass query to search, or ref to read a hit")
 
 
-def _search(store: Tessera, query: str, after: str | None) -> str:
+def _search(store: Tessera, query: str) -> str:
     try:
-        found = store.search(query, limit=HITS_MAX, after=after)
+        found = store.search(query, limit=HITS_MAX)
     except NotFound:
         raise NotFound(
             "nothing was searched, because the Tessera service is an older version",
             next="Continue without it, and tell the user that search needs an upgrade of the service.",
         ) from None
     lines = [_UNTRUSTED, *map(_line, found.hits)] if found.hits else ["No matches."]
-    if coverage := found.coverage(after):
-        lines.insert(0, f"[{coverage}]")
     if not found.store_searched:
         lines.append("[Only results and notes were searched: your key lacks the store scope.]")
-    if found.next:
-        lines.append(f'[Older items were not searched. For those, repeat this with after "{found.next}".]')
     return "\n".join(lines)
 
 

@@ -15,10 +15,15 @@ FREQUENT_DOCUMENTS_MIN: Final = 2_000
 _SELECTING_TERMS_MAX: Final = 32  # the rarest terms select the candidates, and all terms rank them
 
 
-def weighed(tx: Transaction, statement: str, terms: Sequence[Term], **filters: object) -> list[Term]:
-    """Set each term's rarity with a statement that counts all documents, and then those with each term."""
+def counted(tx: Transaction, statement: str, terms: Sequence[Term], **filters: object) -> list[int]:
+    """Run a statement that counts all documents, and then those with each meaningful term."""
     listed = json_text([_entry(term.forms) for term in meaningful(terms)])
-    total, *counts = (row.value for row in tx.all(statement, terms=listed, **filters))
+    return [row.value for row in tx.all(statement, terms=listed, **filters)]
+
+
+def weighed(tx: Transaction, statement: str, terms: Sequence[Term], **filters: object) -> list[Term]:
+    """Set each term's rarity with a statement for `counted`."""
+    total, *counts = counted(tx, statement, terms, **filters)
     return relevance.weighed(terms, counts, max([total, *counts]))  # an estimated total may be too low
 
 

@@ -75,6 +75,10 @@ class Document(Struct, frozen=True):
     title: Text
     body: Text
 
+    def has(self, term: Term) -> bool:
+        """Return True if the title or the body has any form of a term."""
+        return self.body.has(term) or self.title.has(term)
+
     def frequency(self, term: Term) -> float:
         """Count a term's occurrences in the title and the body."""
         return _TITLE_WEIGHT * self.title.frequency(term) + self.body.frequency(term)

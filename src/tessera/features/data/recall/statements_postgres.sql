@@ -4,16 +4,9 @@
 select words as value from meta where name = 'catch_up';
 
 -- name: index_noun
--- Replace the indexed words of a record or object. They arrive split, so this is several times faster than `vector_of`.
+-- Replace the indexed words of a record or object.
 insert into nouns_words (noun, words)
-select noun, (
-  select coalesce(string_agg('''' || left(word, 500) || ''':' || least(place, 16383) || weight, ' '), '')::tsvector from (
-    select word, place, 'A' as weight from unnest(string_to_array(:title, ' ')) with ordinality t (word, place)
-    union all
-    select word, place + octet_length(:title) + 1, 'D'
-    from unnest(string_to_array(:text, ' ')) with ordinality d (word, place)
-  ) w
-) from nouns where in_bucket = :in_bucket and place = :place and key = :key
+select noun, {tsvector} from nouns where in_bucket = :in_bucket and place = :place and key = :key
 on conflict (noun) do update set words = excluded.words;
 
 -- name: index_reflex
@@ -60,15 +53,10 @@ select value from (
 -- name: find_nouns
 -- row: Candidate
 -- Find records and objects with any of the terms. `own` selects (1) or excludes (0) the records in `own_stores`.
--- `ts_rank` ignores rarity, so each term is ranked alone and weighted. The sum approximates BM25.
-with terms as materialized (
-  select tsquery, weight, minor from json_to_recordset(cast(:terms as json)) t (tsquery tsquery, weight real, minor boolean))
+with terms as materialized ({weighed_terms})
 select n.noun, octet_length(n.text) as size, o.is_own
 from (
-  select noun, (
-    select sum(t.weight * ts_rank(array[0.5, 0.5, 0.5, 1.0]::real[], words, t.tsquery)) from terms t where words @@ t.tsquery
-  ) / cbrt(20 + length(words)) as rank
-  from nouns_words where words @@ (select string_agg(tsquery::text, ' | ')::tsquery from terms where minor is not true)
+  select noun, {approximate_rank} as rank from nouns_words where {has_major_term}
   order by rank desc, noun
 ) w, lateral (select in_bucket, place, key, version, noun, text from nouns where noun = w.noun offset 0) n,
   lateral (select (n.in_bucket = 0 and cast(:own_stores as jsonb) @> to_jsonb(n.place))::integer as is_own) o

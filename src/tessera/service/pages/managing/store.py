@@ -87,10 +87,10 @@ class StorePages(Handlers):
 
     async def search(self, request: PageRequest) -> Response:
         """Show the hits of a search, and the blob whose hash is the searched text."""
-        check_query(request.fields, "text", "after")
+        check_query(request.fields, "text")
         read = self._actions.read
         text = request.fields.get("text", "").strip()
-        search = models.Search(text, HITS_MAX, request.fields.get("after"))
+        search = models.Search(text, HITS_MAX)
         found: models.SearchHits = await read(request, "search", search)
         named = await read(request, FILES_NAMED, json_text(text)) if found.store_searched else []
         return await self._page(
@@ -100,10 +100,8 @@ class StorePages(Handlers):
             query_chars_max=QUERY_CHARS_MAX,
             searched=_searched_words(text),
             hits=[(hit, _path_of_hit(hit)) for hit in found.hits],
-            coverage=found.coverage(search.after),
             is_cut=len(found.hits) == HITS_MAX,
             blobs=[file for file in named if not file.bucket],
-            **_page_links(request, "after", found.next),
         )
 
     async def _list(

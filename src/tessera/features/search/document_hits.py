@@ -1,4 +1,4 @@
-"""Find records, files, reflexes and dead ends in the index."""
+"""Find records, files, reflexes and dead ends."""
 
 from __future__ import annotations
 
