@@ -544,7 +544,7 @@ _ROWS: tuple[Row, ...] = (
         "GET", tool="wide",
     ),
     Row(
-        "queue.reading.queries.tasks", "ListTasks", "Tasks", "/v1/tasks", _ANY,
+        "queue.reading.queries.tasks", "AskTasks", "Tasks", "/v1/tasks", _ANY,
         "tasks list", "GET",
     ),
     Row(

@@ -22,7 +22,7 @@ from tessera.core.states import ENDED_STATES, state_word
 from tessera.library.blobs import _joined, _range
 from tessera.library.json_to_python import with_values
 from tessera.library.lite import _without_unset
-from tessera.library.queue_results import QueueResults, result_of
+from tessera.library.queue_results import QueueResults, results_of
 from tessera.library.recall import _split_ref
 from tessera.library.receipts_and_leases import ReceiptsAndLeases
 from tessera.library.task_arguments import (
@@ -343,6 +343,7 @@ class AsyncVerbs:
         limit: int = 100,
         after: str | None = None,
         labels: Mapping[str, str] | None = None,
+        results: bool = False,
     ) -> models.Tasks:
         """List one page of tasks, oldest first.
 
@@ -356,6 +357,7 @@ class AsyncVerbs:
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
             labels: Only tasks with all these labels.
+            results: Also return, in `results`, the last result of each task that has one.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.
@@ -363,9 +365,17 @@ class AsyncVerbs:
         Raises:
             NotFound: The queue does not exist.
         """
-        return await self._call(
-            "tasks", queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels
-        )
+        fields = dict(queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels)
+        if not results:
+            return await self._call("tasks", **fields)
+        try:
+            page = await self._call("tasks", **fields, results=True)
+        except InvalidRequest:
+            page = await self._call("tasks", **fields)
+        if isinstance(page.results, list):
+            return page
+        submits = [await self.results(task.task_id) for task in page.tasks]
+        return models.Tasks(page.tasks, page.next, [each[-1] for each in submits if each])
 
     async def results(self, task_id: str) -> list[models.Result]:
         """List every result submitted for a task, including failures. For a queue, use `queue_results`.
@@ -396,8 +406,6 @@ class AsyncVerbs:
     ) -> QueueResults:
         """List one page of a queue's tasks with their final output or error, oldest first.
 
-        This makes one extra request per task.
-
         Args:
             queue: The queue's name.
             state: Only tasks in this state.
@@ -411,13 +419,11 @@ class AsyncVerbs:
         Raises:
             NotFound: The queue does not exist.
         """
-        page = await self.tasks(queue, state, kind, limit=limit, after=after)
-        overview = await self.overview(queue, state, kind, limit=limit, after=after)
-        lines = {line.task_id: line for line in overview.tasks}
-        results = [
-            result_of(task, lines.get(task.task_id), await self.results(task.task_id)) for task in page.tasks
-        ]
-        return QueueResults(results, page.next)
+        page = await self.tasks(queue, state, kind, limit=limit, after=after, results=True)
+        overview = await self.overview(
+            queue, state, kind, limit=len(page.tasks) if page.next else limit, after=after
+        )
+        return QueueResults(results_of(page, overview.tasks), page.next)
 
     async def cancel(self, task_id: str, reason: str = CANCEL_REASON) -> models.TaskView:
         """Cancel a task and all of its unfinished descendants.

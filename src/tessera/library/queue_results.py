@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from tessera.models import Listing, Result, TaskLine, TaskView
+from tessera.models import Listing, Result, TaskLine, Tasks, TaskView
 
 
 class TaskResult(Struct, frozen=True):
@@ -33,6 +33,13 @@ class QueueResults(Listing, frozen=True):
 
     results: list[TaskResult]
     next: str | None
+
+
+def results_of(page: Tasks, lines: Sequence[TaskLine] = ()) -> list[TaskResult]:
+    """Build a `TaskResult` for each task of a page that has `results`. `lines` are the tasks' summaries."""
+    summaries = {line.task_id: line for line in lines}
+    last = {result.task_id: [result] for result in page.results or ()}
+    return [result_of(task, summaries.get(task.task_id), last.get(task.task_id, ())) for task in page.tasks]
 
 
 def result_of(task: TaskView, line: TaskLine | None, submits: Sequence[Result]) -> TaskResult:

@@ -16,7 +16,7 @@ from tessera import models
 from tessera.core import limits, old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.documents.model_documents import encode_with_models
-from tessera.core.errors import NotFound, TaskFailed, TesseraError, from_problem
+from tessera.core.errors import InvalidRequest, NotFound, TaskFailed, TesseraError, from_problem
 from tessera.core.loggers import logger
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import runtime_of
@@ -32,7 +32,7 @@ from tessera.library.keys import KeyMethods
 from tessera.library.limits import LimitMethods
 from tessera.library.lite import LiteMethods
 from tessera.library.method_hints import MethodHints
-from tessera.library.queue_results import QueueResults, result_of
+from tessera.library.queue_results import QueueResults, results_of
 from tessera.library.recall import RecallMethods
 from tessera.library.receipts_and_leases import ReceiptsAndLeases
 from tessera.library.records import RecordMethods
@@ -462,6 +462,7 @@ class Tessera(
         limit: int = 100,
         after: str | None = None,
         labels: Mapping[str, str] | None = None,
+        results: bool = False,
     ) -> models.Tasks:
         """List one page of tasks, oldest first.
 
@@ -475,6 +476,7 @@ class Tessera(
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
             labels: Only tasks with all these labels.
+            results: Also return, in `results`, the last result of each task that has one.
 
         Returns:
             The `tasks` and the `next` cursor, which is None on the last page.
@@ -482,9 +484,17 @@ class Tessera(
         Raises:
             NotFound: The queue does not exist.
         """
-        return self._call(
-            "tasks", queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels
-        )
+        fields = dict(queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels)
+        if not results:
+            return self._call("tasks", **fields)
+        try:
+            page = self._call("tasks", **fields, results=True)
+        except InvalidRequest:  # an older service needs a request for each task
+            page = self._call("tasks", **fields)
+        if isinstance(page.results, list):
+            return page
+        submits = [self.results(task.task_id) for task in page.tasks]
+        return models.Tasks(page.tasks, page.next, [each[-1] for each in submits if each])
 
     def results(self, task_id: str) -> list[models.Result]:
         """List every result submitted for a task, including failures. For a queue, use `queue_results`.
@@ -515,8 +525,6 @@ class Tessera(
     ) -> QueueResults:
         """List one page of a queue's tasks with their final output or error, oldest first.
 
-        This makes one extra request per task.
-
         Args:
             queue: The queue's name.
             state: Only tasks in this state.
@@ -530,13 +538,11 @@ class Tessera(
         Raises:
             NotFound: The queue does not exist.
         """
-        page = self.tasks(queue, state, kind, limit=limit, after=after)
-        overview = self.overview(queue, state, kind, limit=limit, after=after)
-        lines = {line.task_id: line for line in overview.tasks}
-        results = [
-            result_of(task, lines.get(task.task_id), self.results(task.task_id)) for task in page.tasks
-        ]
-        return QueueResults(results, page.next)
+        page = self.tasks(queue, state, kind, limit=limit, after=after, results=True)
+        overview = self.overview(
+            queue, state, kind, limit=len(page.tasks) if page.next else limit, after=after
+        )
+        return QueueResults(results_of(page, overview.tasks), page.next)
 
     def cancel(self, task_id: str, reason: str = CANCEL_REASON) -> models.TaskView:
         """Cancel a task and all of its unfinished descendants.

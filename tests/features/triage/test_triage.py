@@ -9,6 +9,7 @@ import pytest
 import tessera
 from tessera.core.failures.causes import cause_of, error_summary
 from tessera.core.limits import TASKS_PER_CHANGE_MAX
+from tessera.features.queue.state import titles
 from tessera.features.queue.state.titles import of_beginning
 from tests.features.triage.single_attempts import one_attempt  # noqa: F401
 from tests.support.harness import LAPSE, StoreHarness
@@ -393,3 +394,11 @@ def test_finds_tasks_by_id_prefix(one_attempt: StoreHarness) -> None:
     assert one_attempt.store.count_tasks(id_prefix="a") == 5
     limited = one_attempt.store.as_key(one_attempt.store.issue_key(name="reader", queues=["q"]).key)
     assert ids(limited.find_tasks(id_prefix="a_")) == ["a_2", "a_3"]
+
+
+@pytest.mark.parametrize(
+    "words", ["Fix it", " a  b ", "x" * 200, "x" * 5_000, 'a \\"b\\"', " ", 'a","name":"b']
+)
+def test_the_title_of_a_task_in_words_is_that_of_any_input(words):
+    brief = f'{{"do":"{words}"}}'
+    assert titles.of_brief(brief) == titles.of_beginning(brief[: titles.BEGINNING_CHARS])

@@ -15,6 +15,7 @@ import click
 import tessera
 from tessera.cli.common import new_stores, options
 from tessera.core.locations.store_paths import is_file
+from tessera.core.operations.progress import ignore_progress
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
 @contextmanager
 def progress() -> Iterator[ProgressCallback]:
     """Yield a callback that updates a progress bar. The bar is shown only if standard error is a terminal."""
+    if not (sys.stderr.isatty() or os.environ.keys() & {"FORCE_COLOR", "TTY_COMPATIBLE"}):
+        yield ignore_progress  # importing rich would take longer than many of these commands
+        return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
 

@@ -28,18 +28,22 @@ _PLACE: Final = re.compile(r"\btasks\[(\d+)\]")
 
 
 class EncodedTask(NamedTuple):
-    """A task encoded as JSON, with its line or row in the file."""
+    """A task encoded as JSON, with its line or row in the file. A stored one has only its id."""
 
     place: str
     body: bytes
+    stored_id: str | None = None
+
+
+def _encoded(entry: FileTask, task: Any, where: str) -> EncodedTask:
+    if entry.is_stored:
+        return EncodedTask(entry.place, b"", task["task_id"])
+    return EncodedTask(entry.place, strict_json(task, where))
 
 
 def encode_all(tasks: list[FileTask]) -> list[EncodedTask]:
     """Encode one batch of tasks. Errors identify a task by its index in the batch."""
-    return [
-        EncodedTask(entry.place, strict_json(entry.task, f"tasks[{index}]"))
-        for index, entry in enumerate(tasks)
-    ]
+    return [_encoded(entry, entry.task, f"tasks[{index}]") for index, entry in enumerate(tasks)]
 
 
 def describe(tasks: Iterable[FileTask], emit: Callable[[Any], None] | None) -> None:
@@ -80,6 +84,11 @@ class Sender:
 
         Report each task that already exists with a different brief (input).
         """
+        new = [entry for entry in batch if entry.stored_id is None]
+        task_ids = iter(self._enqueue(new) if new else ())
+        return [entry.stored_id or next(task_ids) for entry in batch]
+
+    def _enqueue(self, batch: list[EncodedTask]) -> list[str]:
         from tessera.features.queue.models import EnqueuedBatchElsewise
 
         body = b'{"tasks":[%s]}' % b",".join([entry.body for entry in batch])
@@ -145,7 +154,7 @@ def _with_ids(tasks: Iterable[FileTask], run: str, skipped: int) -> Iterator[Enc
         task = entry.task
         if isinstance(task, dict) and task.get("task_id") is None:
             task = {**task, "task_id": f"{run}_{number:09}"}
-        yield EncodedTask(entry.place, strict_json(task, entry.place))
+        yield _encoded(entry, task, entry.place)
 
 
 def _batches(tasks: Iterable[EncodedTask]) -> Iterator[list[EncodedTask]]:

@@ -100,7 +100,7 @@ class FileImport:
         return file.tasks()
 
     def _add_records(self, file: TaskFile, size: int | None) -> None:
-        tasks = (FileTask(place, for_store(task)) for place, task in _with_usage_errors(self._tasks(file)))
+        tasks = _for_store(self._tasks(file))
         first = list(islice(tasks, TASKS_PER_BATCH_MAX + 1))
         self._prepare(file, first)
         if self._reading.dry_run:
@@ -166,9 +166,11 @@ def _opened(name: str) -> BinaryIO:
         raise click.BadParameter(f"cannot read {name}: {error.strerror}", param_hint="'FILE'") from error
 
 
-def _with_usage_errors(tasks: Iterator[FileTask]) -> Iterator[FileTask]:
+def _for_store(tasks: Iterator[FileTask]) -> Iterator[FileTask]:
     with as_usage_error():
-        yield from tasks
+        for entry in tasks:
+            task = for_store(entry.task)
+            yield entry if task is entry.task else entry._replace(task=task)
 
 
 @contextmanager

@@ -16,6 +16,8 @@ from tessera.cli.tasks.file_options import LINES, RECORDS, SHEET, Reading
 from tessera.cli.tasks.task_files import TABLES, FileTask, TaskFile
 from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_items
 from tessera.core.states import state_word
 from tessera.library import Tessera
 from tessera.library.queue_advice import APP_WORKER, has_app
@@ -58,7 +60,8 @@ class QueueImport(FileImport):
         super()._add_plan(plan, in_words=in_words)
 
     def _tasks(self, file: TaskFile) -> Iterator[FileTask]:
-        for place, task in _lines(file) if self._is_lines(file) else self._records(file):
+        for entry in _lines(file) if self._is_lines(file) else self._records(file):
+            place, task, _ = entry
             if self._earlier and task.get("task_id") in self._earlier:
                 self._repeated[self._earlier.pop(task["task_id"])] += 1
             if isinstance(task, str) and task.strip():
@@ -69,7 +72,7 @@ class QueueImport(FileImport):
                     f"\nTo add each task to the queue that it names: {self._batch_command()}"
                 )
             else:
-                yield FileTask(place, task)
+                yield entry
 
     def _batch_command(self) -> str:
         kind = self._defaults["kind"]
@@ -81,8 +84,8 @@ class QueueImport(FileImport):
             if table is None or self._reading.format not in (None, RECORDS, SHEET):
                 raise ValueError("--column and --format sheet need a CSV or .xlsx file with a header row")
             is_new = all(queue.name != self._queue for queue in self._store.queues())
-            stored = {} if is_new else sheet_rows.stored_in(self._store, self._queue)
-            sheet = sheet_rows.Import(table, stored, self._reading.words)
+            tasks = () if is_new else all_items(self._store.tasks, self._queue, limit=PAGE_MAX)
+            sheet = sheet_rows.Import(table, sheet_rows.stored_among(tasks), self._reading.words)
             if sheet.stored and self._reading.words is None and csv_cells.has_answers(table.names):
                 raise ValueError(
                     "this sheet has the columns of `results --sheet`, so every row would run again. "

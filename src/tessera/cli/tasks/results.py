@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import codecs
-from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, BinaryIO, Final, cast
 
 import click
 
@@ -23,17 +21,14 @@ from tessera.core.states import ENDED_STATES, STATES
 if TYPE_CHECKING:
     from tessera.library import Tessera
     from tessera.library.queue_results import TaskResult
-    from tessera.models import Result, TaskLine, TaskView
+    from tessera.models import TaskView
 
-CONCURRENT_REQUESTS: Final = 8
 FORMATS: Final = {".csv": "csv", ".xlsx": "xlsx", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
 # Programs that open such files could not read text. Any other extension gets text.
 UNSUPPORTED: Final = (
     ".xlsm", ".xls", ".ods", ".numbers", ".parquet", ".arrow", ".feather", ".sqlite", ".pdf",
     ".docx", ".odt", ".zip", ".gz",
 )  # fmt: skip
-
-Summarized: TypeAlias = "tuple[TaskView, TaskLine | None]"
 
 
 @click.command()
@@ -123,8 +118,8 @@ def results(
         raise click.UsageError(f"{flags} can be used only with --sheet")
     task = _named_task(store, name) if name else None
     if task is None:
-        tasks = _tasks(store, name, states or sorted(ENDED_STATES, key=STATES.index), kind)
-        found = _results(store, _each_task_once(tasks) if form == "text" else tasks)
+        wanted = states or sorted(ENDED_STATES, key=STATES.index)
+        found = _results(store, name, wanted, kind, once=form == "text")
     elif states or kind:
         raise click.UsageError(f"filters need a queue. For this task: {command('results', task.task_id)}")
     else:
@@ -148,6 +143,8 @@ def results(
 def _write_sheet(
     store: Tessera, queue: str, sheet: str, reading: file_options.Reading, target: str, form: str
 ) -> None:
+    import tempfile
+
     from tessera.cli.tasks import file_import, sheet_results
 
     if target != byte_streams.STANDARD and Path(target).resolve() == Path(sheet).resolve():
@@ -158,8 +155,9 @@ def _write_sheet(
         file_import.as_usage_error("--sheet"),
         click.open_file(sheet, "rb") as source,
         byte_streams.opened(target) as file,
+        tempfile.TemporaryFile() as spool,
     ):
-        answered = sheet_results.AnsweredSheet(store, queue, cast(BinaryIO, source), sheet, reading)
+        answered = sheet_results.AnsweredSheet(store, queue, cast(BinaryIO, source), sheet, reading, spool)
         if form == "xlsx":
             answered.write_workbook(file)
         else:
@@ -203,45 +201,26 @@ def result_of_task(store: Tessera, task: TaskView) -> Iterator[TaskResult]:
         yield replace(result, title=store.handover(task.task_id).title)
 
 
-def _each_task_once(tasks: Iterable[Summarized]) -> Iterator[Summarized]:
+def _results(
+    store: Tessera, queue: str | None, states: Sequence[str], kind: str | None, *, once: bool
+) -> Iterator[TaskResult]:
+    """Yield each task's result, grouped by state and oldest first. With `once`, omit a task's other tries."""
+    from tessera.library.queue_results import results_of
+
     listing = retries.Listing()
-    for task, line in tasks:
-        retried_as = line.requeued_as if line else None
-        if listing.shows(task.task_id, task.state, retried_as=retried_as, retry_of=task.requeued_from):
-            yield task, line
-
-
-def _results(store: Tessera, tasks: Iterable[Summarized]) -> Iterator[TaskResult]:
-    """Yield the result of each task.
-
-    At most one page of tasks is kept in memory. Each task's results need a separate request, so several
-    requests run concurrently.
-    """
-    from tessera.library.queue_results import result_of
-
-    pending: deque[tuple[TaskView, TaskLine | None, Future[list[Result]]]] = deque()
-    with ThreadPoolExecutor(CONCURRENT_REQUESTS) as threads:
-        for task, line in tasks:
-            pending.append((task, line, threads.submit(store.results, task.task_id)))
-            if len(pending) > CONCURRENT_REQUESTS:
-                first, first_line, submits = pending.popleft()
-                yield result_of(first, first_line, submits.result())
-        for first, first_line, submits in pending:
-            yield result_of(first, first_line, submits.result())
-
-
-def _tasks(
-    store: Tessera, queue: str | None, states: Sequence[str], kind: str | None
-) -> Iterator[Summarized]:
-    """Yield each task with its summary, grouped by state and oldest first within a state."""
     for state in states:
         after: str | None = None
         while True:
-            page = store.tasks(queue, state, kind, limit=PAGE_MAX, after=after)
+            page = store.tasks(queue, state, kind, limit=PAGE_MAX, after=after, results=True)
             # Both calls list tasks in the same order, so they can share the cursor.
-            overview = store.overview(queue, state, kind, limit=PAGE_MAX, after=after)
-            lines = {line.task_id: line for line in overview.tasks}
-            yield from ((task, lines.get(task.task_id)) for task in page.tasks)
+            overview = store.overview(
+                queue, state, kind, limit=len(page.tasks) if page.next else PAGE_MAX, after=after
+            )
+            for task, result in zip(page.tasks, results_of(page, overview.tasks), strict=True):
+                if not once or listing.shows(
+                    task.task_id, task.state, retried_as=result.requeued_as, retry_of=task.requeued_from
+                ):
+                    yield result
             after = page.next
             if after is None:
                 break

@@ -8,7 +8,9 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import BinaryIO, Final
+from typing import IO, BinaryIO, Final
+
+import msgspec
 
 from tessera.cli.common import csv_cells, options
 from tessera.cli.maintenance.commands import progress
@@ -17,10 +19,14 @@ from tessera.cli.tasks.file_options import Reading
 from tessera.cli.tasks.sheet_rows import Import
 from tessera.cli.tasks.task_tables import Table
 from tessera.cli.tasks.workbook_output import cut
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.text import terminal_text
 from tessera.core.text.text_decoding import TextReader
+from tessera.features.queue.models import TaskView
 from tessera.library import Tessera, queue_results
+from tessera.library.queue_results import TaskResult
 
 _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
 _NO_TEXT: Final = ["", "", "no text", ""]
@@ -32,12 +38,19 @@ _ANY_TASK: Final = dict.fromkeys(task_tables.REQUIRED)
 class AnsweredSheet:
     """A sheet, and the task of each of its rows."""
 
-    def __init__(self, store: Tessera, queue: str, source: BinaryIO, name: str, reading: Reading) -> None:
-        """Read the file `name`. Raise `ValueError` if it is invalid, or is not from exactly one import."""
+    def __init__(
+        self, store: Tessera, queue: str, source: BinaryIO, name: str, reading: Reading, spool: IO[bytes]
+    ) -> None:
+        """Read the file `name`. Raise `ValueError` if it is invalid, or is not from exactly one import.
+
+        `spool` is a temporary file, which keeps the answers out of memory.
+        """
         self._store = store
-        self._stored = sheet_rows.stored_in(store, queue)
         self._words = reading.words
         self._raw = reading.raw
+        self._spool = spool
+        self._offsets: dict[str, int] = {}  # of each task's result in the spool
+        self._stored = sheet_rows.stored_among(self._read_queue(queue))
         self._rows: Iterable[list[str]]
         if worksheets.is_workbook(name, reading.worksheet):
             with progress() as report:
@@ -72,6 +85,23 @@ class AnsweredSheet:
     def write_workbook(self, file: BinaryIO) -> None:
         """Write the sheet as an .xlsx file."""
         workbook_output.write(file, self._title, (self._joined(*row) for row in self._answered()))
+
+    def _read_queue(self, queue: str) -> Iterator[TaskView]:
+        """Yield a queue's tasks, and spool the results of those that no retry can have replaced."""
+        for page in all_pages(self._store.tasks, queue, limit=PAGE_MAX, results=True):
+            for result in queue_results.results_of(page):
+                if result.state not in retries.RETRYABLE:
+                    self._offsets[result.task_id] = self._spool.tell()
+                    self._spool.write(msgspec.json.encode(result) + b"\n")
+            yield from page.tasks
+
+    def _result(self, task_id: str) -> TaskResult:
+        """Return the result of a task, or of its retry."""
+        if task_id in self._offsets:
+            self._spool.seek(self._offsets[task_id])
+            return msgspec.json.decode(self._spool.readline(), type=TaskResult)
+        task = retries.current(self._store, self._store.task(task_id))
+        return queue_results.result_of(task, None, self._store.results(task.task_id))
 
     def _has_tasks(self, worksheet: worksheets.Worksheet) -> bool:
         with suppress(ValueError):
@@ -121,13 +151,12 @@ class AnsweredSheet:
 
     def _outcome(self, task_id: str) -> list[str]:
         """Return the cells of `SHEET_COLUMNS` for one task."""
-        task = retries.current(self._store, self._store.task(task_id))
+        task = self._result(task_id)
         state = state_word(task.state)
         if task.state not in ENDED_STATES:
             return ["", "", state, task.task_id]
-        result = queue_results.result_of(task, None, self._store.results(task.task_id))
-        answer = result_formats.cell_of(result.output) if task.state == "done" else ""
-        error = result.error or ""
+        answer = result_formats.cell_of(task.output) if task.state == "done" else ""
+        error = task.error or ""
         if self._raw or (cut(answer) == answer and cut(error) == error):
             return [answer, error, state, task.task_id]
         error = f"shortened to fit a cell. For the whole text: tessera results {task.task_id}\n{error}"

@@ -11,7 +11,7 @@ the columns that it reads. Version 0.8 wrote only the first two, so there the ta
 from __future__ import annotations
 
 import hashlib
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import zip_longest
@@ -22,9 +22,7 @@ from tessera.cli.tasks.task_files import FileTask
 from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
-from tessera.core.limits import PAGE_MAX
-from tessera.core.operations.paging import all_items
-from tessera.library import Tessera
+from tessera.features.queue.models import TaskView
 
 _NAME_DIGITS: Final = 4
 _NAMES_MAX: Final = 11  # that fit into a label
@@ -60,20 +58,21 @@ def _digest(value: object) -> str:
 
 def rows_of(table: Table) -> Iterator[Row]:
     """Yield the filled rows, each with at least one cell per column."""
-    seen: Counter[str] = Counter()
+    seen: dict[str, int] = {}
+    names = table.names
     for number, cells in table.filled_rows():
-        whole = _digest([pair for pair in zip_longest(table.names, cells) if pair[1]])
-        seen[whole] += 1
-        yield Row(number, f"{whole}.{seen[whole]}", cells + [""] * (len(table.names) - len(cells)))
+        whole = _digest([pair for pair in zip_longest(names, cells) if pair[1]])
+        times = seen[whole] = seen.get(whole, 0) + 1
+        yield Row(number, f"{whole}.{times}", cells + [""] * (len(names) - len(cells)))
 
 
-def stored_in(store: Tessera, queue: str) -> Stored:
-    """Return the tasks of all rows that have been added to a queue.
+def stored_among(tasks: Iterable[TaskView]) -> Stored:
+    """Return the tasks of all rows that have been added to a queue, given all its `tasks`, oldest first.
 
     The oldest task with a label is the row's own. Later ones are its retries and copies, or inherited it.
     """
     by_label: dict[str, StoredRow] = {}
-    for task in all_items(store.tasks, queue, limit=PAGE_MAX):
+    for task in tasks:
         label = (task.labels or {}).get(text_tasks.ROW_LABEL, "")
         _, key, content, columns, *_ = f"{label}:::".split(":")
         if not key or task.parent_id is not None:
@@ -127,7 +126,7 @@ class Import:
 
     def lacks_text(self, row: Row) -> bool:
         """Return True if a row gets no task, because all the cells for its words are empty."""
-        return bool(self.used) and not self._is_json and not any(row.cells[index] for index in self.used)
+        return bool(self.used) and not self._is_json and not any(map(row.cells.__getitem__, self.used))
 
     def match(self, rows: Iterable[Row]) -> dict[int, StoredRow]:
         """Return the stored task of each row that has one, by the row's number.
@@ -155,7 +154,7 @@ class Import:
         return found
 
     def tasks(self) -> Iterator[FileTask]:
-        """Yield a task for each row. One that is stored has its id, so adding it again changes nothing."""
+        """Yield a task for each row. One that is stored has its id, and need not be sent again."""
         table = self._table
         rows = list(rows_of(table)) if self.stored else rows_of(table)
         found = self.match(rows) if self.stored else {}
@@ -175,9 +174,11 @@ class Import:
                 task |= text_tasks.fields(self._template.filled(row.cells), task.get("labels"))
             label = f"{self.sources[0]}:{row.key}:{self._content(row)}:{columns}"
             task["labels"] = {**task.get("labels", {}), text_tasks.ROW_LABEL: label}
-            if (own := found.get(row.number)) and task.setdefault("task_id", own.task_id) == own.task_id:
-                task["brief"] = own.brief or task["brief"]  # an edit of the task is no conflict with its row
-            yield FileTask(f"row {row.number}", task)
+            own = found.get(row.number)
+            is_stored = own is not None and task.setdefault("task_id", own.task_id) == own.task_id
+            if own and is_stored:
+                task["brief"] = own.brief or task["brief"]  # a dry run shows the task as it was edited
+            yield FileTask(f"row {row.number}", task, is_stored)
 
     def _input(self, row: Row) -> list[tuple[str, str]] | None:
         """Return the sorted fields of a row's input, or None if the template is unknown."""

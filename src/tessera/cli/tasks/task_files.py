@@ -28,6 +28,7 @@ class FileTask(NamedTuple):
 
     place: str
     task: Any
+    is_stored: bool = False  # the store is known to have the task, under its `task_id`
 
 
 class TaskFile:

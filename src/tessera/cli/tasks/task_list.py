@@ -43,7 +43,7 @@ def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
 
         swarm_table = user_tasks.table(store, swarms, {task.task_id for task in tasks})
     titles = {task_id: line.title for task_id, line in lines.items()}
-    render.show(TitledTasks(plain, cursor, titles, swarm_table))
+    render.show(TitledTasks(plain, cursor, titles=titles, swarm_table=swarm_table))
     listing.explain()
 
 

@@ -136,6 +136,8 @@ class Table:
 
     def check_width(self, number: int, cells: list[str]) -> None:
         """Reject a cell without a column, which an unquoted separator may have pushed out of its own."""
+        if len(cells) <= len(self.names) and not self._unnamed:
+            return
         for index in (*self._unnamed, *range(len(self.names), len(cells))):
             if index < len(cells) and cells[index]:
                 raise ValueError(
@@ -181,9 +183,11 @@ class Table:
                     task[column.field] = _READERS.get(column.field, str)(cell)
             except ValueError as error:
                 raise ValueError(f"row {number}, {column.place}: {error}") from error
-        for name in sorted(REQUIRED - task.keys()):
-            raise ValueError(f"row {number}: the {name} cell is empty")
-        given = task.get("brief", {})
+        if not task.keys() >= REQUIRED:
+            raise ValueError(f"row {number}: the {min(REQUIRED - task.keys())} cell is empty")
+        given = task.setdefault("brief", brief)
+        if given is brief:
+            return task
         if duplicates := given.keys() & brief.keys():
             raise ValueError(
                 f"row {number}: {min(duplicates)!r} is set twice, in its own column and in the JSON of the "

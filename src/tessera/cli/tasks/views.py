@@ -24,7 +24,7 @@ IDS_SHOWN: Final = 10  # of a task's children or dependencies
 BRIEF_LINES: Final = 40
 
 
-class TitledTasks(models.Tasks, frozen=True):
+class TitledTasks(models.Tasks, frozen=True, kw_only=True):
     """A page of tasks, plus their titles keyed by task id, and a table of the page's coding tasks."""
 
     titles: dict[str, str]

@@ -30,7 +30,7 @@ def fits_version_0_6(labels: Mapping[str, str]) -> bool:
 def encode(labels: Mapping[str, str]) -> str | None:
     """Return the text of labels, or None if there are none. Raise `InvalidRequest` if they exceed a limit."""
     check_count(labels)
-    text = ",".join(f"{key}={value}" for key, value in sorted(labels.items()))
+    text = ",".join(map("=".join, sorted(labels.items())))
     if len(text.encode()) > LABELS_BYTES_MAX:
         raise InvalidRequest(_TOO_LARGE)
     return text or None
@@ -53,8 +53,9 @@ def has_all(text: str | None, wanted: Collection[str]) -> bool:
 
 def decode(text: str | None) -> dict[str, str]:
     """Return the labels of a text. Raise `InvalidRequest` if a key is repeated or has no value."""
-    labels = dict(pair.split("=", 1) for pair in pairs(text) if "=" in pair)
-    if len(labels) != len(pairs(text)):
+    listed = pairs(text)
+    labels = dict([pair.split("=", 1) for pair in listed if "=" in pair])
+    if len(labels) != len(listed):
         raise InvalidRequest("labels: expected KEY=VALUE pairs with different keys, such as tenant=acme")
     return labels
 

@@ -481,6 +481,13 @@ class ListTasks(Model, frozen=True):
     """Only tasks with all these labels. In a URL, write `tenant=acme,user=7` or a JSON object."""
 
 
+class AskTasks(ListTasks, frozen=True):
+    """A request for a page of tasks."""
+
+    results: bool = False
+    """Also return the last result that was submitted for each task."""
+
+
 class TaskView(Answer, frozen=True):
     """A task and its current state."""
 
@@ -533,6 +540,8 @@ class Tasks(Listing, frozen=True):
 
     tasks: list[TaskView]
     next: str | None
+    results: list[Result] | UnsetType = UNSET
+    """If requested, the last result of each task that has one."""
 
 
 QueueNames = Annotated[list[Name], Meta(min_length=1, max_length=QUEUES_PER_CLAIM_MAX)]

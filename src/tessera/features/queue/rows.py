@@ -352,6 +352,12 @@ class StoredResultRow(Row, frozen=True):
     submitted_at: int
 
 
+class LastResultRow(StoredResultRow, frozen=True):
+    """The last result of the task with this serial."""
+
+    serial: int
+
+
 class JobRow(Row, frozen=True):
     """The record of an LLM call made under a lease, with the id and queue of its task."""
 

@@ -144,6 +144,13 @@ select result, idempotency_key, fencing_token, worker, ok, cast(output as blob) 
   cast(error as blob) as error, sha256, submitted_at
 from results where serial = :serial order by result;
 
+-- name: last_results_of
+-- row: LastResultRow
+-- Get the last result of each task in `serials` (a JSON array), as `results_of` does.
+select r.result, r.idempotency_key, r.fencing_token, r.worker, r.ok, cast(r.output as blob) as output,
+  cast(r.error as blob) as error, r.sha256, r.submitted_at, r.serial
+from json_each(:serials) j cross join results r on r.result = (select max(result) from results where serial = j.value);
+
 -- name: parked_for
 -- row: ParkedRow
 -- List the parked tasks that an API key may resume, longest parked first, with truncated reasons. `queues` is a JSON

@@ -209,6 +209,15 @@ from (
   join tasks t on t.serial = p.serial join lanes l on l.lane = t.lane left join leases h on h.serial = t.serial
 order by t.serial;
 
+-- name: last_results_of
+-- row: LastResultRow
+-- Get the last result of each task in `serials` (a JSON array), as `results_of` does.
+select r.result, r.idempotency_key, r.fencing_token, r.worker, r.ok, convert_to(r.output, 'UTF8') as output,
+  case when r.error ~ ('^' || chr(64976) || '\\x([0-9a-f]{2})+$') then decode(substr(r.error, 4), 'hex')
+  else convert_to(r.error, 'UTF8') end as error, r.sha256, r.submitted_at, r.serial
+from json_array_elements_text(cast(:serials as json)) j (value) join lateral (
+  select * from results where serial = j.value::bigint order by result + 0 desc limit 1) r on true;
+
 -- name: briefs_of
 -- row: BriefRow
 -- Get the briefs of the tasks in `serials` (a JSON array), as bytes.

@@ -38,6 +38,7 @@ from tessera.storage.port import Transaction
 
 ID_IN_USE: Final = "the task id is already in use: choose a different id"
 HIDDEN_DEPENDENCY: Final = "depends_on: the API key cannot access the queue of one of the dependencies"
+_DERIVED_LABELS: Final = frozenset({task_addresses.SENDER, task_addresses.RECIPIENT, needs.LABEL})
 
 
 def enqueue(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskSpec) -> Enqueued:
@@ -256,6 +257,8 @@ def validate(spec: TaskSpec) -> None:
 
 def labels_of(spec: TaskSpec) -> dict[str, str]:
     """Return the labels that a task gets, including those for its sender and recipient."""
+    if not (spec.sender or spec.recipient) and _DERIVED_LABELS.isdisjoint(spec.labels):
+        return dict(spec.labels)
     labels = task_addresses.with_addresses(spec.labels, spec.sender or None, spec.recipient or None)
     return labels if spec.depends_on else needs.without_mark(labels)  # they may be copied from a lease
 

@@ -31,7 +31,7 @@ def uses_in(tx: Transaction, queue: QueueRow, uses: str | None, labels: str | No
 
     Tasks without the queue's label count as one tenant. A workspace's tasks have no labels, so no turns.
     """
-    if not (queue.limited or uses or labels):
+    if not (queue.limited or uses or (labels and RECIPIENT in labels)):
         return None
     key = queue_settings.get(tx, queue, "turns_by") if queue.limited and not queue.workspace_id else None
     recipient = label_text.value_of(labels, RECIPIENT) if labels else None

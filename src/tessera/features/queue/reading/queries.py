@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec import UNSET, Raw, json, to_builtins
@@ -25,6 +26,7 @@ from tessera.features.queue.models import (
     AskBacklog,
     AskCounts,
     AskTask,
+    AskTasks,
     Backlog,
     Counts,
     Event,
@@ -46,6 +48,7 @@ from tessera.features.queue.rows import (
     CountsRow,
     EventRow,
     HealthRow,
+    LastResultRow,
     OutlookRow,
     QueueRow,
     StoredResultRow,
@@ -66,6 +69,7 @@ from tessera.storage.port import Transaction
 
 PARKED_COUNTED_MAX: Final = 1_000  # a queue's backlog counts at most this many parked tasks
 PAGE_BRIEFS_BYTES_MAX: Final = 4 << 20
+DOCUMENTS_READ_MAX: Final = 25  # tasks whose inputs and results are read together; each can have a megabyte
 
 
 def queues(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Queues:
@@ -106,21 +110,43 @@ def task(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTask) ->
     return view
 
 
-def tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: ListTasks) -> Tasks:
+def tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: AskTasks) -> Tasks:
     """List tasks in the queues that the caller can access, oldest first.
 
-    A page may have fewer than `limit` tasks if their inputs (`brief`) are large. Check `next` for more.
+    A page may have fewer than `limit` tasks if their inputs (`brief`) or results are large. Check `next` for
+    more.
     """
     rows = page_of_tasks(tx, caller, request)
     page: list[TaskView] = []
+    results: list[Result] = []
     size = 0
     reasons = wait_reasons(tx, rows)
-    for row in rows[: request.limit]:
-        page.append(replace(task_rows.view(tx, caller, row), wait_reason=reasons.get(row.serial)))
-        size += len(bytes(page[-1].brief))
+    for row, brief, result in _with_documents(
+        tx, caller, rows[: request.limit], with_results=request.results
+    ):
+        page.append(replace(task_rows.view_with(tx, row, brief), wait_reason=reasons.get(row.serial)))
+        size += len(page[-1].brief)
+        if result is not None:
+            results.append(_result(row, result))
+            size += len(result.output) + len(result.error or b"")
         if size > PAGE_BRIEFS_BYTES_MAX:
             break
-    return Tasks(tasks=page, next=page[-1].task_id if len(page) < len(rows) else None)
+    after = page[-1].task_id if len(page) < len(rows) else None
+    return Tasks(tasks=page, next=after, results=results if request.results else UNSET)
+
+
+def _with_documents(
+    tx: Transaction, caller: Caller, rows: list[TaskRow], *, with_results: bool
+) -> Iterator[tuple[TaskRow, briefs.Brief | None, LastResultRow | None]]:
+    """Yield each task with its input, if the caller may see it, and its last result."""
+    for first in range(0, len(rows), DOCUMENTS_READ_MAX):
+        part = rows[first : first + DOCUMENTS_READ_MAX]
+        inputs = briefs.each_intact(tx, [row for row in part if task_rows.shows_brief(caller, row)])
+        found = (
+            tx.all("last_results_of", serials=json_text([row.serial for row in part])) if with_results else ()
+        )
+        results = {result.serial: result for result in found}
+        yield from ((row, inputs.get(row.serial), results.get(row.serial)) for row in part)
 
 
 def page_of_tasks(tx: Transaction, caller: Caller, request: ListTasks) -> list[TaskRow]:

@@ -6,8 +6,9 @@ Why: docs/decisions/applications.md#labels
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from types import SimpleNamespace
 from typing import Any
+
+from msgspec import Struct
 
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import INTEGER_MAX
@@ -16,10 +17,16 @@ from tessera.features.queue.rows import TaskRow
 from tessera.storage.port import Transaction
 
 
+class _Entry(Struct, frozen=True, gc=False):
+    task_id: str
+    label: str
+    state: int
+
+
 def save(tx: Transaction, tasks: Iterable[Any], state: int | None = None) -> None:
     """Index tasks after writing them with a new state or lane. `state` overrides that of the given rows."""
     rows = [
-        SimpleNamespace(task_id=task.task_id, label=label, state=task.state if state is None else state)
+        _Entry(task.task_id, label, task.state if state is None else state)
         for task in tasks
         if task.labels
         for label in label_text.pairs(task.labels)

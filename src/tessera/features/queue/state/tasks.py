@@ -377,8 +377,12 @@ def link(tx: Transaction, task_id: str, depends_on: Sequence[str]) -> None:
 
 def view(tx: Transaction, caller: Caller, task: TaskRow) -> TaskView:
     """Convert a task row to its API model. The input (`brief`) is null if the caller may not see it."""
+    return view_with(tx, task, briefs.intact(tx, task) if shows_brief(caller, task) else None)
+
+
+def view_with(tx: Transaction, task: TaskRow, brief: briefs.Brief | None) -> TaskView:
+    """Convert a task row to its API model, given the input to show."""
     leased = task.state == LEASED
-    brief = briefs.intact(tx, task) if shows_brief(caller, task) else None
     # Callers pass `parks` to `resume`, so it must be the number of the question in `park_reason`.
     shown = (
         tx.one("suspended_park", serial=task.serial) if task.wait_reason == INPUT and task.parks > 1 else None

@@ -17,6 +17,7 @@ from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import INPUT_SECRETS_MAX, MARK, Redactor, redact, secrets_in
 from tessera.core.credentials.secret_names import holds_secret
 from tessera.core.limits import TITLE_CHARS_MAX
+from tessera.core.text_tasks import WORDS
 from tessera.features.data.recall import plain_text
 
 TITLE_CHARS: Final = 120
@@ -28,6 +29,7 @@ _NAMES: Final = (
 _read_named: Final = msgspec.json.Decoder(
     msgspec.defstruct("Named", [(name, Any, None) for name in _NAMES])
 ).decode
+_IN_WORDS: Final = f'{{"{WORDS}":"'
 _STRING: Final = r'"(?P<text>(?:[^"\\]++|\\.)*)(?P<end>"?)'
 
 
@@ -48,6 +50,10 @@ def of_brief(brief: str) -> str:
     """
     if brief == "{}":
         return ""
+    if brief.startswith(_IN_WORDS) and len(brief) <= BEGINNING_CHARS:
+        words = brief[len(_IN_WORDS) : -2]
+        if '"' not in words and "\\" not in words and (title := plain_text.line(words)):
+            return _short(title, whole=True)  # what the search below finds too, but several times faster
     try:
         named = _read_named(brief)  # other fields are skipped
     except RecursionError:  # the brief is nested too deeply for the remaining stack
