@@ -24,7 +24,7 @@ def command(source: str, target: str, *words: str) -> list[str]:
     return [sys.executable, "-m", "tessera.cli.main", "migrate-store", source, target, *words]
 
 
-WORDS = re.compile("(nouns|reflexes)_(words|parts)")
+WORDS = re.compile("(nouns|reflexes|search)_(words|parts)")
 
 
 class SimulatedCrash(BaseException):
