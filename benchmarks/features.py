@@ -201,9 +201,9 @@ def main() -> None:
     for over, under in (("status", "python -c pass"), ("sheet, added", "sheet, plain inserts")):
         if over in table:
             table[f"{over} / {under}"] = [a / b for a, b in zip(table[over], table[under], strict=True)]
-    sys.stdout.write(f"{'CPU ms':56}{''.join(f'{items:10,}' for items in arguments.sizes)}\n")
+    sys.stdout.write(f"{'CPU ms':56}{''.join(f'{items:11,}' for items in arguments.sizes)}\n")
     for name, figures in table.items():
-        sys.stdout.write(f"{name:56}{''.join(f'{figure:10,.1f}' for figure in figures)}\n")
+        sys.stdout.write(f"{name:56}{''.join(f'{figure:11,.2f}' for figure in figures)}\n")
 
 
 if __name__ == "__main__":
