@@ -1,6 +1,7 @@
 """What a change costs besides the project's own commands: processes, listings and waits."""
 
 import random
+from contextlib import suppress
 from unittest import mock
 
 import psutil
@@ -46,7 +47,11 @@ def test_a_lead_starts_one_python_process_which_ends_with_the_supervisor(team):
     server = psutil.Process(lead._process.pid)
 
     def launchers():
-        return [child for child in server.children() if "on_demand.main" in " ".join(child.cmdline())]
+        found = []
+        for child in server.children():
+            with suppress(psutil.Error):
+                found += [child] if "on_demand.main" in " ".join(child.cmdline()) else []
+        return found
 
     first = lead.change("await go", "write a a", title="Add a")
     (launcher,) = launchers()
