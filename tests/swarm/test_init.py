@@ -402,6 +402,16 @@ SPLITS = {
         None,
         "yarn install --frozen-lockfile",
     ),
+    "an install script that may not run twice": (
+        {"package.json": package(scripts={"postinstall": "mkdir out"})},
+        None,
+        NPM_INSTALL,
+    ),
+    "install scripts that are turned off": (
+        {"package.json": json.dumps(WITH_SCRIPT), ".npmrc": "ignore-scripts=true"},
+        None,
+        NPM_INSTALL,
+    ),
     "submodules": (
         {"package.json": package(), ".gitmodules": ""},
         None,

@@ -15,6 +15,7 @@ from tessera.swarm.workspace.installations import inventory, pool
 from tessera.swarm.workspace.installations.reuse import Reuse
 from tessera.swarm.workspace.workspaces import Workspaces
 from tests.support.waiting import until
+from tests.swarm.landings import finish, land, outcome
 from tests.swarm.worktree_factory import WorktreeFactory
 
 pytestmark = pytest.mark.costly
@@ -145,7 +146,7 @@ def test_agents_get_a_copy_of_the_checks_installation_but_the_check_never_gets_t
 
 
 @pytest.mark.parametrize(
-    "name", ["requirements.txt", "web/package-lock.json", ".npmrc", "patches/a.patch", "more.txt"]
+    "name", ["requirements.txt", "web/package-lock.json", ".npmrc", "patches/a.patch", "a.prisma", "more.txt"]
 )
 def test_a_changed_manifest_starts_cold(trees, name):
     trees.project.commit("pyproject.toml", "dependencies = {file = 'more.txt'}")
@@ -212,9 +213,25 @@ def test_the_check_lacks_an_earlier_commits_copy_of_the_project(trees, tmp_path,
     assert trees.installs == installs
 
 
-def test_what_install_creates_elsewhere_is_never_missing(trees):
-    trees.configure(install=f"{INSTALL}; mkdir build; touch build/output")
-    assert [trees.check("test -e build/output"), trees.check("test -f build/output")] == [True, True]
+@pytest.mark.parametrize("name", ["build", "README"])
+def test_what_install_does_elsewhere_is_never_missing(trees, name):
+    trees.configure(install=f"{INSTALL}; touch {name}; chmod +x {name}")
+    assert [trees.check(f"test -x {name}"), trees.check(f"test -x ./{name}")] == [True, True]
+
+
+def test_a_workspaces_copy_of_another_member_is_not_kept(trees):
+    trees.project.commit("pnpm-lock.yaml", "importers:\n  e2e:\n    specifier: file:../library")
+    assert [trees.check("true"), trees.check(":"), trees.installs] == [True, True, 2]
+
+
+def test_the_target_alone_is_checked_cold_before_a_change_is_blamed(trees, project):
+    assert trees.check("true")
+    finish(project, {"broken": {"broken": "text"}})
+
+    land(project, check="test ! -e broken", workspace=trees.workspaces.settings)
+
+    assert outcome(project, "broken")["sent_back_as"]
+    assert trees.installs == 3  # also the change's second run
 
 
 @pytest.mark.parametrize(
@@ -222,6 +239,8 @@ def test_what_install_creates_elsewhere_is_never_missing(trees):
     [
         ({"scripts": {"postinstall": "tsc"}}, "true", 2),
         ({"scripts": {"postinstall": "tsc"}}, ": npm run postinstall", 1),
+        ({"scripts": {"postinstall": "node generate.js"}}, ": npm run postinstall", 2),
+        ({"scripts": {"prepublish": "tsc"}}, ": npm run prepublish", 2),
         ({"dependencies": {"own": "file:own"}}, "true", 2),
     ],
 )

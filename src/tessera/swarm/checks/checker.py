@@ -82,6 +82,7 @@ class Checker:
         reuses: Callable[[CheckResult], bool] = lambda _: True,
         examine: Examine = lambda *_: None,
         excused: Collection[str] = (),
+        is_cold: bool = False,
     ) -> CheckResult:
         """Return the result of the user's setup, check and teardown commands on `commit`.
 
@@ -92,7 +93,7 @@ class Checker:
 
         Each progress line starts with `label`. One lock covers all three commands, because checks may share
         an installation, a port or a database, and would then test each other's code. `on_start` is called
-        before the first command, and `examine` before teardown.
+        before the first command, and `examine` before teardown. With `is_cold`, no installation is reused.
 
         Raises:
             Stopped: `should_stop` returned True.
@@ -109,7 +110,8 @@ class Checker:
             if earlier and earlier.has_started and reuses(earlier):
                 return earlier
             # A second run settles a doubt, so it relies on nothing from the first.
-            reuse = Reuse("check", lambda: commit == repository.local_target(), is_cold=earlier is not None)
+            is_cold = is_cold or earlier is not None
+            reuse = Reuse("check", lambda: commit == repository.local_target(), is_cold)
             with self.worktree(commit) as worktree:
                 on_start()
                 result = self._run_in(worktree, commit, excused, should_stop, label, examine, reuse)

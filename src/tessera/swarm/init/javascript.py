@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from tessera.swarm.init.toolchain import Directory, Toolchain, matches, table
 from tessera.swarm.lifecycle.manifests import NOT_PROJECTS
-from tessera.swarm.workspace.installations.inputs import INSTALL_SCRIPTS
+from tessera.swarm.workspace.installations.inputs import REPEATED_SCRIPTS, can_repeat
 
 _MANIFEST: Final = "package.json"
 _PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"
@@ -138,24 +138,27 @@ def detect(directory: Directory) -> Toolchain | None:
         script=script,
         covers=tuple(members),
         links=tuple(re.findall(r'"(?:file:|link:|portal:)([^"]+)"', directory.text(_MANIFEST))),
-        scripts=_install_scripts(manager, package, members),
+        scripts=_install_scripts(directory, manager, package, members),
         activation=_ACTIVATION if _WATCH_OPTION.search(script) else None,
     )
 
 
 def _install_scripts(
-    manager: _Manager, package: dict[str, Any], members: dict[str, dict[str, Any]]
+    directory: Directory, manager: _Manager, package: dict[str, Any], members: dict[str, dict[str, Any]]
 ) -> tuple[str, ...] | None:
     """Return commands that rerun the project's own install scripts, or None if that is not possible."""
-    of_members = [
-        name for name in INSTALL_SCRIPTS if any(name in table(m, "scripts") for m in members.values())
-    ]
-    if manager is _BERRY or (of_members and manager.run_members is None):  # Berry keeps its state elsewhere
+    own = table(package, "scripts")
+    others = [table(member, "scripts") for member in members.values()]
+    of_members = [name for name in REPEATED_SCRIPTS if any(name in scripts for scripts in others)]
+    if manager is _BERRY or not all(map(can_repeat, (own, *others))):  # Berry keeps its state elsewhere
         return None
-    return (
+    if of_members and manager.run_members is None:
+        return None
+    commands = (
         *((manager.run_members or "").format(script=name) for name in of_members),
-        *(f"{manager.program} run {name}" for name in INSTALL_SCRIPTS if name in table(package, "scripts")),
+        *(f"{manager.program} run {name}" for name in REPEATED_SCRIPTS if name in own),
     )
+    return None if commands and "ignore-scripts" in directory.text(".npmrc") else commands
 
 
 def _manager(directory: Directory, package: dict[str, Any]) -> _Manager:

@@ -127,4 +127,7 @@ class BranchCheck:
 
         label = label_for([subject] if subject else [candidate.title for candidate in group])
         with recording.shared_by([each.context for each in group]), flagged_if_silent(self.repository, group):
-            return self.checker.run(commit, self.should_stop, label=label, on_start=announce, reuses=reuses)
+            is_cold = commit == self.base  # what fails there is excused
+            return self.checker.run(
+                commit, self.should_stop, label=label, on_start=announce, reuses=reuses, is_cold=is_cold
+            )

@@ -70,6 +70,7 @@ class Verifier:
                     self.should_stop,
                     label=self.label,
                     reuses=reuses,
+                    is_cold=True,
                     examine=lambda worktree, found: self._examine(worktree, commit, found),
                 )
             except HostsNeeded as needed:

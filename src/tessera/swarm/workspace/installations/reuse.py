@@ -43,13 +43,23 @@ class Reuse:
 
     def install(self, worktree: Worktree, key: str, run: Run) -> None:
         """Run both commands, and record the installation if a later worktree can use it."""
-        before = untracked(worktree) if self.is_landed() else None
+        if not self.is_landed():
+            run("install")
+            run("setup")
+            return
+        before = untracked(worktree)
+        modified = _modified(worktree)
         run("install")
         made = None
         with suppress(OSError):  # it has unreadable files
-            made = None if before is None else Installation.of(worktree, before, key, self.owner)
+            if _modified(worktree) == modified:  # npm makes a workspace's programs executable, for example
+                made = Installation.of(worktree, before, key, self.owner)
         run("setup")
         # What `setup` writes again comes from the project, and may be stale in another commit.
         with suppress(OSError):
             if made and made.names_in_worktree() and made.inventory.is_untouched(made.roots()):
                 made.save(worktree.git_dir)
+
+
+def _modified(worktree: Worktree) -> list[str]:
+    return worktree.git.fields("ls-files", "--modified", "-z")
