@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -189,8 +190,10 @@ def test_the_apps_logging_applies_and_a_taken_port_is_not_fatal(cli) -> None:
 def test_a_worker_that_waits_for_its_store_is_alive(cli, tmp_path, command) -> None:
     cli.env |= {"TESSERA_STORE": f"postgresql:///none?host={tmp_path}", "TESSERA_METRICS_PORT": "0"}
     with cli.process(*command) as worker:
-        url = logged(worker, "serving /metrics").split()[-1]
-        logged(worker, "waiting for the store")
+        log = ""
+        while "serving /metrics" not in log or "waiting for the store" not in log:  # in either order
+            log += next(worker.stderr)
+        url = re.search(r"serving /metrics.* (\S+)", log)[1]
         assert get(f"{url}/healthz").status_code == 200
         worker.send_signal(signal.SIGTERM)
         assert worker.wait(60) == 0
