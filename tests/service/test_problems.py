@@ -48,7 +48,7 @@ def test_a_misspelled_field_gets_a_suggestion(service: RunningService) -> None:
         == "Unknown field 'queu': did you mean 'queue'?"
     )
     assert service.get("/v1/tasks?limt=3").json["detail"] == "Unknown field 'limt': did you mean 'limit'?"
-    taken = "(optional: after, kind, labels, limit, queue, state)"
+    taken = "(optional: after, kind, labels, limit, queue, results, state)"
     assert service.get("/v1/tasks?colour=red").json["detail"] == f"Unknown field 'colour' {taken}"
     taken = "(required: value; optional: expected_version)"
     assert service.post("/v1/stores/s/records/k", {"x": 1}).json["detail"] == f"Unknown field 'x' {taken}"

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.swarm.project import Project
+from tests.swarm.scripted_reviewer import APPROVE, Reviewer
 from tests.swarm.shell_swarm import Swarm
 
 pytestmark = pytest.mark.external
@@ -57,6 +58,14 @@ def test_submodules_need_no_network(project: Project, swarm: Swarm, tmp_path: Pa
     assert project.holds("main:a.txt")
     assert not project.worktree_path("a+1").exists()
     assert snapshot() == before
+
+
+def test_a_reviewer_has_the_submodules(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+    add_submodules(project, tmp_path / "origins")
+    reviewer = Reviewer(swarm, tmp_path / "scripts", f"ls vendor/lib/inner > $here/files; {APPROVE}")
+    swarm.task("a", "echo a > a.txt")
+    swarm.drain()
+    assert "README" in (reviewer.directory / "files").read_text()
 
 
 def test_the_check_follows_the_users_submodules(project: Project, swarm: Swarm, tmp_path: Path) -> None:

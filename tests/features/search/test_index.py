@@ -50,6 +50,17 @@ def test_a_rare_word_costs_no_more_among_many_results(store):
     assert costs[1] <= 2 * costs[0]  # the index has a few more segments
 
 
+def test_a_result_and_its_note_match_together(opened):
+    finish(opened, "both", {}, "It was a deadlock")
+    opened.note("This runs on postgres", task_id="both")
+    for number in range(70):
+        finish(opened, f"d{number}", {}, "A deadlock here")
+        finish(opened, f"p{number}", {}, "It uses postgres")
+    index(opened)
+
+    assert refs(opened, "postgres deadlock")[0] == "both"
+
+
 def test_indexing_changes_no_hit(opened):
     fill(opened)
     opened.note("Thumbnails were checked again", task_id="solved")

@@ -7,3 +7,8 @@
 select coalesce((select sum(done) from counts where queue in integers(:queues)), 0)::bigint
   + (select count(*) from (select 1 from notes where queue in integers(:queues) limit 5000) n)
   + case :feeds::bigint when 1 then (select count(*) from (select 1 from feed_items limit 5000) f) else 0 end
+
+-- name: done_task
+-- The serial of the done task that the search entry `e` is a note on, or null.
+case when e.kind = 1 then
+  (select r.serial from notes n cross join results r on r.serial = n.serial where n.note = e.position and r.ok = 1 limit 1) end

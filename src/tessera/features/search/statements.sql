@@ -92,7 +92,12 @@ select value from (
 -- name: find_items
 -- row: ItemKey
 -- Find the items of a scope with any of the terms, among Tessera's own (`own` is 1) or the others.
-select e.kind, e.position, e.owner, e.size from search_words w cross join search_entries e on e.entry = w.rowid
-where search_words match (select group_concat(value ->> 'fts5', ' OR ') from json_each(:terms))
-  and e.is_own = :own and {is_in_scope}
-group by e.kind, e.position, e.owner order by min(w.rank), e.position desc limit :limit;
+-- A result's rank adds those of its best output, its best private input and its best note.
+select kind, position, owner, max(size) as size from (
+  select case when ({done_task}) is null then e.kind else 0 end as kind, coalesce(({done_task}), e.position) as position,
+    e.owner, max(e.size) as size, min(w.rank) as rank
+  from search_words w cross join search_entries e on e.entry = w.rowid
+  where search_words match (select group_concat(value ->> 'fts5', ' OR ') from json_each(:terms))
+    and e.is_own = :own and {is_in_scope}
+  group by 1, 2, 3, e.kind, e.is_private)
+group by kind, position, owner order by sum(rank), position desc limit :limit;

@@ -19,8 +19,11 @@ select value from (
 -- row: ItemKey
 -- Find the items of a scope with any of the terms, among Tessera's own (`own` is 1) or the others.
 with terms as materialized ({weighed_terms})
-select e.kind, e.position, e.owner, e.size
-from (select entry, {approximate_rank} as rank from search_words where {has_major_term}) w,
-  lateral (select kind, position, owner, size, is_own, is_private from search_entries where entry = w.entry offset 0) e
-where e.is_own = :own and {is_in_scope}
-group by e.kind, e.position, e.owner, e.size order by max(w.rank) desc, e.position desc limit :limit;
+select kind, position, owner, max(size) as size from (
+  select case when ({done_task}) is null then e.kind else 0 end as kind, coalesce(({done_task}), e.position) as position,
+    e.owner, max(e.size) as size, max(w.rank) as rank
+  from (select entry, {approximate_rank} as rank from search_words where {has_major_term}) w,
+    lateral (select kind, position, owner, size, is_own, is_private from search_entries where entry = w.entry offset 0) e
+  where e.is_own = :own and {is_in_scope}
+  group by 1, 2, 3, e.kind, e.is_private) f
+group by kind, position, owner order by sum(rank) desc, position desc limit :limit;

@@ -17,7 +17,7 @@ from tessera.library.user_tasks.attempts import Attempts
 from tessera.swarm.blockers import Blocked, Kind
 from tessera.swarm.gates import excerpts
 from tessera.swarm.gates.findings import Rule, places
-from tessera.swarm.git import provenance
+from tessera.swarm.git import provenance, submodules
 from tessera.swarm.git.command import GitError
 from tessera.swarm.git.worktree import Worktree
 from tessera.swarm.git.worktrees import REVIEW_WORKTREE
@@ -71,6 +71,7 @@ def merged(
         if isinstance(tip, NeedsChanges):
             yield tip
             return
+        submodules.check_out(worktree, tip, base=onto)  # a merge may not have needed them
         git = repository.clone.git
         work = candidate.work
         output = git.run("diff-tree", *diffs.GIT_OPTIONS, onto, tip)

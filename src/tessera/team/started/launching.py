@@ -38,7 +38,7 @@ _PRIVATE: Final = (
 
 
 class Launcher:
-    """Starts the supervisor of one checkout's repository. Only one method may run at a time.
+    """Starts the supervisor of one checkout's repository.
 
     Its process stays for as long as a supervisor runs, so that the next request need not start Python.
     """
@@ -46,9 +46,14 @@ class Launcher:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._program: _Program | None = None
+        self._asking = threading.Lock()  # the thread of a cancelled call may still await its response
 
     def launch(self, request: Start, environ: Mapping[str, str]) -> Started:
         """Start the supervisor, unless it runs. Do not wait for its agents."""
+        with self._asking:
+            return self._ask(request, environ)
+
+    def _ask(self, request: Start, environ: Mapping[str, str]) -> Started:
         if self._program and self._program.env == _public(environ):
             with suppress(_NoResponse):  # it has exited
                 return self._program.ask(request, Started)
