@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import sqlite3
-
+import apsw
 import pytest
 
 import tessera
@@ -209,7 +208,8 @@ def test_a_receipt_mismatch_is_flagged(service: RunningService, ui_client: UiCli
     queue = service.queue("forged")
     task_id = service.enqueue(queue)
     submit(service, service.claim(queue).json, output={"paid": 10})
-    connection = sqlite3.connect(service.store)
+    connection = apsw.Connection(str(service.store))  # an older SQLite cannot update the search index
+    connection.set_busy_timeout(60_000)
     with connection:
         connection.execute("""update results set output = '{"paid":99}' where output = '{"paid":10}'""")
     connection.close()
