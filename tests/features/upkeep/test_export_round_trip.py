@@ -92,6 +92,7 @@ def test_the_scenario_uses_every_column(original: Original) -> None:
         if not any(row[column] for row in rows)
     }
     assert unused == {
+        *(f"{table}.is_indexed" for table in ("results", "notes", "feed_items")),  # the index is rebuilt
         "tasks.lapse",  # omitted with the leases
         "queues.workspace_id",
         "tasks.requirement",
