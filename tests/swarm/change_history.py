@@ -21,7 +21,9 @@ from tests.swarm.team_history import AMPLE_USD, Actions
 BRANCHES = ("main", "feature")
 AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("wishing_agent.py"))])
 # Agents spoil their dependencies, which must reach neither the check nor another agent.
-WORKSPACE = {"install": "mkdir -p node_modules; echo intact > node_modules/library"}
+WORKSPACE = {
+    "install": "mkdir -p node_modules; cd node_modules; echo '*' > .gitignore; echo intact > library"
+}
 CHECK = """
 test "$(cat node_modules/*)" = intact || echo spoiled check >> $SCRIPTED_SESSIONS/history
 sleep 0.5

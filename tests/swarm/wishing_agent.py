@@ -46,7 +46,7 @@ def work(session, prompt):
 def spoil_dependencies(way):
     """Edit a dependency, add one, or do neither. Report what an agent in another worktree has left."""
     marks = {"intact", Path.cwd().name, ""}  # a kill can leave an empty file
-    if not marks.issuperset(path.read_text().strip() for path in Path("node_modules").iterdir()):
+    if not marks.issuperset(path.read_text().strip() for path in Path("node_modules").glob("[a-z]*")):
         with (SESSIONS / "history").open("a") as log:
             log.write("spoiled agent\n")
     if way:
