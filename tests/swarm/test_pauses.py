@@ -60,6 +60,8 @@ def test_each_stage_continues_after_a_night(project: Project, flags: Path) -> No
     with project.start("up", "--drain") as swarm:
         for name, task_id in (("agent", "t"), ("review", "land:t"), ("check", "land:t")):
             until((flags / name).exists)
+            # The check began during the review, so its lease may not have been regained yet.
+            until(lambda task_id=task_id: project.store.task(task_id).state == "leased")
             with later(project, task_id) as store:
                 store.reap()
             (flags / f"{name}.go").touch()
