@@ -157,7 +157,7 @@ def test_expired_text_leaves_the_index(store, world):
         assert store.verify().findings == []
 
 
-@pytest.mark.parametrize("url", ["postgres", pytest.param("d1", marks=pytest.mark.slow)], indirect=True)
+@pytest.mark.parametrize("url", ["postgres", "d1"], indirect=True)
 @pytest.mark.external
 def test_indexing_does_not_undo_a_concurrent_erasure(opened, url, monkeypatch):  # noqa: F811
     finish(opened, "t", {}, "wombat")

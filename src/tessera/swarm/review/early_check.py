@@ -13,7 +13,7 @@ from functools import partial
 
 from tessera.swarm.landing.candidate import Candidate
 
-# Takes a branch, a function that tells it to stop, and one that tells it not to start. True means a failure.
+# The arguments are a branch, `is_cancelled` and `is_too_late`. The result is True if the check fails.
 Check = Callable[[Candidate, Callable[[], bool], Callable[[], bool]], bool]
 
 
