@@ -106,9 +106,7 @@ def __getattr__(name: str) -> Any:
     if name in _MODULES or current_name(module) != module:
         return import_module(module)
     if name not in _MODULE_OF:
-        from tessera.core.python_hints import unknown_name
-
-        raise unknown_name(name, __dir__(), sys._getframe().f_back)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(_MODULE_OF[name]), name)
 
 

@@ -102,7 +102,6 @@ def test_the_log_has_the_teams_mail_in_order(cli, mailbox, stranger):
     assert f"{LEAD} -> {CODEX}  {rows[0]['filename']}\n    Ports\n    Which port?\n    2027" in text
     assert cli.json("mail", "log", "claude-1") == rows[:1]
     assert cli.json("mail", "log", "--limit", "1") == rows[1:]
-    assert "tessera message log claude-1" in cli("mail", "thread", "claude-1", code=2).stderr
     assert ["mail", "log"] in [words[:2] for words in suggested(cli("mail", "ls", code=2).stderr)]
     assert cli.json("mail", "unread") != []
 

@@ -1,7 +1,5 @@
 """Tasks in words in `tasks edit` and `schedules define`."""
 
-import shlex
-
 import pytest
 
 
@@ -15,12 +13,6 @@ def test_words_replace_the_input_and_the_title(cli, store, flags):
     task_id = store.enqueue("q", "Delete the prod logs")
     assert "warning" not in cli("tasks", "edit", task_id[:-2], *flags, "Delete the test logs").stderr
     assert store.handover(task_id).title == echoed(cli, store, task_id) == "Delete the test logs"
-
-
-def test_the_suggestion_for_a_guessed_edit_works(cli, store):
-    store.enqueue("q", "Old words", task_id="typo")
-    cli(*shlex.split(cli("edit", "typo", "New words", code=2).stderr.splitlines()[-1])[1:])
-    assert echoed(cli, store, "typo") == "New words"
 
 
 def test_words_do_not_replace_json(cli, store):

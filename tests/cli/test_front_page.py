@@ -207,13 +207,6 @@ def test_a_requeued_task_still_shows_its_error(cli: Cli, failed: Tessera) -> Non
     assert cli("logs", "manual").stdout.startswith("Build manual (retried, now queued, queue docs)")
 
 
-def test_a_mistyped_command_gets_one_suggestion(cli: Cli) -> None:
-    """Only the closest command is suggested."""
-    error = cli("stauts", code=2).stderr
-    assert "  tessera status" in error
-    assert "tessera stats" not in error
-
-
 def test_a_timed_pause_is_not_hidden(any_cli: Cli, store: Tessera) -> None:
     """`unpause` does not end it, so both that command and `status` name the one that does."""
     store.enqueue(queue="q", kind="k", brief={})

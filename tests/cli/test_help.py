@@ -220,7 +220,7 @@ def test_version(cli) -> None:
 
 def test_unknown_command_is_a_usage_error(cli) -> None:
     """An unknown command is a usage error that suggests a similar one."""
-    assert "tessera claim q" in cli("claimx", "q", code=2).stderr
+    assert "Did you mean 'claim'?" in cli("claimx", "q", code=2).stderr
 
 
 def test_missing_argument_is_a_usage_error(cli) -> None:

@@ -17,7 +17,7 @@ def test_editing_a_task(cli, store, high):
 
 
 def test_defining_a_schedule(cli, store, high):
-    task = ("--queue", "jobs", "--kind", "poll", "--input", "{}")
+    task = ("--queue", "jobs", "--kind", "poll", "--brief", "{}")
     cli("schedules", "define", "news", "--every", "15m", *task, "--priority", "high")
 
     assert store.schedules()[0].task["priority"] == high > 0

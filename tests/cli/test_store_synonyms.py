@@ -66,7 +66,7 @@ def test_another_server_gets_neither_the_key_nor_the_task(cli, typed, status, bo
         error = cli(*typed.format(url).split(), code=2).stderr
 
     assert "No such option" in error
-    assert f"--store {url}" in error
+    assert "use --store" in error
     [request] = requests
     assert request.startswith("GET")
     assert KEY not in request
@@ -83,7 +83,7 @@ def test_another_value_only_suggests_the_option(cli, store, synonym, value):
         shop.execute("create table orders (id)")
     files = {path: path.stat().st_size for path in Path().iterdir()}
 
-    assert "--store" in cli(*TASK, synonym, value, code=2).stderr.splitlines()[-1]
+    assert "--store" in cli(*TASK, synonym, value, code=2).stderr
 
     assert {path: path.stat().st_size for path in Path().iterdir()} == files
     assert store.tasks("q").tasks == []
@@ -91,13 +91,12 @@ def test_another_value_only_suggests_the_option(cli, store, synonym, value):
 
 @pytest.mark.parametrize("value", ["new.db", "new.sqlite3", "NEW.SQLITE", "sqlite:///new", "existing"])
 @pytest.mark.parametrize("is_first", [False, True])
-def test_a_stores_path_works_with_a_notice(cli, value, is_first):
+def test_a_stores_path_works(cli, value, is_first):
     tessera.open("existing").close()
     words = ["--db", value, *TASK] if is_first else [*TASK, "--db", value]
 
     ran = cli(*words)
 
-    assert "--db stands for --store" in ran.stderr
     with tessera.open(value) as store:
         assert store.task(ran.stdout.strip()).queue == "jobs"
 
@@ -130,4 +129,8 @@ def test_the_option_itself_and_help_ask_no_server(cli):
     with website(404, b"") as (url, requests):
         cli("enqueue", "--url", url, "--help")
         assert requests == []
-    assert "note:" not in cli(*TASK, "--store", "orders").stderr
+    cli(*TASK, "--store", "orders")
+
+
+def test_a_synonym_does_not_override_the_option(cli):
+    assert "No such option" in cli(*TASK, "--store", "one.db", "--db", "two.db", code=2).stderr

@@ -370,7 +370,7 @@ def test_a_silent_command_is_stopped_after_its_lease_was_shortened(cli, store) -
 def test_a_command_that_renews_its_own_lease_is_not_silent(cli, store) -> None:
     store.define_queue("q", lease_seconds=18, heartbeat_seconds=60)
     renew = f'{TESSERA} heartbeat "$TESSERA_TASK_ID" 1 --renew > /dev/null'
-    store.enqueue("q", f'sleep 9.4; {renew}; sleep 9; {TESSERA} submit "$TESSERA_TASK_ID" 2 --output 1')
+    store.enqueue("q", f'sleep 9.4; {renew}; sleep 9; {TESSERA} submit "$TESSERA_TASK_ID" 2 1')
 
     cli(*WORK, "--once", "--", "sh")
 

@@ -84,46 +84,10 @@ def test_a_failed_task_is_found_retried_and_cancelled(store: Tessera) -> None:
 
 
 def test_errors_name_the_right_call(store: Tessera) -> None:
-    guesses = {
-        "add_task": "enqueue",
-        "create_queue": "define_queue",
-        "list_tasks": "tasks",
-        "get_task": "task",
-        "get_result": "result",
-        "set_record": "put_record",
-        "delete_record": "erase_records",
-    }
-    for guess, method in guesses.items():
-        with pytest.raises(AttributeError, match=rf"use {method}\(\)"):
-            getattr(store, guess)
     with pytest.raises(NotFound, match=r"queue_results\('q'\)"):
         store.results("q")
-    with pytest.raises(AttributeError, match=r"tessera\.open"):
-        tessera.Queue()
-    with pytest.raises(AttributeError, match=r"tessera\.App"):
-        tessera.Pipeline()
-    with pytest.raises(ImportError, match=r"tessera\.App"):
-        from tessera import pipeline  # noqa: F401
-    assert not hasattr(tessera, "pipeline")
-    assert __import__("tessera", fromlist=["pipeline"]) is tessera
     with pytest.raises(TypeError, match=r"tessera\.open"):
         Tessera()
-
-
-def test_subclasses_keep_their_attribute_lookup(store: Tessera) -> None:
-    class Fallback:
-        def __getattr__(self, name: str) -> str:
-            return name
-
-    class Mixed(Tessera, Fallback):
-        pass
-
-    class Broken(Tessera):
-        size = property(lambda self: self.door.missing)
-
-    assert Mixed(store.door).add_task == "add_task"
-    with pytest.raises(AttributeError, match="missing"):
-        _ = Broken(store.door).size
 
 
 @pytest.mark.costly
@@ -133,8 +97,6 @@ def test_the_async_client_has_the_same_words(store: Tessera, tmp_path: Path) -> 
             task_id = await client.enqueue("q", "words")
             assert await client.count_tasks(state="queued") == 1
             await client.cancel(task_id)
-            with pytest.raises(AttributeError, match="define_queue"):
-                await client.create_queue("r")
 
     with serving(tmp_path) as service:
         asyncio.run(use(f"http://127.0.0.1:{service.port}", service.admin))

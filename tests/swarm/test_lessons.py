@@ -248,5 +248,5 @@ def test_the_items_of_a_plan_are_compared_without_their_context(
     plan = tmp_path / "plan.md"
     plan.write_text(f"# Audit\n\nThe audit is in May.\n\n## Security\n\n- [ ] {TASK}\n")
     project.write_config({"command": "true"})
-    cli.run("enqueue", "--file", str(plan), "--queue", "fixes")
+    cli.run("enqueue", "fixes", "--file", str(plan))
     assert own_words(project.store.claim("fixes", "w").brief) == (TASK, "")

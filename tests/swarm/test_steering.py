@@ -94,7 +94,6 @@ def test_a_reverted_task_is_redone(project, swarm, strategy, tmp_path):
     project.git("-C", str(tmp_path / "clean"), "revert", "--no-edit", "-m", "1", "HEAD")
     project.git("merge", "--ff-only", "undone")
     assert "tessera retry a -m" in invoke(project, "retry", "a", code=1)
-    assert "tessera retry" in invoke(project, "undo", code=2)
     assert "empty" in invoke(project, "redo", "a", " ", code=1)
 
     invoke(project, "retry", "a", "-m", "Add two as well.")

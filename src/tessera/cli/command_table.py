@@ -12,7 +12,6 @@ import click
 # command, unless it is given as `module:function`.
 Headings: TypeAlias = dict[str, dict[str, tuple[str, str]]]
 TYPED_WORDS: Final = "tessera.words"  # the key in `Context.meta` of the command line that hints refer to
-STORE_SYNONYM: Final = "tessera.store_synonym"  # and of the synonym of `--store` before the command, if any
 
 
 class Table(click.Group):
@@ -41,6 +40,15 @@ class Table(click.Group):
         if not function:  # an alias leaves the summary of the original alone
             command.short_help = summary
         return command
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find a command. For an unknown name, give click the table's names to suggest from."""
+        try:
+            return super().resolve_command(ctx, args)
+        except click.NoSuchCommand as error:
+            raise click.NoSuchCommand(error.command_name, possibilities=self.rows, ctx=ctx) from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the help's list of commands, grouped by heading, without importing any command."""

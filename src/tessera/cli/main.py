@@ -13,8 +13,9 @@ from typing import Any, Final
 
 import click
 
-from tessera.cli.command_table import STORE_SYNONYM, TYPED_WORDS, Headings, Table
+from tessera.cli.command_table import TYPED_WORDS, Headings, Table
 from tessera.cli.common import environment
+from tessera.cli.usage.words import STORE_SYNONYMS, resolved
 from tessera.core.errors import TesseraError
 from tessera.core.names import VERSION
 
@@ -162,8 +163,8 @@ Exit codes: 0 on success; 1 on failure, with "error: CODE: DETAIL" on stderr; 2 
 class CommandError(click.ClickException):
     """A `TesseraError` as the command line reports it: code and detail on stderr, exit code 1."""
 
-    def __init__(self, error: TesseraError, *hints: str) -> None:
-        lines = [f"{error.code}: {error}", ADVICE.get(error.code), *hints]
+    def __init__(self, error: TesseraError) -> None:
+        lines = [f"{error.code}: {error}", ADVICE.get(error.code)]
         super().__init__("\n".join(filter(None, lines)))
 
     def show(self, file: Any = None) -> None:
@@ -215,17 +216,12 @@ class Commands(Table):
         formatter.write(EPILOG)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the options before the command, accepting their synonyms."""
-        try:
-            return super().parse_args(ctx, list(args))
-        except click.NoSuchOption as error:
-            from tessera.cli.usage import hints, parsing
+        """Parse the options before the command, after replacing the synonyms of `--store`."""
+        if any(word.partition("=")[0] in STORE_SYNONYMS for word in args):
+            from tessera.cli.usage import store_synonyms
 
-            first = parsing.CommandLine(ctx, args[:1])
-            if first.words[0].partition("=")[0] == args[0].partition("=")[0]:
-                raise hints.explained(error, ctx, args) from error
-            ctx.meta[STORE_SYNONYM] = first.store_synonym
-            return self.parse_args(ctx, [*first.words, *args[1:]])
+            args = store_synonyms.replaced(ctx, args)
+        return super().parse_args(ctx, args)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -235,43 +231,25 @@ class Commands(Table):
         if args[:2] != ["wake", "hook"]:  # an agent shows its user whatever a hook prints
             for name, intended in environment.misspelt(os.environ):
                 click.echo(f"warning: {name} is not a setting: did you mean {intended}?", err=True)
-        ctx.meta[TYPED_WORDS] = args
-        if ctx.meta.get(STORE_SYNONYM) or not self._runs_as_typed(ctx, args):
-            from tessera.cli.usage import command_names, store_synonyms
-
-            store_synonyms.confirm(command_names.translated(ctx, args))
-            args = command_names.rewritten(ctx, args)
-        return super().resolve_command(ctx, args)
-
-    def _runs_as_typed(self, ctx: click.Context, args: list[str]) -> bool:
-        """Return True if `args` name a command that knows every word, and do not ask for its help."""
-        command: click.Command | None = self
-        rest = list(args)
-        while isinstance(command, click.Group):
-            command = command.get_command(ctx, rest.pop(0)) if rest else None
-        if command is None:
-            return False
-        trial = click.Context(command, ctx, **command.context_settings)
-        try:
-            values, surplus, given = command.make_parser(trial).parse_args(rest)
-        except click.UsageError:
-            return False
-        if isinstance(values.get("app_queues"), list) and ":" not in str(values["queue"]):
-            return False  # `work --queue NAME` without an app
-        return not surplus and command.get_help_option(trial) not in given
+        line = ctx.meta[TYPED_WORDS] = resolved(ctx, args)
+        if line.asks_for_help(ctx) and not ctx.resilient_parsing:
+            return (
+                "help",
+                help_,
+                [*line.path, *(line.rest[1:] if isinstance(line.command, click.Group) else ())],
+            )
+        return super().resolve_command(ctx, [*line.path, *line.rest])
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command. This is the only place that turns store and OS errors into messages."""
         try:
             return super().invoke(ctx)
         except click.UsageError as error:
-            from tessera.cli.usage import hints
+            from tessera.cli.usage.help_pages import with_examples
 
-            raise hints.explained(error, ctx, ctx.meta.get(TYPED_WORDS, [])) from None
+            raise with_examples(error) from None
         except TesseraError as error:
-            from tessera.cli.usage import hints
-
-            raise CommandError(error, *hints.after_failure(error, ctx, ctx.meta[TYPED_WORDS])) from error
+            raise CommandError(error) from error
         except OSError as error:
             if error.errno == errno.EPIPE:
                 raise  # the reader closed the pipe, and click exits silently
@@ -305,7 +283,6 @@ def help_(ctx: click.Context, words: tuple[str, ...], list_all: bool) -> None:
     Example:
       tessera help tasks list
     """
-    from tessera.cli.usage.command_names import translated
     from tessera.cli.usage.help_pages import help_page
 
     ctx = ctx.find_root()
@@ -317,13 +294,12 @@ def help_(ctx: click.Context, words: tuple[str, ...], list_all: bool) -> None:
         formatter.write_text(REFERENCE)
         click.echo(formatter.getvalue(), nl=False)
         return
-    ctx.meta[TYPED_WORDS] = words
-    line = translated(ctx, words)
+    line = resolved(ctx, words)
     for word in (*line.path, *line.rest):
         if isinstance(ctx.command, click.Group):
             command = ctx.command.get_command(ctx, word)
             if command is None:
-                raise click.NoSuchCommand(word, ctx=ctx)
+                raise click.NoSuchCommand(word, possibilities=ctx.command.list_commands(ctx), ctx=ctx)
             ctx = click.Context(command, ctx, info_name=word, **command.context_settings)
     click.echo(help_page(ctx))
 

@@ -21,7 +21,6 @@ from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.names import LEASE_KEEPERS, OMIT_BRIEF
 from tessera.core.network.proxies import proxy_for
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.library.method_hints import MethodHints
 
 CONNECTIONS_MAX: Final = 1_000  # each long-polling claim holds one
 TURN_SECONDS_MAX: Final = 300  # so that the timeouts of many uploads to a silent service do not add up
@@ -40,7 +39,7 @@ class AsyncTransport(Protocol):
         """Close the transport."""
 
 
-class AsyncTessera(AsyncVerbs, MethodHints):
+class AsyncTessera(AsyncVerbs):
     """An open store for asyncio, with the operations of `Tessera` as coroutines. See `AsyncClient`."""
 
     def __init__(self, door: AsyncTransport) -> None:

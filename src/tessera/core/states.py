@@ -78,8 +78,4 @@ def state_word(state: str) -> str:
 
 def stored_state(word: str | None) -> str | None:
     """Return the stored state for a word, such as `dead` for "failed". Keep any other value."""
-    if not isinstance(word, str) or word in STATE_NUMBER:
-        return word
-    from tessera.core.synonyms import meanings
-
-    return next((meaning.name for meaning in meanings(word) if meaning.name in STATE_NUMBER), word)
+    return STATES[STATE_WORDS.index(word)] if word in STATE_WORDS else word

@@ -31,7 +31,6 @@ from tessera.library.json_to_python import with_values
 from tessera.library.keys import KeyMethods
 from tessera.library.limits import LimitMethods
 from tessera.library.lite import LiteMethods
-from tessera.library.method_hints import MethodHints
 from tessera.library.queue_results import QueueResults, results_of
 from tessera.library.recall import RecallMethods
 from tessera.library.receipts_and_leases import ReceiptsAndLeases
@@ -99,7 +98,6 @@ class Tessera(
     TaskErasureMethods,
     ExportMethods,
     MaintenanceMethods,
-    MethodHints,
 ):
     """An open store, with one method per operation. Create one with `tessera.open`.
 

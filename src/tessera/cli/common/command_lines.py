@@ -12,7 +12,7 @@ import click
 from tessera.cli.command_table import TYPED_WORDS
 
 if TYPE_CHECKING:
-    from tessera.cli.usage.parsing import CommandLine
+    from tessera.cli.usage.words import CommandLine
 
 _STORE_FLAGS: Final = {"url": "--store", "key_file": "--key-file", "catalog": "--catalog"}
 _DATABASE_URL: Final = r"\bpostgres(ql)?(\+\w+)?://.*"
@@ -42,23 +42,26 @@ def command(*words: str) -> str:
 
 def repeated(*flags: str) -> str:
     """Return the running command with further flags."""
-    return shown(*_with_flags(_running().words, flags))
+    line = running()
+    return shown(*line.path, *_with_flags(line.rest, flags))
 
 
 def with_arguments(*arguments: str) -> str:
     """Return the running command with its flags, but other arguments."""
-    line = _running()
-    return shown(*line.path, *_with_flags(arguments, line.options))
+    line = running()
+    return shown(
+        *line.path, *_with_flags(arguments, [word for _, option in line.options() for word in option])
+    )
 
 
 def corrected(mistake: str, correction: str) -> str | None:
     """Return the running command with one word replaced, or None unless it has that word exactly once."""
-    line = _running()
-    words = [*line.arguments, *line.options]
+    line = running()
+    words = list(line.rest)
     if words.count(mistake) != 1:
         return None
     words[words.index(mistake)] = correction
-    return shown(*line.path, *words, *line.tail)
+    return shown(*line.path, *words)
 
 
 def flags_of(names: Collection[str]) -> str:
@@ -68,11 +71,10 @@ def flags_of(names: Collection[str]) -> str:
     return " and ".join(each.opts[0] for each in typed)
 
 
-def _running() -> CommandLine:
-    from tessera.cli.usage.command_names import translated
-
-    root = click.get_current_context().find_root()
-    return translated(root, root.meta[TYPED_WORDS])
+def running() -> CommandLine:
+    """Return the running command as it was typed, with its synonyms replaced."""
+    line: CommandLine = click.get_current_context().meta[TYPED_WORDS]
+    return line
 
 
 def _with_flags(words: Sequence[str], flags: Sequence[str]) -> list[str]:

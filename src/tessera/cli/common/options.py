@@ -22,7 +22,7 @@ from tessera.core.limits import (
     SUBMITS_PER_BATCH_MAX,
 )
 from tessera.core.names import EFFECT_CLASSES, SCOPES
-from tessera.core.states import STATE_WORDS, STATES, state_word, stored_state
+from tessera.core.states import STATE_WORDS, STATES, state_word
 from tessera.core.text import label_text
 from tessera.core.text.text_decoding import NotText, TextReader, read
 
@@ -116,9 +116,9 @@ def _with_store(body: Body, *, makes: bool, retries: int | None = None, of_agent
                 expanded = expand_params(store, options, TASK_ID)
                 if not expanded:
                     if error.detail == "the task does not exist":
-                        from tessera.cli.usage.unknown_tasks import for_unknown_task
-
-                        raise NotFound(f"{error.detail}: {for_unknown_task(store, options)}") from error
+                        raise NotFound(
+                            f"{error.detail}: find its id with `tessera tasks find WORD`"
+                        ) from error
                     raise
                 body(store, *args, **options | expanded)
 
@@ -508,11 +508,11 @@ class TaskId(click.types.StringParamType):
 
 
 class State(click.Choice[str]):
-    """A task state, given as its word for people, its stored name, or its name in another queue system."""
+    """A task state, given as its word for people or its stored name."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Validate a task state, and return its stored name."""
-        word = super().convert(state_word(stored_state(value) or value), param, ctx)
+        word = super().convert(state_word(value), param, ctx)
         return STATES[STATE_WORDS.index(word)]
 
 

@@ -112,6 +112,8 @@ def _completed(store: Tessera, name: str, task: dict[str, Any], words: str | Non
         queue_names.create_if_missing(store, task["queue"])
     if words is not None:
         task = task | text_tasks.fields(words, task.get("labels", before.get("labels")))
+    if not before and "brief" not in task:
+        raise click.UsageError("the task is missing: describe it in WORDS, or pass --brief")
     return task if before else {"kind": text_tasks.DEFAULT_KIND, **task}
 
 

@@ -121,7 +121,7 @@ def find(
         number = store.count_tasks(**filters)
         emit(models.TaskCount(count=number, looked=number, next=None))
         return
-    list_tasks = partial(_list_tasks, store, emit, {**filters, "sort": sort}, limit, after, query)
+    list_tasks = partial(_list_tasks, store, emit, {**filters, "sort": sort}, limit, after)
     context = click.get_current_context()
     if words and context.parent is context.find_root() and not (task_flags or after or options.wants_json()):
         _search_everything(store, emit, query, min(hits_max, SCENTS_MAX), list_tasks)
@@ -154,11 +154,9 @@ def _list_tasks(
     filters: dict[str, Any],
     limit: int,
     after: str | None,
-    query: str,
     hits: list[models.SearchHit],
 ) -> None:
     """Print a page of matching tasks, except those that `hits` have already shown."""
-    from tessera.cli.usage.unknown_tasks import for_empty_search
     from tessera.features.triage.full_pages import full_page
 
     search = partial(full_page, store.find_tasks, **filters)
@@ -176,8 +174,6 @@ def _list_tasks(
     elif page.next:
         options.hint(f"More: --after {page.next}")
     listing.explain()
-    if query and not page.tasks and (hint := for_empty_search(store, query)):
-        options.hint(hint)
 
 
 def _each_task_once(

@@ -1,1 +1,1 @@
-"""Synonyms, hints and help pages for all commands. A valid command line imports none of this."""
+"""Synonyms, help pages and the next step after a mistake, for all commands."""

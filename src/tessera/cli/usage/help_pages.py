@@ -1,7 +1,8 @@
-"""A command's help page, with its common options first and the others in later sections."""
+"""A command's help page, with its common options first, and the examples that follow a usage error."""
 
 from __future__ import annotations
 
+import inspect
 import re
 from typing import Final
 
@@ -36,6 +37,7 @@ AGENT_OPTIONS: Final = {
     "--keep-settings --prompt --allow --answer-wait --mode --task-usd --task-tokens --day-usd --day-tokens "
     "--budget --account"
 }
+EXAMPLES_SHOWN_MAX: Final = 3
 _COLUMNS: Final = 80
 _EXAMPLE: Final = re.compile(r"^    (\S.*\| )?tessera .*", re.MULTILINE)
 _SHELL_WORD: Final = re.compile(r"""(?:-\S+ (?!-))?(?:'[^']*'|"[^"]*"|\S)+""")  # an option keeps its value
@@ -48,20 +50,26 @@ def help_page(ctx: click.Context) -> str:
     return _EXAMPLE.sub(lambda example: _wrapped(example[0]), page)
 
 
-def common_options(ctx: click.Context) -> str:
-    """Return the first section of options in the help of the context's command."""
-    formatter = ctx.make_formatter()
-    own = [each for each in _sections(ctx)["Options"] if each.name not in ("url", "key_file", "help")]
-    _write_section(formatter, ctx, "Options", own)
-    return formatter.getvalue().rstrip("\n")
+def examples(command: click.Command) -> list[str]:
+    """Return the first examples in a command's help."""
+    block = inspect.cleandoc(command.help or "").partition("Example:\n")[2].partition("\n\n")[0]
+    return [example.strip() for example in re.split(r"(?<!\\)\n", block) if example][:EXAMPLES_SHOWN_MAX]
 
 
-def _write_section(
-    formatter: click.HelpFormatter, ctx: click.Context, heading: str, options: list[click.Option]
-) -> None:
-    if rows := [row for option in options if (row := option.get_help_record(ctx))]:
-        with formatter.section(heading):
-            formatter.write_dl(rows, col_max=_NAME_COLUMNS_MAX)
+def with_examples(error: click.UsageError) -> click.UsageError:
+    """Return a usage error without secrets, which ends with examples unless it has advice of its own."""
+    from tessera.core.credentials.redaction import redact
+
+    message = error.format_message()
+    if isinstance(error, click.exceptions.NoArgsIsHelpError) or getattr(error, "param_hint", "") == "'FILE'":
+        return error  # a group's help, or a mistake inside a file
+    if not isinstance(error, click.BadParameter):
+        message = redact(message)  # it may quote a surplus URL or key
+    if error.ctx and not error.ctx.parent:
+        message += "\n\nList all commands:\n  tessera help --all"
+    elif error.ctx and "tessera " not in message:
+        message += "\n  ".join(["\n\nExample:", *examples(error.ctx.command)])
+    return click.UsageError(message, error.ctx)
 
 
 def _wrapped(example: str) -> str:
@@ -84,7 +92,9 @@ def _with_sections(ctx: click.Context) -> str:
     command.format_usage(ctx, formatter)
     command.format_help_text(ctx, formatter)
     for heading, options in _sections(ctx).items():
-        _write_section(formatter, ctx, heading, options)
+        if rows := [row for option in options if (row := option.get_help_record(ctx))]:
+            with formatter.section(heading):
+                formatter.write_dl(rows, col_max=_NAME_COLUMNS_MAX)
     command.format_epilog(ctx, formatter)
     return formatter.getvalue().rstrip("\n")
 

@@ -7,14 +7,11 @@ the store would send it the API key and the task, or create a second store.
 from __future__ import annotations
 
 from functools import partial
-from itertools import pairwise
 from typing import Final
 
 import click
 
-from tessera.cli.command_table import STORE_SYNONYM
-from tessera.cli.common.command_lines import shown
-from tessera.cli.usage.parsing import CommandLine
+from tessera.cli.usage.words import STORE_SYNONYMS, CommandLine, resolved
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.store_urls import is_file, is_service
 from tessera.core.runtime import real_runtime
@@ -24,27 +21,29 @@ _DATABASE_EXTENSIONS: Final = (".db", ".db3", ".sqlite", ".sqlite3")
 _WAITING_COMMANDS: Final = ("work", "top", "mcp stdio", "wake bridge")
 
 
-def confirm(line: CommandLine) -> None:
-    """Print a notice for each synonym of `--store`. Raise `UsageError` if its value is not a store."""
-    if line.root.resilient_parsing or line.wants_help:
-        return
-    typed = [
-        (line.root.meta.get(STORE_SYNONYM), line.root.params.get("store")),
-        (line.store_synonym, dict(pairwise(line.options)).get("--store")),
-    ]
-    for synonym, value in typed:
-        if synonym and value is not None:
-            click.echo(f"note: {synonym} stands for --store only if it names a Tessera store", err=True)
-            if not _is_store(value, line):
-                advice = f"If you want your data to go there:\n  {shown(*line.words)}"
-                raise click.UsageError(f"No such option '{synonym}'.\n\n{advice}")
+def replaced(root: click.Context, words: list[str]) -> list[str]:
+    """Return the words with `--store` for its synonyms. Raise `NoSuchOption` if a value is not a store."""
+    before = [word for _, option in CommandLine(root.command, [], words).options() for word in option]
+    line = resolved(root, words[len(before) :])
+    is_run = not (root.resilient_parsing or line.asks_for_help(root))
+    for part in (CommandLine(root.command, [], before), line):
+        flags = {flag for param in part.command.params for flag in param.opts}
+        is_free = "--store" in flags and not any(each[0].startswith("--store") for _, each in part.options())
+        for index, option in part.options():
+            flag, equals, attached = option[0].partition("=")
+            if is_free and flag in STORE_SYNONYMS and flag not in flags:
+                if is_run and not _is_store(attached if equals else "".join(option[1:]), line):
+                    problem = f"No such option '{flag}', and its value is not recognisably a Tessera store."
+                    raise click.NoSuchOption(flag, f"{problem}\nIf your data should go there, use --store.")
+                part.rest[index] = f"--store{equals}{attached}"
+    return [*before, *line.path, *line.rest]
 
 
 def _is_store(value: str, line: CommandLine) -> bool:
     from tessera.app import is_store_file
 
     if is_service(value):
-        return _is_tessera(value, waits=line.name in _WAITING_COMMANDS)
+        return _is_tessera(value, waits=" ".join(line.path) in _WAITING_COMMANDS)
     if not is_file(value) or value.startswith("sqlite:"):
         return True
     return value.lower().endswith(_DATABASE_EXTENSIONS) or is_store_file(value)

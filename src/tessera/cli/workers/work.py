@@ -95,7 +95,8 @@ def _supervise(processes: int, params: dict[str, Any], runtime: Runtime) -> int:
 def _must_exist(ctx: click.Context, param: click.Parameter, command: tuple[str, ...]) -> tuple[str, ...]:
     if not command:
         if ctx.params.get("agent") is None and not _is_app(ctx.params):
-            raise click.MissingParameter(ctx=ctx, param=param)
+            took_program = command_lines.running().rest[-2:] == ["--", ctx.params.get("queue")]
+            raise click.MissingParameter(ctx=ctx, param=param, param_hint="'QUEUE'" if took_program else None)
         return command
     if ctx.params.get("agent") is not None:
         raise click.UsageError("specify either a command or --agent, not both", ctx)
