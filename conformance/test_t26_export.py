@@ -157,8 +157,9 @@ def test_settings_and_removed_tasks_are_imported(bench: Bench, tmp_path: Path) -
     assert list(bench.client.export([removed, emptied]))[1:-1] == [
         line for line in lines[1:-1] if line["type"] != "record"
     ]
-    in_format_1 = bench.client.export_entries("tasks", [emptied]).entries
-    assert [entry["type"] for entry in in_format_1] == ["task", "task"]
+    page = bench.client.export_entries("tasks", [emptied], format=1).entries
+    assert page == bench.client.export_entries("tasks", [emptied]).entries
+    assert [entry["type"] for entry in page].count("result") == 2
 
 
 def test_dependency_on_a_newer_successor_is_imported(bench: Bench, tmp_path: Path) -> None:

@@ -17,7 +17,6 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any
 
-from tessera.core.moved_modules import MovedModules, current_name
 from tessera.core.names import VERSION as __version__
 
 if TYPE_CHECKING:
@@ -29,7 +28,6 @@ if TYPE_CHECKING:
     from tessera.service.asgi import AsgiApp
     from tessera.worker import Worker
 
-sys.meta_path.insert(0, MovedModules())
 if sys.platform == "win32":
     from tessera.core.system.windows import PosixOnlyModules
 
@@ -103,7 +101,7 @@ def __getattr__(name: str) -> Any:
     from importlib import import_module
 
     module = f"tessera.{name}"
-    if name in _MODULES or current_name(module) != module:
+    if name in _MODULES:
         return import_module(module)
     if name not in _MODULE_OF:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

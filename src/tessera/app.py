@@ -107,12 +107,12 @@ def open(url: Where | None = None, *, key: str | None = None, runtime: Runtime |
 def open_for_command(url: Where, *, key: str | None = None, runtime: Runtime | None = None) -> Tessera:
     """Open a store for a command that may only read.
 
-    Unlike `open`, this leaves the upgrade of a PostgreSQL store that others are using to the first write.
+    Unlike `open`, this refuses to upgrade a PostgreSQL store that others may be using.
     """
     url = resolve_store_url(url)
     if not is_database(url):
         return open(url, key=key, runtime=runtime)
-    store = Tessera(_transport(url, runtime or real_runtime(), defers_upgrade=True))
+    store = Tessera(_transport(url, runtime or real_runtime(), is_guarded=True))
     return store if key is None else store.as_key(key)
 
 
@@ -562,10 +562,10 @@ def _guarded(operation: str) -> Verb:
     return SURFACE[operation].run()
 
 
-def _transport(url: str, runtime: Runtime, *, defers_upgrade: bool = False) -> LocalTransport:
+def _transport(url: str, runtime: Runtime, *, is_guarded: bool = False) -> LocalTransport:
     try:
         if is_database(url):
-            return _postgres_transport(url, runtime, defers_upgrade)
+            return _postgres_transport(url, runtime, is_guarded)
         return _d1_transport(url, runtime) if is_d1(url) else _sqlite_transport(url, runtime)
     except Unavailable as error:  # engines have subclasses for a store that is unreachable or busy
         error.permanent |= error.definite and type(error) is Unavailable
@@ -588,13 +588,13 @@ def _sqlite_transport(url: str, runtime: Runtime) -> LocalTransport:
     return LocalTransport(engine, runtime, keeper, log=log)
 
 
-def _postgres_transport(url: str, runtime: Runtime, defers_upgrade: bool) -> LocalTransport:
+def _postgres_transport(url: str, runtime: Runtime, is_guarded: bool) -> LocalTransport:
     _require_psycopg()
     from tessera.features.upkeep.backup import DatabaseKeeper
-    from tessera.storage.postgres.deferred_upgrade import DeferredUpgradeEngine
     from tessera.storage.postgres.engine import PostgresEngine
+    from tessera.storage.postgres.upgrade_guard import GuardedEngine
 
-    engine_class = DeferredUpgradeEngine if defers_upgrade else PostgresEngine
+    engine_class = GuardedEngine if is_guarded else PostgresEngine
     engine = engine_class(url, runtime)
     log = lazy_log(runtime)
     return LocalTransport(engine, runtime, lambda: DatabaseKeeper(engine, log), log=log)

@@ -39,16 +39,6 @@ def test_programs_and_filters_get_only_tasks(cli, store):
     assert "--state" in cli("search", "thumbnail", "--ranked", "--state", "done", code=2).stderr
 
 
-def test_an_older_service_still_lists_tasks(cli, store, monkeypatch):
-    def missing(*_, **__):
-        raise NotFound
-
-    fill(store)
-    monkeypatch.setattr(Tessera, "search", missing)
-    result = cli("search", "thumbnail")
-
-    assert "solved" in result.stdout
-    assert "Ask Dana" in follow(cli, result.stderr)
 
 
 def test_a_weak_match_follows_the_exact_failure_and_is_called_weak(cli, store):

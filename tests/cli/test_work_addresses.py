@@ -81,30 +81,8 @@ def test_a_worker_counts_only_for_its_addresses(cli, store, url, tmp_path, monke
     assert "worktree:" not in cli("status").stdout
 
 
-@contextmanager
-def released_service(cli, tmp_path, release):
-    """Point `cli` at a released service that has its own store, and yield a client."""
-    environment = os.environ | {"PYTHONPATH": str(released_source(release))}
-    path = str(tmp_path / "old.db")
-    script = (
-        f"import tessera; store = tessera.open({path!r}); store.define_queue('q'); "
-        "print(store.issue_key(queues=['q'], scopes=['admin']).key)"
-    )
-    key = subprocess.check_output([sys.executable, "-Pc", script], env=environment, text=True).strip()
-    command = [sys.executable, "-Pm", "tessera.cli.main", "serve", "--store", path, "--port", "0"]
-    with subprocess.Popen(command, env=environment, text=True, stdout=subprocess.PIPE) as service:
-        try:
-            url = service.stdout.readline().strip()
-            cli.env |= {"TESSERA_STORE": url, "TESSERA_KEY": key}
-            with tessera.open(url, key=key) as client:
-                yield client
-        finally:
-            service.kill()
 
 
-def test_an_older_service_is_named_as_the_problem(cli, tmp_path):
-    with released_service(cli, tmp_path, LAST_RELEASE):
-        assert "Upgrade the service" in cli(*WORK, "--drain", "--", "cat", code=1).stderr
 
 
 def test_an_idle_worker_of_a_service_gets_a_new_task(cli, store, tmp_path):

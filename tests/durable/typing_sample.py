@@ -12,7 +12,7 @@ from tessera import Handle, SyncTaskContext, TaskContext
 from tessera.app import serve
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import Forbidden
-from tessera.queue.models import Lease
+from tessera.models import Lease
 from tessera.testing import TIMEOUT, run_task, run_task_async
 
 FROM_OLDER_PATHS = (serve, canonical, Forbidden, Lease)

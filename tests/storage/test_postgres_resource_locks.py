@@ -287,8 +287,8 @@ with tessera.open(sys.argv[1]) as store:
 
 
 @pytest.mark.empty_database
-def test_a_process_of_the_oldest_version_that_can_run_is_excluded(dsn):
-    environment = os.environ | {"PYTHONPATH": str(released_source("03a7432c"))}
+def test_a_process_of_the_last_release_is_excluded(dsn):
+    environment = os.environ | {"PYTHONPATH": str(released_source())}
     pipes = dict(stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def after(new, call):

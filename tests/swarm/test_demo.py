@@ -186,17 +186,6 @@ def test_the_demo_lands_everything_in_hostile_surroundings(
     until(lambda: not processes_in(directory))  # a process releases its lock just before it exits
 
 
-@pytest.mark.costly
-def test_the_demo_of_the_last_release_is_replaced(tmp_path: Path) -> None:
-    earlier = (".tessera-swarm-demo", "up.log", "wordstats/PLAN.md", "wordstats/tessera.db", "state/team/x")
-    for path in (tmp_path / name for name in earlier):
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.touch()
-
-    with patch.dict(os.environ), scratch.created(tmp_path) as place:
-        assert place.repository == tmp_path / "wordstats"
-
-    assert [name for name in earlier if (tmp_path / name).exists()] == [".tessera-swarm-demo"]
 
 
 def test_a_directory_with_other_content_is_refused(tmp_path: Path) -> None:

@@ -86,28 +86,5 @@ def test_retrying_a_parent_reruns_the_children_that_it_died_of(store, cause) -> 
         assert (ran, store.result(root)) == (["ab"], "aa ab ba bb")
 
 
-class OlderService:
-    """A transport that knows neither `fan_out` nor `retry`."""
-
-    def __init__(self, store: Tessera) -> None:
-        self._transport = store.door
-
-    def call(self, verb, ask, body=b""):
-        if verb == "fan_out":
-            raise NotFound
-        if b'"retry"' in ask:
-            raise InvalidRequest("retry: unknown field")
-        return self._transport.call(verb, ask, body)
 
 
-def test_an_older_service_still_splits_and_records_failures(store) -> None:
-    store.enqueue(queue="q", kind="k", brief={"count": 1})
-    worker = Worker("q", Tessera(OlderService(store)))
-    worker.handles("k")(fan_in)
-
-    @worker.handles("leaf")
-    def leaf(lease, context):
-        raise Failed("broken", retry=False)
-
-    assert worker.run_once().word == "split"
-    assert worker.run_once().why == "the task is now queued; broken"

@@ -27,6 +27,6 @@ class KeyReminder:
         if now_us < self._next_us:
             return
         self._next_us = now_us + KEY_REMINDER_SECONDS * SECOND_US
-        with suppress(TesseraError):  # an older service, or an error that other requests will report
+        with suppress(TesseraError):  # other requests will report it
             for key in self._store.expiring_keys(own=True).keys:
                 log.warning("%s", key.warning)

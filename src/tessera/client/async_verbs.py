@@ -9,7 +9,7 @@ from msgspec import UNSET, UnsetType, structs
 from msgspec.structs import asdict, replace
 
 from tessera import models
-from tessera.core import limits, old_markers
+from tessera.core import limits
 from tessera.core.canonical_json import ordered_json, request_json, strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
 from tessera.core.limits import PAGE_DEFAULT
@@ -366,16 +366,7 @@ class AsyncVerbs:
             NotFound: The queue does not exist.
         """
         fields = dict(queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels)
-        if not results:
-            return await self._call("tasks", **fields)
-        try:
-            page = await self._call("tasks", **fields, results=True)
-        except InvalidRequest:
-            page = await self._call("tasks", **fields)
-        if isinstance(page.results, list):
-            return page
-        submits = [await self.results(task.task_id) for task in page.tasks]
-        return models.Tasks(page.tasks, page.next, [each[-1] for each in submits if each])
+        return await self._call("tasks", **fields, results=results)
 
     async def results(self, task_id: str) -> list[models.Result]:
         """List every result submitted for a task, including failures. For a queue, use `queue_results`.
@@ -787,8 +778,7 @@ class AsyncVerbs:
                 the lease reached its hard deadline. Stop working on the task.
         """
         flags = {"after_deadline": after_deadline, "after_pause": after_pause}
-        newer = {name: True for name, is_set in flags.items() if is_set}
-        return await self._call("reclaim", task_id=task_id, fencing_token=fencing_token, **newer)
+        return await self._call("reclaim", task_id=task_id, fencing_token=fencing_token, **flags)
 
     async def claimable(
         self,
@@ -923,7 +913,7 @@ class AsyncVerbs:
             idempotency_key=idempotency_key,
             ok=ok,
             error=error,
-            **{} if retry is True else {"retry": retry},
+            retry=retry,
         )
 
     async def submit_batch(self, submits: Iterable[Mapping[str, Any]]) -> list[models.Receipt | TesseraError]:
@@ -1093,7 +1083,7 @@ class AsyncVerbs:
             resume_within=resume_within,
             input_schema=input_schema,
             purpose=purpose,
-            subject=subject,
+            subject=subject or {},
         )
 
     async def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
@@ -1522,9 +1512,12 @@ class AsyncVerbs:
         Example:
             await store.define_shared_limit("provider:openai", at_once=4, per_minute=120)
         """
-        newer = {} if tokens_per_minute is None else {"tokens_per_minute": tokens_per_minute}
         return await self._call(
-            "define_shared_limit", resource=resource, at_once=at_once, per_minute=per_minute, **newer
+            "define_shared_limit",
+            resource=resource,
+            at_once=at_once,
+            per_minute=per_minute,
+            tokens_per_minute=tokens_per_minute,
         )
 
     async def remove_shared_limit(self, resource: str) -> models.RemovedSharedLimit:
@@ -1762,7 +1755,6 @@ class AsyncVerbs:
         Raises:
             NotFound: The task or queue does not exist.
         """
-        kind = kind or ("message" if old_markers.is_person(worker) else None)
         return await self._call(
             "note", text=text, task_id=task_id, queue=queue, worker=worker, kind=kind, subject=subject
         )
@@ -1832,7 +1824,7 @@ class AsyncVerbs:
             question=question,
             answer_schema=answer_schema,
             purpose=purpose,
-            subject=subject,
+            subject=subject or {},
         )
 
     async def question(self, question_id: str) -> models.Question:
@@ -2048,9 +2040,8 @@ class AsyncVerbs:
             Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: A stored step is corrupt.
         """
-        newer = {"inputs": True} if inputs else {}
         return await self._call(
-            "steps", task_id=task_id, after=after, limit=limit, from_last=from_last, **newer
+            "steps", task_id=task_id, after=after, limit=limit, from_last=from_last, inputs=inputs
         )
 
     async def doubts(self, task_id: str) -> models.Doubts:
@@ -2239,7 +2230,7 @@ class AsyncVerbs:
             questions=None if questions is None else [dict(question) for question in questions],
             mailboxes=[dict(mailbox) for mailbox in mailboxes],
             await_budget=await_budget,
-            **{"await_limit": True} if await_limit else {},
+            await_limit=await_limit,
             reset_failures=reset_failures,
             suspend=suspend,
             wake_in=wake_in,
@@ -2290,8 +2281,7 @@ class AsyncVerbs:
             NotFound: The task does not exist.
             InvalidRequest: `after` does not belong to this stream.
         """
-        options = {"children": children, "compact": compact} if children or compact else {}
-        return await self._call("stream", task_id=task_id, after=after, **options)
+        return await self._call("stream", task_id=task_id, after=after, children=children, compact=compact)
 
     async def streams(self, streams: Iterable[Mapping[str, Any]]) -> models.StreamPages:
         """Read the next events of several streams in one request.
@@ -2443,9 +2433,14 @@ class AsyncVerbs:
         Raises:
             NotFound: The queue or task does not exist.
         """
-        newer = {"shared_with": list(shared_with)} if shared_with else {}
         return await self._call(
-            "check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens, **newer
+            "check_budget",
+            scope=scope,
+            name=name,
+            period=period,
+            usd=usd,
+            tokens=tokens,
+            shared_with=list(shared_with),
         )
 
     async def workflow_waits(
@@ -2869,8 +2864,7 @@ class AsyncVerbs:
         Raises:
             InvalidRequest: The data is not bytes or is too large.
         """
-        optional = {"for_object": True} if for_object else {}
-        blob: models.Blob = await self._put("put_blob", data, **optional)
+        blob: models.Blob = await self._put("put_blob", data, for_object=for_object)
         return blob.sha256
 
     async def get_blob(self, sha256: str, start: int | None = None, stop: int | None = None) -> bytes:
@@ -4088,7 +4082,7 @@ class AsyncVerbs:
 
         Returns:
             The `agents` of the last week, and the `workers` that have announced themselves in the last
-            minute. A service older than version 0.8 reports no workers.
+            minute.
         """
         return await self._call("joined_agents")
 
@@ -4302,7 +4296,7 @@ class AsyncVerbs:
         *,
         limit: int = 1000,
         after: str | None = None,
-        format: int = 1,
+        format: int = 8,
     ) -> models.Exported:
         """Export one page of one section of the store. Most callers should use `export` instead.
 
@@ -4310,15 +4304,13 @@ class AsyncVerbs:
 
         Args:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
-                Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
-                "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
-                "shared_limits", format 5 "groups", "messages", "budgets" and "step_inputs", format 6
-                "named_budgets" and "budget_rules", and format 7 "erased".
+                The others are "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
+                "objects", "blobs", "transcripts", "steps", "shared_limits", "groups", "messages", "budgets",
+                "step_inputs", "named_budgets", "budget_rules" and "erased".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 8 includes all data. Earlier formats leave out
-                some data, so that older programs can read the export.
+            format: Has no effect. Entries always have the current format.
 
         Returns:
             The `entries` as JSON values, and the `next` cursor, which is None on the last page.
@@ -4327,9 +4319,8 @@ class AsyncVerbs:
             NotFound: A queue does not exist.
         """
         names = None if queues is None else ",".join(queues)
-        optional = {} if format == 1 else {"format": format}
         return await self._call(
-            "export_entries", what=what, queues=names, limit=limit, after=after, **optional
+            "export_entries", what=what, queues=names, limit=limit, after=after, format=format
         )
 
     async def import_entries(
@@ -4356,7 +4347,7 @@ class AsyncVerbs:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
             `passed_over` gives the reason for each entry that could not be imported.
         """
-        optional = {} if queues is None else {"queues": list(queues)}
-        if conflicting := list(conflicts):
-            optional["conflicts"] = conflicting
-        return await self._call("import_entries", entries=list(entries), finish=finish, **optional)
+        names = None if queues is None else list(queues)
+        return await self._call(
+            "import_entries", entries=list(entries), finish=finish, queues=names, conflicts=list(conflicts)
+        )

@@ -1,16 +1,8 @@
-"""Keep modules importable under the paths that earlier releases gave them.
-
-Programs, pickles and the histories of durable tasks contain those paths. An old path yields the same module
-object as the current one, so its classes exist only once.
-"""
+"""Find the current module of a class that a durable task's history names by an earlier path."""
 
 from __future__ import annotations
 
-import sys
-from importlib import import_module
-from importlib.machinery import ModuleSpec
-from types import ModuleType
-from typing import Any, Final, cast
+from typing import Final
 
 # The old parent, the new parent, and the modules or packages that moved from one to the other.
 _MOVES: Final = (
@@ -115,7 +107,6 @@ _MERGES: Final = (
     (".service.pages", "sparklines", "charts"),
     (".service.pages", "time_ranges", "periods"),
 )
-_FILES: Final = ("tessera.queue", "tessera.queue.models")  # old paths that need no hook
 _CURRENT: Final = {
     f"tessera{old}.{name}": f"tessera{new}.{name}" for old, new, names in _MOVES for name in names.split()
 } | {f"tessera{parent}.{old}": f"tessera{parent}.{new}" for parent, old, new in _MERGES}
@@ -129,25 +120,3 @@ def current_name(module: str) -> str:
         while name in _CURRENT:
             name = _CURRENT[name]
     return name
-
-
-class MovedModules:
-    """The import hook for old paths. It must precede Python's own, which would load a second copy."""
-
-    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        """Return a specification if `name` is the old path of an existing module."""
-        if not name.startswith("tessera.") or name in _FILES:
-            return None
-        current = current_name(name)
-        if current == name:
-            return None
-        from importlib.util import find_spec  # imported lazily, for the start-up of commands
-
-        return find_spec(current) and ModuleSpec(name, cast(Any, self))  # `importlib.abc` is slow to import
-
-    def create_module(self, spec: ModuleSpec) -> None:
-        """Let Python create a placeholder."""
-
-    def exec_module(self, module: ModuleType) -> None:
-        """Replace the placeholder with the current module."""
-        sys.modules[module.__name__] = import_module(current_name(module.__name__))

@@ -1,8 +1,7 @@
-"""Read and write the markers with which earlier releases gave questions and notes a meaning.
+"""Decode the markers with which versions before 0.5 gave questions and notes a meaning.
 
-Those releases used a text's wording, a schema's `$comment` or an author's name. Their rows and exports are
-decoded here. A marker is read only if no meaning was stored, and a new request's wording is never one. The
-strings in this module are a stored format, and must not change.
+They used a text's wording, a schema's `$comment` or an author's name. Only a store's upgrade and an import
+decode them, and store the meaning. The strings in this module are a stored format, and must not change.
 """
 
 from __future__ import annotations
@@ -10,22 +9,13 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-import msgspec
+from tessera.core.purposes import NoteKind, Purpose, Subject
 
-from tessera.core.limits import WORKER_CHARS_MAX
-from tessera.core.purposes import RESERVED_FIELDS, NoteKind, Purpose, Subject
-
-APPROVAL_PREFIX: Final = "May the agent"
-LONG_REQUEST: Final = "The request is too long to show here. Read it in {}"
-SESSION_ENDING: Final = "\n(tessera open {})"
-NOTE_TEXTS: Final[dict[NoteKind, str]] = {
+_NOTE_TEXTS: Final[dict[NoteKind, str]] = {
     "revocation": 'The answer "always" to question {subject} is revoked.',
     "issue_closed": "The issue was closed or lost its label.",
     "issue_reopened": "The issue is open and has its label again.",
 }
-PROBLEM_ENDING: Final = "Can you mend that? Then it lands by itself."
-_PERSON: Final = " (person)"
-_INCOMPLETE: Final = "\nnote: the program's description is incomplete, so only a prompt answer can be used"
 _WITHDRAWER: Final = "Tessera (no longer needed)"
 _WITHDRAWERS: Final = {
     "problem": "Tessera (no longer blocked)",
@@ -73,13 +63,6 @@ _APPROVALS: Final[tuple[tuple[Purpose, str], ...]] = (
 )
 
 
-def meaning(purpose: str | None, subject: str | None, text: str, schema: str | None) -> tuple[str, Subject]:
-    """Return the purpose and subject of a stored question, given its columns."""
-    if purpose == "general" or (purpose and subject):
-        return purpose, msgspec.json.decode(subject or "{}")
-    return question_in(text, msgspec.json.decode(schema or "null"))
-
-
 def question_in(text: str, schema: Any) -> tuple[Purpose, Subject]:
     """Return the purpose and subject that the markers in a question's text and answer schema stand for."""
     match schema:
@@ -93,71 +76,23 @@ def question_in(text: str, schema: Any) -> tuple[Purpose, Subject]:
                     return purpose, {name: value for name, value in found.groupdict().items() if value}
         case {"enum": ["land"]}:
             return "take_over", {}
-    if text.endswith(PROBLEM_ENDING):
+    if text.endswith("Can you mend that? Then it lands by itself."):
         return "problem", {"kind": "target-fails" if "fails without the branch too" in text else "checkout"}
-    return "session" if SESSION_ENDING.partition("{")[0] in text else "general", {}
+    return "session" if "\n(tessera open " in text else "general", {}
 
 
 def note_in(text: str, author: str | None) -> tuple[NoteKind, str | None]:
     """Return the kind and subject that the markers in a note's text and author stand for."""
-    for kind, template in NOTE_TEXTS.items():
+    for kind, template in _NOTE_TEXTS.items():
         if found := _parse(template, text):
             return kind, found.groupdict().get("subject")
-    return "message" if is_person(author) else "general", None
+    return "message" if str(author).endswith(" (person)") else "general", None
 
 
 def is_withdrawal(purpose: str, author: str | None, asker: str | None) -> bool:
     """Return True if an answer by `author` is an earlier release's way to withdraw a question."""
     is_askers = purpose in ("problem", "pull_request") and author is not None and author == asker
-    return is_askers or (purpose != "general" and author == withdrawer(purpose))
-
-
-def withdrawer(purpose: str) -> str:
-    """Return the author by which older workers recognize that a question was withdrawn."""
-    return _WITHDRAWERS.get(purpose, _WITHDRAWER)
-
-
-def person(name: str) -> str:
-    """Return the author by which older workers recognize a message from the person called `name`."""
-    return name.removesuffix(_PERSON)[: WORKER_CHARS_MAX - len(_PERSON)] + _PERSON
-
-
-def is_person(author: str | None) -> bool:
-    """Return True if `author` marks a note as a person's message."""
-    return str(author).endswith(_PERSON)
-
-
-def permission_text(subject: Subject) -> str:
-    """Return the text by which older workers look up the answer to a permission request."""
-    facts = "".join(f"\n{name}: {subject[name]}" for name in ("in", "files", "with") if name in subject)
-    ending = _INCOMPLETE if "incomplete" in subject else ""
-    return f"{APPROVAL_PREFIX} {subject['action']} this? {subject.get('what', '')}{facts}{ending}"
-
-
-def tagged(schema: Any, purpose: Purpose, subject: Subject) -> Any:
-    """Return an answer schema with the `$comment` by which older workers recognize its question."""
-    if purpose == "review" and isinstance(schema, dict):
-        schema = schema | {"description": f"A verdict on the diff {subject.get('diff')}"}
-    for known, template in _COMMENTS:
-        if known == purpose and subject.keys() >= set(re.findall(_FIELD, template)):
-            return (schema if isinstance(schema, dict) else {}) | {"$comment": template.format_map(subject)}
-    return schema
-
-
-def declared(operation: str, fields: dict[str, Any]) -> dict[str, Any]:
-    """Return a request's fields, so that the store cannot mistake them for an older worker's markers.
-
-    An ordinary request declares that it is ordinary only if it resembles a marker, because older services
-    reject the fields that they do not know.
-    """
-    reserved = RESERVED_FIELDS.get(operation)
-    if not reserved:
-        return fields
-    fields = {name: value for name, value in fields.items() if value or name not in reserved}
-    author = str(fields.get("worker"))
-    if operation == "answer":
-        return {"withdraw": False} | fields if author in (_WITHDRAWER, *_WITHDRAWERS.values()) else fields
-    return {"kind": "general"} | fields if operation == "note" and is_person(author) else fields
+    return is_askers or (purpose != "general" and author == _WITHDRAWERS.get(purpose, _WITHDRAWER))
 
 
 def _reviewed_in(schema: Any) -> Subject:

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from typing import Final, Literal
 
+import msgspec
+
 # The comments list the keys of each purpose's subject.
 Purpose = Literal[
     "general",  # an application's or agent's own question
@@ -35,6 +37,9 @@ MISSING_WORK: Final[Subject] = {"kind": "missing-work"}
 # The subject of a `session` question that holds back its task: when the user interrupted it, in microseconds.
 INTERRUPTED_AT: Final = "interrupted_at"
 
+WITHDRAWER: Final = "Tessera (no longer needed)"  # the author of a withdrawal
+PERSON_LABEL: Final = " (person)"  # ends the author of a person's message
+
 # The request fields that give a question, answer or note a meaning, by operation. Agents cannot set them.
 RESERVED_FIELDS: Final = {
     "ask": ("purpose", "subject"),
@@ -42,6 +47,11 @@ RESERVED_FIELDS: Final = {
     "answer": ("withdraw",),
     "note": ("kind", "subject"),
 }
+
+
+def meaning_of(purpose: str | None, subject: str | None) -> tuple[str, Subject]:
+    """Return the purpose and subject of a stored question, given those columns."""
+    return purpose or "general", msgspec.json.decode(subject or "{}")
 
 
 def is_for_person(purpose: str, subject: Subject, *, is_delegated: bool = False) -> bool:

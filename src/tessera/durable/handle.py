@@ -168,7 +168,7 @@ class Handle(Generic[R]):
             "timer". The list is empty if all unfinished tasks are running or wait for their children.
 
         Raises:
-            NotFound: The task does not exist, or the service is version 0.5 or older.
+            NotFound: The task does not exist.
         """
         return list(all_items(self._app.store.workflow_waits, self._view().task_id, limit=PAGE_MAX))
 

@@ -35,9 +35,7 @@ class ApplicationMethods:
             NotFound: The task does not exist.
             InvalidRequest: `after` does not belong to this stream.
         """
-        # An older service rejects these fields.
-        options = {"children": children, "compact": compact} if children or compact else {}
-        return self._call("stream", task_id=task_id, after=after, **options)
+        return self._call("stream", task_id=task_id, after=after, children=children, compact=compact)
 
     def streams(self, streams: Iterable[Mapping[str, Any]]) -> models.StreamPages:
         """Read the next events of several streams in one request.
@@ -189,9 +187,14 @@ class ApplicationMethods:
         Raises:
             NotFound: The queue or task does not exist.
         """
-        newer = {"shared_with": list(shared_with)} if shared_with else {}  # an older service rejects it
         return self._call(
-            "check_budget", scope=scope, name=name, period=period, usd=usd, tokens=tokens, **newer
+            "check_budget",
+            scope=scope,
+            name=name,
+            period=period,
+            usd=usd,
+            tokens=tokens,
+            shared_with=list(shared_with),
         )
 
     def workflow_waits(

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from itertools import islice
 from typing import Any, Final
 
@@ -17,7 +16,7 @@ from msgspec import Struct, structs
 from tessera import models
 from tessera.core.agent_names import agent_name
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import NotFound, TesseraError
+from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.names import WORKER_RESOURCE_PREFIX
 from tessera.core.text.safe_text import shortened
@@ -107,9 +106,7 @@ def read(
         for name, queue in queues.items()
         if queue.oldest_ready_age_seconds is not None and name not in paused
     }
-    doubts = models.DoubtGroups([], 0, more=False)
-    with suppress(NotFound):  # an older service
-        doubts = store.doubt_groups()
+    doubts = store.doubt_groups()
     problems = [
         *islice(_expiring_keys(store), limit),
         *islice((_question(each) for each in questions if kind_of(each) is None), limit),
@@ -167,7 +164,7 @@ def timed_pauses(store: Tessera, queue: str, resources: int = 1) -> list[models.
     """Return the pauses of a whole queue, of its kinds, and of the first of its resources."""
     try:
         return [each for each in store.limits(queue, limit=resources).used if each.paused_until]
-    except TesseraError:  # a workspace's queue and an older service have no limits
+    except TesseraError:  # a workspace's queue has no limits
         return []
 
 
@@ -195,9 +192,8 @@ def pause_finding(queue: str, pause: models.InUse) -> Finding:
 
 
 def _expiring_keys(store: Tessera) -> Iterator[Finding]:
-    with suppress(NotFound):  # an older service
-        for key in store.expiring_keys().keys:
-            yield Finding("key", key.summary, "tessera keys expiring", subject=key.key_id)
+    for key in store.expiring_keys().keys:
+        yield Finding("key", key.summary, "tessera keys expiring", subject=key.key_id)
 
 
 def _question(asked: models.Question) -> Finding:

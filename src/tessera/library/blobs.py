@@ -36,8 +36,7 @@ class BlobMethods:
         Raises:
             InvalidRequest: The data is not bytes or is too large.
         """
-        optional = {"for_object": True} if for_object else {}  # an older service rejects the field
-        blob: models.Blob = self._put("put_blob", data, **optional)
+        blob: models.Blob = self._put("put_blob", data, for_object=for_object)
         return blob.sha256
 
     def get_blob(self, sha256: str, start: int | None = None, stop: int | None = None) -> bytes:

@@ -20,7 +20,7 @@ class ExportMethods:
         *,
         limit: int = 1_000,
         after: str | None = None,
-        format: int = 1,
+        format: int = 8,
     ) -> models.Exported:
         """Export one page of one section of the store. Most callers should use `export` instead.
 
@@ -28,15 +28,13 @@ class ExportMethods:
 
         Args:
             what: The section: "tasks" (with their results and other data), "notes" (on queues) or "records".
-                Format 2 adds "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
-                "objects" and "blobs". Format 3 adds "transcripts", format 4 "steps" and
-                "shared_limits", format 5 "groups", "messages", "budgets" and "step_inputs", format 6
-                "named_budgets" and "budget_rules", and format 7 "erased".
+                The others are "queues", "removed", "costs", "pauses", "schedules", "feeds", "buckets",
+                "objects", "blobs", "transcripts", "steps", "shared_limits", "groups", "messages", "budgets",
+                "step_inputs", "named_budgets", "budget_rules" and "erased".
             queues: Only these queues. Defaults to all.
             limit: The maximum number of items per page, up to 1,000.
             after: The `next` cursor of the previous page.
-            format: The version of the export format. Format 8 includes all data. Earlier formats leave out
-                some data, so that older programs can read the export.
+            format: Has no effect. Entries always have the current format.
 
         Returns:
             The `entries` as JSON values, and the `next` cursor, which is None on the last page.
@@ -45,8 +43,7 @@ class ExportMethods:
             NotFound: A queue does not exist.
         """
         names = None if queues is None else ",".join(queues)
-        optional = {} if format == 1 else {"format": format}  # an older service rejects the field
-        return self._call("export_entries", what=what, queues=names, limit=limit, after=after, **optional)
+        return self._call("export_entries", what=what, queues=names, limit=limit, after=after, format=format)
 
     def import_entries(
         self,
@@ -72,7 +69,7 @@ class ExportMethods:
             A summary. `imported` counts the new entries, and `known` counts those that the store already had.
             `passed_over` gives the reason for each entry that could not be imported.
         """
-        optional = {} if queues is None else {"queues": list(queues)}  # an older service rejects these fields
-        if conflicting := list(conflicts):
-            optional["conflicts"] = conflicting
-        return self._call("import_entries", entries=list(entries), finish=finish, **optional)
+        names = None if queues is None else list(queues)
+        return self._call(
+            "import_entries", entries=list(entries), finish=finish, queues=names, conflicts=list(conflicts)
+        )

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from tessera import models
-from tessera.core import old_markers
 from tessera.core.purposes import NoteKind, Purpose, Subject
 
 
@@ -125,7 +124,6 @@ class HandoverMethods:
         Raises:
             NotFound: The task or queue does not exist.
         """
-        kind = kind or ("message" if old_markers.is_person(worker) else None)  # as earlier guides described
         return self._call(
             "note", text=text, task_id=task_id, queue=queue, worker=worker, kind=kind, subject=subject
         )
@@ -193,7 +191,7 @@ class HandoverMethods:
             question=question,
             answer_schema=answer_schema,
             purpose=purpose,
-            subject=subject,
+            subject=subject or {},
         )
 
     def question(self, question_id: str) -> models.Question:

@@ -97,10 +97,12 @@ class LimitMethods:
         Example:
             store.define_shared_limit("provider:openai", at_once=4, per_minute=120)
         """
-        # An older service rejects the newer field.
-        newer = {} if tokens_per_minute is None else {"tokens_per_minute": tokens_per_minute}
         return self._call(
-            "define_shared_limit", resource=resource, at_once=at_once, per_minute=per_minute, **newer
+            "define_shared_limit",
+            resource=resource,
+            at_once=at_once,
+            per_minute=per_minute,
+            tokens_per_minute=tokens_per_minute,
         )
 
     def remove_shared_limit(self, resource: str) -> models.RemovedSharedLimit:

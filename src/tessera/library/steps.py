@@ -83,8 +83,9 @@ class StepMethods:
             Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
             Unavailable: A stored step is corrupt.
         """
-        newer = {"inputs": True} if inputs else {}  # an older service rejects the field
-        return self._call("steps", task_id=task_id, after=after, limit=limit, from_last=from_last, **newer)
+        return self._call(
+            "steps", task_id=task_id, after=after, limit=limit, from_last=from_last, inputs=inputs
+        )
 
     def doubts(self, task_id: str) -> models.Doubts:
         """List the steps that kept a result despite a difference, or whose changes or costs may be lost.
@@ -268,7 +269,7 @@ class StepMethods:
             questions=None if questions is None else [dict(question) for question in questions],
             mailboxes=[dict(mailbox) for mailbox in mailboxes],
             await_budget=await_budget,
-            **({"await_limit": True} if await_limit else {}),  # an older service rejects the field
+            await_limit=await_limit,
             reset_failures=reset_failures,
             suspend=suspend,
             wake_in=wake_in,
@@ -315,7 +316,7 @@ def step_key(store: StepMethods, task_id: str, name: str) -> str:
 
 
 def visible_doubts(store: StepMethods, task_id: str) -> models.Doubts:
-    """Return a task's doubts, or none if the service is too old or hides the task's steps."""
+    """Return a task's doubts, or none if the task is gone or the key may not see its steps."""
     try:
         return store.doubts(task_id)
     except (NotFound, Forbidden):

@@ -10,8 +10,6 @@ from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest, NotFound
 
 CANCEL_REASON: Final = "cancelled by its caller"
-_ADDRESSES: Final = ("sender", "recipient")
-_REWRITTEN: Final = frozenset(("input", *_ADDRESSES))
 _FORMS: Final = 'use enqueue("jobs", "words"), enqueue("jobs", {...}) or enqueue("jobs", "kind", {...})'
 
 
@@ -20,13 +18,11 @@ def task_fields(
 ) -> dict[str, Any]:
     """Return the request for the arguments of `Tessera.enqueue`."""
     if isinstance(spec, str):
-        fields = _with_positional(spec, values, with_brief(_without_null_addresses(keywords)))
+        fields = _with_positional(spec, values, with_brief(keywords))
     elif values:
         raise TypeError(f"the first argument is not the name of a queue: {_FORMS}")
     else:
         fields = {**(spec or {}), **keywords}
-        if not _REWRITTEN.isdisjoint(fields):
-            fields = _without_null_addresses(fields)
         if "input" not in fields:
             return fields  # the protocol's own fields have no defaults
         fields = with_brief(fields)
@@ -45,13 +41,6 @@ def _with_positional(queue: str, values: Sequence[Any], keywords: Mapping[str, A
     return {**positional, **keywords}
 
 
-def _without_null_addresses(task: Any) -> Any:
-    """Omit a `sender` or `recipient` of None, which an older service would reject."""
-    if not isinstance(task, Mapping) or ("sender" not in task and "recipient" not in task):
-        return task
-    return {name: value for name, value in task.items() if value is not None or name not in _ADDRESSES}
-
-
 def with_brief(task: Any) -> Any:
     """Rename a task's `input` to `brief`. Leave anything invalid for request validation to reject."""
     if not isinstance(task, Mapping) or "input" not in task:
@@ -67,10 +56,10 @@ def with_briefs(tasks: Any) -> Any:
         return tasks
     listed = []
     for task in tasks:
-        if type(task) is dict and _REWRITTEN.isdisjoint(task):
+        if type(task) is dict and "input" not in task:
             listed.append(task)
         else:
-            listed.append(with_brief(_without_null_addresses(task)))
+            listed.append(with_brief(task))
     return listed
 
 

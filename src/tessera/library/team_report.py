@@ -62,11 +62,11 @@ class TeamReport(NamedTuple):
 
 
 def read(store: Tessera, agents: AgentList, health: models.Health, paused: Container[str]) -> TeamReport:
-    """Examine a store. The report is empty for a service that predates senders and recipients."""
+    """Examine a store. The report is empty for a key that may not list delegated tasks."""
     report = TeamReport([], [])
     try:
         sent = store.sent_tasks(limit=PAGE_MAX)
-    except (NotFound, Forbidden, ScopeDenied):
+    except (Forbidden, ScopeDenied):
         return report
     queued = {
         name: each for name, each in health.queues.items() if each.as_shown().ready and name not in paused

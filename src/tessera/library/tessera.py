@@ -13,10 +13,10 @@ from typing import Any, BinaryIO, Literal, NoReturn, Protocol, Unpack
 from msgspec.structs import asdict
 
 from tessera import models
-from tessera.core import limits, old_markers
+from tessera.core import limits
 from tessera.core.canonical_json import request_json
 from tessera.core.documents.model_documents import encode_with_models
-from tessera.core.errors import InvalidRequest, NotFound, TaskFailed, TesseraError, from_problem
+from tessera.core.errors import NotFound, TaskFailed, TesseraError, from_problem
 from tessera.core.loggers import logger
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.runtime import runtime_of
@@ -483,16 +483,7 @@ class Tessera(
             NotFound: The queue does not exist.
         """
         fields = dict(queue=queue, state=state, kind=kind, limit=limit, after=after, labels=labels)
-        if not results:
-            return self._call("tasks", **fields)
-        try:
-            page = self._call("tasks", **fields, results=True)
-        except InvalidRequest:  # an older service needs a request for each task
-            page = self._call("tasks", **fields)
-        if isinstance(page.results, list):
-            return page
-        submits = [self.results(task.task_id) for task in page.tasks]
-        return models.Tasks(page.tasks, page.next, [each[-1] for each in submits if each])
+        return self._call("tasks", **fields, results=results)
 
     def results(self, task_id: str) -> list[models.Result]:
         """List every result submitted for a task, including failures. For a queue, use `queue_results`.
@@ -906,8 +897,7 @@ class Tessera(
                 the lease reached its hard deadline. Stop working on the task.
         """
         flags = {"after_deadline": after_deadline, "after_pause": after_pause}
-        newer = {name: True for name, is_set in flags.items() if is_set}  # an older service rejects them
-        return self._call("reclaim", task_id=task_id, fencing_token=fencing_token, **newer)
+        return self._call("reclaim", task_id=task_id, fencing_token=fencing_token, **flags)
 
     def claimable(
         self,
@@ -1038,7 +1028,7 @@ class Tessera(
             idempotency_key=idempotency_key,
             ok=ok,
             error=error,
-            **({} if retry is True else {"retry": retry}),  # an older service does not know this field
+            retry=retry,
         )
 
     def submit_batch(self, submits: Iterable[Mapping[str, Any]]) -> list[models.Receipt | TesseraError]:
@@ -1200,7 +1190,7 @@ class Tessera(
             resume_within=resume_within,
             input_schema=input_schema,
             purpose=purpose,
-            subject=subject,
+            subject=subject or {},
         )
 
     def resume(self, task_id: str, input: Any, park: int | None = None) -> models.TaskView:
@@ -1440,7 +1430,6 @@ class Tessera(
 
 def _encoded(operation: str, fields: dict[str, Any]) -> bytes:
     """Encode a request as JSON. Task inputs and outputs may contain dataclasses, models and dates."""
-    fields = old_markers.declared(operation, fields)
     if "state" in fields and operation in ("tasks", "overview", "find_tasks", "count_tasks"):
         fields = {**fields, "state": stored_state(fields["state"])}
     takes_models = operation.startswith(("enqueue", "submit", "split", "fan_out"))
@@ -1475,10 +1464,7 @@ def _with_errors(results: list[Any]) -> list[Any]:
 
 
 def _only_set(**fields: Any) -> dict[str, Any]:
-    """Drop fields whose value is empty or false.
-
-    Unused options must not be sent, because an older service rejects fields that it does not know.
-    """
+    """Drop fields whose value is empty or false, so that the request's defaults apply."""
     return {name: value for name, value in fields.items() if value}
 
 

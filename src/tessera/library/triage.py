@@ -410,7 +410,7 @@ class TriageMethods:
 
         Returns:
             The `agents` of the last week, and the `workers` that have announced themselves in the last
-            minute. A service older than version 0.8 reports no workers.
+            minute.
         """
         return self._call("joined_agents")
 

@@ -11,7 +11,6 @@ from typing import Any, Final, get_args
 
 import msgspec
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
@@ -66,7 +65,7 @@ class Tool(Declaration, frozen=True, kw_only=True):
             raise InvalidRequest(f"Unknown field '{min(newer)}'")
         if issubclass(self.request, Claim):
             arguments = {**arguments, "runner": "program"}
-        document = request_json(self.row.name, old_markers.declared(self.row.name, arguments))
+        document = request_json(self.row.name, arguments)
         for name in waitable.FIELDS:  # checked first, because the operation's own limit is higher
             wait = arguments.get(name)
             if isinstance(wait, int | float) and wait > TOOL_WAIT_SECONDS_MAX:

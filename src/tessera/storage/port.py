@@ -135,7 +135,7 @@ OverdueStep = Callable[[Transaction, Runtime], int]  # processes overdue work an
 
 
 class OptionalWrite:
-    """Wraps a write that only saves time later. It runs last, and fails rather than upgrade a store."""
+    """Wraps a write that only saves time later. It runs last."""
 
     low_priority = True
 

@@ -77,8 +77,8 @@ class Agents(Struct, frozen=True, forbid_unknown_fields=True):
         answer_wait_seconds: How long an agent waits for an answer after it asks for permission. After that,
             its task is set aside until the answer arrives, and other tasks proceed.
         mode: The program's permission mode, such as `acceptEdits`, `plan` or `read-only`.
-        task_usd: The budget in dollars for all attempts at one task. With the sandbox on, it also covers
-            the task's subtasks, so that an agent cannot get more by creating subtasks.
+        task_usd: The budget in dollars for all attempts at one task. It also covers the task's subtasks,
+            so that an agent cannot get more by creating subtasks.
         task_tokens: The budget per task in tokens, for programs such as Codex that report no dollars.
         account: A name for the provider account that the agents use. When one agent hits a usage limit, all
             agents with the same account pause, or only those with its model if that alone is limited.

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def read(presence: Presence, store_id: str, store: Callable[[], Tessera] | None) -> AgentList:
-    """List a store's agents and workers. If it is unreachable or too old, list only this machine's agents."""
+    """List a store's agents and workers. If it is unreachable, list only this machine's agents."""
     found = JoinedAgents([])
     with suppress(TesseraError):
         found = store().agents_and_workers() if store else found

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import asdict, replace
 
-from tessera.core.errors import NotFound, TesseraError
+from tessera.core.errors import TesseraError
 from tessera.core.limits import AGENT_KEEP_ALIVE_SECONDS, SECOND_US
 from tessera.core.system import machine_id
 from tessera.core.task_addresses import is_reserved
@@ -84,10 +84,9 @@ class Roster:
         self._published = own
         self._due_us = now_us + AGENT_KEEP_ALIVE_SECONDS * SECOND_US
         try:
-            with suppress(NotFound):  # an older service
-                self._announce(own)
-                if before is not None and before.name != own.name:
-                    self._announce(replace(before, activity=GONE))
+            self._announce(own)
+            if before is not None and before.name != own.name:
+                self._announce(replace(before, activity=GONE))
         except (TesseraError, OSError):
             self._due_us = now_us + RETRY_SECONDS * SECOND_US
 

@@ -35,7 +35,6 @@ IN_FLIGHT: Final = 2  # one batch for the store to work on, while the worker han
 SLOW_SECONDS: Final = 0.05  # after this long, a batch no longer holds back later entries
 ITERATIONS_PER_HANDLER_MAX: Final = 8  # of the event loop, for a typed task that returns immediately
 TRANSIENT_ERRORS: Final = (errors.Unavailable, errors.RateLimited)
-UNKNOWN_OPERATION: Final = (errors.NotFound, errors.MethodNotAllowed)  # from an older service
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
@@ -64,7 +63,6 @@ class Batcher(ABC):
         self.entries_max = SUBMITS_PER_BATCH_MAX
         self.in_flight_max = IN_FLIGHT
         self._context = contextvars.copy_context()  # a batch belongs to no attempt's trace
-        self._is_supported = True  # False if the service is too old for the subclass's batch operation
         self._is_failing = False  # the last request found the store unavailable
         self._waiting: list[Entry] = []
         self._waiting_bytes = 0
@@ -170,20 +168,16 @@ class Batcher(ABC):
 
 
 class HeartbeatBatcher(Batcher):
-    """Sends heartbeats in batches. Falls back to single heartbeats if the service is too old."""
+    """Sends heartbeats in batches."""
 
     def __init__(self, store: AsyncTessera) -> None:
         super().__init__(store, "heartbeat")
 
     async def _send(self, entries: list[Entry]) -> None:
-        if len(entries) == 1 or not self._is_supported:
+        if len(entries) == 1:
             await self._send_each(entries)
             return
-        try:
-            response = await self._request("heartbeat_batch", heartbeats=[each.request for each in entries])
-        except UNKNOWN_OPERATION:
-            self._is_supported = False
-            raise
+        response = await self._request("heartbeat_batch", heartbeats=[each.request for each in entries])
         self._deliver(entries, response.results)
 
 
@@ -203,7 +197,7 @@ class ResultBatcher(Batcher):
         self._refills = refills
 
     async def _send(self, entries: list[Entry]) -> None:
-        may_claim = self._is_supported and not self._is_failing  # or results could pile up without limit
+        may_claim = not self._is_failing  # or results could pile up without limit
         refill = self._refills([each.slot for each in entries if each.slot]) if may_claim else None
         submits = [entry.request for entry in entries]
         if refill is not None:
@@ -221,9 +215,7 @@ class ResultBatcher(Batcher):
             leases = with_values(response.leases)
             self._deliver(entries, response.results)
             await asyncio.sleep(0)  # the listener hears of these results first, and may stop the worker
-        except BaseException as error:
-            if isinstance(error, UNKNOWN_OPERATION):
-                self._is_supported = False
+        except BaseException:
             refill.unanswered()
             raise
         if not leases and response.retry_after_seconds == 0:

@@ -8,7 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.client import AsyncTessera
-from tessera.core.errors import NotFound, TaskFailed
+from tessera.core.errors import TaskFailed
 from tessera.core.limits import LEASE_OUTPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
 from tessera.core.names import FAILED_CHILDREN
 from tessera.features.queue.models import Lease, Outcome
@@ -39,10 +39,7 @@ async def with_outputs(store: AsyncTessera, lease: Lease) -> list[Outcome]:
     cursor = 0
     more = True
     while more:
-        try:
-            page = await store.child_results(lease.task_id, cursor)
-        except NotFound:  # an older service
-            break
+        page = await store.child_results(lease.task_id, cursor)
         outputs |= {child.task_id: child.output for child in page.children}
         cursor = page.cursor
         more = page.more

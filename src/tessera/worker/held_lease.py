@@ -26,7 +26,7 @@ from tessera.core.runtime import Runtime
 from tessera.library import Tessera
 from tessera.worker import children, lease_state
 from tessera.worker.background import Background
-from tessera.worker.batches import TRANSIENT_ERRORS, UNKNOWN_OPERATION, Batcher
+from tessera.worker.batches import TRANSIENT_ERRORS, Batcher
 from tessera.worker.lease_clock import StoreClock, deadline_us, margin_seconds
 from tessera.worker.lease_state import Renewal, State
 from tessera.worker.outcomes import Failed
@@ -39,7 +39,7 @@ QUERY_SECONDS: Final = 2.0  # timeout for queries about the state of a lease
 PAUSE_US_MIN: Final = SECOND_US  # by which the wall clock has gained on the worker's own
 SLOW_REQUEST_US: Final = SECOND_US
 _REJECTIONS: Final = (errors.StaleLease, errors.ScopeDenied)  # the second follows a change of the API key
-_NOT_REPLACED: Final = (*_REJECTIONS, *UNKNOWN_OPERATION, errors.InvalidRequest, errors.Forbidden)
+_NOT_REPLACED: Final = (*_REJECTIONS, errors.NotFound, errors.InvalidRequest, errors.Forbidden)
 Arguments = TypeVarTuple("Arguments")
 T = TypeVar("T")
 log = get_logger("tessera.worker")
@@ -306,8 +306,7 @@ class HeldLease:
         sent_us = self._now_us()
         link.clock.observe(sent_us, (await link.store.health()).time, self._now_us())
         token = self.lease.fencing_token
-        if not await self._replace(token, partial(link.store.reclaim, after_pause=True)):
-            await self._replace(token, partial(link.store.reclaim, after_deadline=True))  # version 0.7
+        await self._replace(token, partial(link.store.reclaim, after_pause=True))
         self._lead_us = lead_us
         self.has_slept = True
 

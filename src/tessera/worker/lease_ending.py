@@ -10,9 +10,6 @@ from typing import Any, Final, TypeVar
 
 from tessera import models
 from tessera.core import errors
-from tessera.core.limits import (
-    CHILDREN_PER_SPLIT_MAX,
-)
 from tessera.core.names import LAPSED
 from tessera.worker import lease_state
 from tessera.worker.free_slots import Slot
@@ -60,23 +57,8 @@ class LeaseEnding:
         request = {"task_id": task_id, "fencing_token": token, "output": output, "idempotency_key": key}
         if ok:
             return self._held.link.results.call(request, self._slot)
-        return self._send_failure(request | {"ok": False, "error": error}, retry)
-
-    async def _send_failure(self, request: dict[str, Any], retry: bool) -> models.Receipt:
-        """Submit a failed result.
-
-        Unlike a success, a failure does not claim the next task in the same request. This gives the
-        application a chance to stop the worker when it sees the failure.
-        """
-        if not retry:
-            # Not in a batch: an older service rejects the field. The failure must be recorded all the same.
-            try:
-                return await self._store.submit(**request, retry=False)
-            except errors.InvalidRequest as error:
-                if not is_verdict(error):
-                    raise
-        receipt: models.Receipt = await self._held.link.results.call(request)
-        return receipt
+        # A failure claims no next task, so that the application can stop the worker when it sees the failure.
+        return self._held.link.results.call(request | {"ok": False, "error": error, "retry": retry})
 
     async def store_output(self, label: str, parts: Sequence[str]) -> None:
         """Append text to the attempt's transcript, unless the store is too slow or rejects it."""
@@ -108,15 +90,8 @@ class LeaseEnding:
 
     async def split(self, specs: Any) -> list[str]:
         """End the lease by creating a child task for each dict in `specs`. Return the children's ids."""
-        return await self._end_lease(partial(self._send_children, specs))
-
-    async def _send_children(self, specs: Any, token: int) -> list[str]:
-        try:
-            return await self._store.fan_out(self._held.lease.task_id, token, specs)
-        except errors.NotFound:  # a missing queue, which `split` also reports, or an older service
-            if len(specs) > CHILDREN_PER_SPLIT_MAX:
-                raise
-            return await self._store.split(self._held.lease.task_id, token, specs)
+        task_id = self._held.lease.task_id
+        return await self._end_lease(lambda token: self._store.fan_out(task_id, token, specs))
 
     async def park(
         self, reason: str, resume_within: float | None, input_schema: Any, **meaning: Any

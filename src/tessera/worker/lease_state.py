@@ -177,7 +177,7 @@ def renewal_sent(state: State, token: int) -> State:
 
 
 def renewal_refused(state: State) -> State:
-    """The service is too old for renewals, or the task belongs to a workspace."""
+    """The task belongs to a workspace, whose leases cannot be renewed."""
     return replace(state, is_renewable=False)
 
 

@@ -51,7 +51,6 @@ RETRY_SECONDS: Final = 1.0  # after a failed claim whose error has no `retry_aft
 LAST_CLAIM_SECONDS: Final = 1.0  # time allowed for a non-waiting claim to finish during shutdown
 ORPHAN_SECONDS: Final = 4.0  # time allowed for releasing a lease that a cancelled claim obtained
 ANY: Final = "*"
-_OLD_SERVICE: Final = "cannot claim tasks, because the service is older than this worker. Upgrade the service"
 RESUME_SECONDS: Final = 2  # within which the machine's workers get their commands' leases back after a pause
 T = TypeVar("T")
 MayClaim = Callable[[], Awaitable[float | list[str]]]  # seconds to wait, or the queues to claim from
@@ -117,7 +116,7 @@ class WorkerRun:
             "worker": settings.name,
             "kinds": self._kinds,
             "effect_classes": settings.effect_classes,
-            **({"addresses": settings.addresses} if settings.addresses else {}),  # unknown to older services
+            **({"addresses": settings.addresses} if settings.addresses else {}),
             **({"runner": settings.runner} if settings.runner else {}),
             **({"handover": True} if settings.handover else {}),
         }
@@ -286,7 +285,7 @@ class WorkerRun:
         """Tell the store that this worker is alive. Return the seconds until that is due again."""
         try:
             announced = await self._send_announcement()
-        except TesseraError as error:  # an older service, or an error that the claims will report
+        except TesseraError as error:  # the claims will report it
             return RETRY_SECONDS if isinstance(error, TRANSIENT_ERRORS) else ANNOUNCE_SECONDS
         if announced.key_warning and (now_us := self._runtime.elapsed_us()) >= self._next_key_warning_us:
             self._next_key_warning_us = now_us + KEY_REMINDER_SECONDS * SECOND_US
@@ -325,10 +324,6 @@ class WorkerRun:
                 response = 0.0
                 if self._stopping.is_set() and not error.definite:
                     await self._release_orphans(key)
-            except InvalidRequest as error:
-                if error.detail.startswith("Unknown field"):
-                    raise InvalidRequest(_OLD_SERVICE) from None
-                raise
             if isinstance(response, list):
                 self._start(response, slots, key)
                 key = self._new_key()
@@ -637,13 +632,10 @@ class WorkerRun:
         remaining = [name for name, each in counts.items() if each.ready or each.waiting]
         if not remaining:
             return False
-        try:
-            for name in remaining:
-                backlog = await self._async_store.backlog(name, by_recipient=True)
-                if not backlog.only_addressed or await self._has_own_tasks(name):
-                    return False
-        except InvalidRequest:  # an older service has no recipients
-            return False
+        for name in remaining:
+            backlog = await self._async_store.backlog(name, by_recipient=True)
+            if not backlog.only_addressed or await self._has_own_tasks(name):
+                return False
         after = await self._async_store.counts()  # work may have moved between the queues meanwhile
         return counts.items() <= after.queues.items()
 

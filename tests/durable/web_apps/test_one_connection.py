@@ -292,34 +292,7 @@ def test_retention_keeps_a_duplicate_as_long_as_its_survivor(echo, store, db, wo
     assert [task.task_id for task in store.tasks().tasks] == [newest.task_id]
 
 
-OLD = """
-import sys, tessera
 
-@tessera.App(sys.argv[1]).task
-def echo(text: str) -> str: ...
-
-echo.enqueue("survivor", unique_key="k")
-"""
-
-
-@pytest.mark.empty_database
-def test_version_0_6_delivers_a_duplicate(db, dsn, new_interpreters):
-    def run_old():
-        env = os.environ | {"PYTHONPATH": str(released_source("03a7432c"))}
-        subprocess.run([sys.executable, "-c", OLD, dsn], env=env, check=True)
-
-    task = declared(dsn).options(connection=db)
-    run_old()
-    duplicate = task.enqueue("duplicate", unique_key="k")
-    db.commit()
-    run_old()
-    dependent = task.enqueue("dependent", depends_on=[duplicate.task_id])
-    db.commit()
-    run_old()
-    with closing(task.app):
-        assert dependent.state() == "waiting"
-        assert outputs(task) == ["survivor", "dependent"]
-        assert duplicate.result(timeout=0) == "survivor"
 
 
 @pytest.mark.parametrize("mode", ["disable", "require", "verify-full"])

@@ -89,13 +89,16 @@ def test_a_lookalike_gains_no_meaning(store: Tessera, asker: str, tmp_path: Path
             assert Approvals(each, "t").decision(MAKE) is None
 
 
-def test_the_wording_of_a_raw_park_or_note_means_nothing(store: Tessera) -> None:
+def test_the_wording_of_a_raw_park_or_note_means_nothing(store: Tessera, tmp_path: Path) -> None:
     request = {"reason": "May the agent email the customer?", "input_schema": {"enum": ["allow", "deny"]}}
     store.door.call("park", json.dumps(LEASE | request).encode())
-    note = {"task_id": "t", "text": old_markers.NOTE_TEXTS["issue_closed"]}
+    note = {"task_id": "t", "text": "The issue was closed or lost its label."}
     store.door.call("note", json.dumps(note).encode())
-    assert [asked.purpose for asked in store.questions("t").questions] == ["general"]
-    assert [each.kind for each in store.notes("t").notes] == ["general"]
+    with tessera.open(str(tmp_path / "copy.db")) as copy:
+        copy.import_lines(store.export())
+        for each in (store, copy):
+            assert [asked.purpose for asked in each.questions("t").questions] == ["general"]
+            assert [found.kind for found in each.notes("t").notes] == ["general"]
 
 
 def test_an_authors_name_withdraws_nothing_and_a_sentence_revokes_nothing(store: Tessera) -> None:
@@ -146,18 +149,11 @@ def test_the_same_text_with_another_meaning_is_another_question(store: Tessera) 
         store.answer(own.question_id, None, withdraw=True)
 
 
-def test_older_workers_still_find_their_markers(store: Tessera) -> None:
+def test_a_question_keeps_its_schema_and_a_message_names_a_person(store: Tessera) -> None:
     asked = store.ask("t", 1, "Idle.", purpose="problem", subject={"kind": "idle", "seconds": "9"})
-    assert asked.answer_schema == {"$comment": "blocked:idle 9"}
-    assert store.answer(asked.question_id, None, withdraw=True).answered_by == "Tessera (no longer blocked)"
+    assert asked.answer_schema is None
     assert store.note("Use tabs.", "t", worker="ann", kind="message").worker == "ann (person)"
-
-
-def test_ordinary_questions_need_no_newer_service_or_export_format(store: Tessera) -> None:
-    assert old_markers.declared("ask", {"question": "Tea?", "purpose": None}) == {"question": "Tea?"}
-    store.answer(store.ask("t", 1, "Tea?").question_id, True)
-    store.note("Green.", "t")
-    assert next(store.export())["format"] == 2
+    assert store.note("Use tabs.", "t", worker="ann (person)").kind == "general"
 
 
 def test_a_subject_has_a_size_limit(store: Tessera) -> None:

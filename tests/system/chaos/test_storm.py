@@ -55,31 +55,3 @@ def test_n01_postgres_nodes_on_one_database(tmp_path: Path, seed: int) -> None:
         assert_consistent(deployment)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
-def test_n01_postgres_beside_a_node_of_version_0_4(tmp_path: Path, seed: int) -> None:
-    """N01: a node from before the upgrade writes records and follows the log, and refuses tasks."""
-    with cluster() as (server, dsn):
-        older = Node("older", dsn, tmp_path, released_source("ce57eb98"))
-        try:
-            with running_deployment(dsn, tmp_path, 2, 4, server, older) as deployment:
-                client = FailoverClient([older.url], deployment.key)
-                keys = []
-
-                def write() -> None:
-                    with suppress(VersionConflict):  # the first try's response was lost
-                        client.call(lambda node: node.put_record("older", f"k{len(keys)}", {}))
-                    keys.append(f"k{len(keys)}")
-
-                writer = BackgroundLoop(write)
-                faults.inject(deployment, faults.POSTGRES_FAULTS, 3 if LONG else 1, seed)
-                writer.stop()
-                client.close()
-                with tessera.open(older.url, key=deployment.key) as old, tessera.open(dsn) as store:
-                    with pytest.raises(Unavailable, match="upgrade and restart"):
-                        old.claim(QUEUE, "w")
-                    assert keys
-                    assert all(store.get_record("older", key) for key in keys)
-                deployment.finish()
-                assert_consistent(deployment)
-        finally:
-            older.kill()

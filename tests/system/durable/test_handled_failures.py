@@ -161,13 +161,6 @@ def test_a_run_that_failed_under_a_release(request, released):
     assert (handle.state(), invoices.take_effects()) == ("done", CONTINUATION)
 
 
-@pytest.mark.costly
-@pytest.mark.parametrize("released", ["0.5"], indirect=True)
-def test_a_released_worker_continues_from_the_failure(workers):
-    handle = workers.invoices.fail()
-    handle.retry(from_failure=True)
-    workers.run(is_released=True)
-    assert (handle.state(), workers.invoices.take_effects()) == ("done", CONTINUATION)
 
 
 @pytest.mark.parametrize(

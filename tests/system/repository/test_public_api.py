@@ -23,9 +23,8 @@ pytestmark = pytest.mark.costly
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
-OLDER_PATHS = re.findall(r"^\| `(tessera[\w.]*)` \| (.*) \| `(.*)` \|$", PAGE, re.MULTILINE)
-# Changes since the last release that Griffe reports, but that cannot break a program.
-HARMLESS: set[str] = set()
+# The changes since the last release that Griffe reports. Each is harmless, or has a step in the changelog.
+ACCEPTED: set[str] = set()
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
 
 
@@ -88,8 +87,8 @@ def test_nothing_public_broke_since_the_last_release() -> None:
 
     changes = breaking_changes(released, load_api(ROOT / "src"))
 
-    assert [explanation for path, explanation in changes.items() if path not in HARMLESS] == []
-    assert changes.keys() == HARMLESS, "remove the obsolete entries of HARMLESS"
+    assert [explanation for path, explanation in changes.items() if path not in ACCEPTED] == []
+    assert changes.keys() == ACCEPTED, "remove the obsolete entries of ACCEPTED"
     for module in public_modules(released):
         assert set(module.exports or ()) <= set(import_module(module.path).__all__)
 
@@ -130,12 +129,6 @@ def test_public_names_can_be_imported() -> None:
         assert [name for name in module.__all__ if not hasattr(module, name)] == []
 
 
-def test_older_import_paths_keep_working() -> None:
-    """The imports of earlier examples give the same objects as the public modules."""
-    assert OLDER_PATHS
-    for older, names, public in OLDER_PATHS:
-        for name in re.findall(r"\w+", names):
-            assert getattr(import_module(older), name) is getattr(import_module(public), name)
 
 
 def test_examples_and_guides_import_only_public_names() -> None:

@@ -50,7 +50,7 @@ def expand(store: Tessera, prefix: str) -> str:
         return prefix
     try:
         page = store.find_tasks(limit=_CANDIDATES_MAX, id_prefix=prefix)
-    except TesseraError:  # an older service cannot search by prefix
+    except TesseraError:  # it is not a valid prefix, or this key cannot search
         return prefix
     tasks = page.tasks or _plan_items(store, prefix)
     if not tasks:

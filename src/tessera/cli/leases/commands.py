@@ -109,7 +109,7 @@ def _explain_empty(store: Tessera, queues: Sequence[str]) -> None:
         try:
             backlog = store.backlog(queue)
         except TesseraError:
-            return  # an older service has no backlog operation
+            return  # it is only a hint
         if backlog.held_back:
             click.echo(f"{queue}: {held_back(backlog.held_back)}: tessera limits show {queue}", err=True)
         for effect, count in (backlog.needs_effects or {}).items():

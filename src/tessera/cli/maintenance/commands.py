@@ -218,7 +218,7 @@ def new_epoch(url: str, emit: Any, yes: bool) -> None:
 def upgrade_store(url: str) -> None:
     """Upgrade the store's tables and search index to this version of Tessera.
 
-    Services, workers and commands that write upgrade the tables automatically. Run it to choose the moment,
+    Services, workers and `enqueue` upgrade the tables automatically. Run it to choose the moment,
     or to use a database role that owns the tables. Back up first, because older versions cannot open an
     upgraded store.
 

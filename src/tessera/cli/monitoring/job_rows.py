@@ -26,7 +26,7 @@ _STAGE_WORDS: Final = {"working": "running", "unchanged": "no changes", "missing
 
 
 def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob]:
-    """Return the latest jobs, or that of a task. A service of version 0.7 has none to offer."""
+    """Return the latest jobs, or that of a task."""
     try:
         found = store.team_jobs(task_id, limit=limit).jobs
     except TesseraError:  # the tree only adds to a command's output

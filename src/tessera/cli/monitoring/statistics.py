@@ -144,7 +144,7 @@ def _attempts(totals: models.Totals) -> tuple[object, ...]:
 def _by_time(answer: models.Statistics) -> Renderable:
     """Build a table with one row per time interval, omitting intervals without activity."""
     total = answer.total
-    unpriced = total.unpriced or [0] * len(answer.starts)  # an older service does not report them
+    unpriced = total.unpriced
     rows = [
         (
             text_layout.moment(start),

@@ -22,17 +22,12 @@ _SLOW = "Still searching. After many new results, one search takes longer, becau
 
 
 def find(store: Tessera, query: str, limit: int) -> models.SearchHits:
-    """Run a search. Raise `NotFound` with advice if the service does not have the operation."""
+    """Run a search, and say so in a terminal if it takes long."""
     notice = threading.Timer(_SLOW_SECONDS, click.echo, [_SLOW], {"err": True})
     if sys.stderr.isatty():
         notice.start()
     try:
         return store.search(query, limit=limit)
-    except NotFound:
-        raise NotFound(
-            "the service is too old to rank results and stored data. Upgrade it, or search its records and "
-            f"files:\n  {command('records', 'search', *_words(query))}"
-        ) from None
     finally:
         notice.cancel()
 

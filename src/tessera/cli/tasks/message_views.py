@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 def show_messages(store: Tessera, emit: Any, task_id: str) -> None:
     """Print a task's newest messages, unless it has none or the command was given `--json`."""
-    with suppress(NotFound, Forbidden):  # an older service, or a successor that this key cannot read
+    with suppress(NotFound, Forbidden):  # a successor that this key cannot read
         if not options.wants_json() and (last := store.task_messages(task_id, limit=0).last):
             emit(store.task_messages(task_id, after=max(0, last - MESSAGES_PER_PAGE_MAX)))
 

@@ -52,7 +52,7 @@ def about_queue(store: Tessera, queue: str | None, *, is_empty: bool) -> None:
 
 def _needs_worker(store: Tessera, queue: str, queued: int) -> bool:
     addressed = 0
-    with suppress(TesseraError):  # an older service
+    with suppress(TesseraError):  # it is only a hint
         addressed = sum((store.backlog(queue, by_recipient=True).recipients or {}).values())
     return addressed < queued and not _is_paused(store, queue)
 

@@ -12,7 +12,6 @@ import msgspec
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.credentials.redaction import MARGIN_CHARS, redact
-from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX
 from tessera.core.names import DOUBT_PREFIX
 from tessera.core.step_endings import interruption
@@ -88,10 +87,8 @@ def read(store: Tessera, task_id: str, after: int = 0, *, inputs: bool = False) 
 
 def report(store: Tessera, task_id: str, *, with_internal: bool) -> StepReport:
     """Return all of a task's steps with their inputs, and its workflow's total."""
-    cost = None
-    with suppress(NotFound):  # an older service has neither totals nor inputs
-        cost = store.workflow_cost(task_id)
-    found = read(store, task_id, inputs=cost is not None)
+    cost = store.workflow_cost(task_id)
+    found = read(store, task_id, inputs=True)
     shown = [step for step in found.steps if with_internal or step.kind != "internal"]
     return StepReport(shown, found.cursor, more=False, workflow=cost, doubts=doubts_among(found.steps))
 

@@ -22,11 +22,6 @@ def check_count(labels: Mapping[str, str]) -> None:
         raise InvalidRequest(_TOO_LARGE)
 
 
-def fits_version_0_6(labels: Mapping[str, str]) -> bool:
-    """Return True if version 0.6, which knows none of Tessera's own labels, accepts these labels."""
-    return len(labels) <= LABELS_PER_TASK_MAX and labels.keys().isdisjoint(task_addresses.KEYS)
-
-
 def encode(labels: Mapping[str, str]) -> str | None:
     """Return the text of labels, or None if there are none. Raise `InvalidRequest` if they exceed a limit."""
     check_count(labels)

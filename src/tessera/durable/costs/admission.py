@@ -12,13 +12,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from tessera import models
-from tessera.core.errors import InvalidRequest
 from tessera.durable.costs.usage import running_step
 from tessera.durable.costs.waiters import Waiter
 from tessera.durable.errors import OverBudget
@@ -28,7 +26,7 @@ from tessera.worker.reports import log
 
 POLL_SECONDS_MIN: Final = 0.02
 POLL_SECONDS_MAX: Final = 0.5
-NOTIFIED_POLL_FACTOR: Final = 8  # polls then only make up for lost calls, and for workers of version 0.6
+NOTIFIED_POLL_FACTOR: Final = 8  # polls then only make up for lost calls
 KEEP_PLACE_SECONDS: Final = 4.0  # between the polls of a task that is not next; the store waits 5 s for it
 LEND_AFTER_SECONDS: Final = 1.0  # unless the store specifies a time
 WARN_AFTER_SECONDS: Final = 120.0  # longer than the window of a rate limit
@@ -140,12 +138,11 @@ class _Turn:
             token,
             uses=request.uses,
             permit=request.permit,
-            nested=bool(held.lease.labels and running_step.get()),  # an older service has neither field
+            nested=bool(held.lease.labels and running_step.get()),
             ignore_budget=request.ignores_budget,
         )
         if request.uses:
-            with suppress(InvalidRequest):  # an older service has no lines
-                return await ask(join_line=True, hold=True, pass_late=pass_late)
+            return await ask(join_line=True, hold=True, pass_late=pass_late)
         return await ask()
 
     async def _wait(self, verdict: models.StepAdmission) -> None:

@@ -32,7 +32,7 @@ class Waiter:
     Attributes:
         called: Set when the task should ask the store without delay.
         is_notified: True if the store itself calls the task.
-        place: The sort key from the store. It is empty until the task joins, and with an older service.
+        place: The sort key from the store. It is empty until the task joins.
     """
 
     def __init__(self, worker: Context, uses: Sequence[str], permit: str) -> None:

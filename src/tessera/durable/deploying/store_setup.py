@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import to_builtins
 
 from tessera import models
-from tessera.core.errors import Forbidden, InvalidRequest, NotFound, ScopeDenied
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
 from tessera.core.limits import APP_HEARTBEAT_SECONDS
 from tessera.core.loggers import get_logger
 from tessera.durable.costs.pauses import Limit
@@ -188,12 +188,7 @@ class StoreSetup:
         if not (changes or budget):
             return
         try:
-            try:
-                self._queues[name] = self._store.define_queue(name, **changes | budget)
-            except InvalidRequest:  # an older service has no crash budget
-                budget = {}
-                if changes:
-                    self._queues[name] = self._store.define_queue(name, **changes)
+            self._queues[name] = self._store.define_queue(name, **changes | budget)
         except (Forbidden, ScopeDenied):
             if is_needed:
                 (self._different if current else self._missing).append(

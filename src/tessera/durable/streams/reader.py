@@ -41,9 +41,8 @@ class Stream:
             after: The id of the last event that was received, or None to start at the beginning.
             **options: Further arguments of `Tessera.stream`.
         """
-        chosen = {name: True for name in options if options[name]}  # an older service rejects these fields
         self._poller = poller
-        self._place = {"task_id": task_id, "after": after, **chosen}
+        self._place = {"task_id": task_id, "after": after, **options}
 
     def __iter__(self) -> Iterator[models.StreamEvent]:
         for page in self._poller.pages(self._place):

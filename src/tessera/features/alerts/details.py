@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from tessera.core import old_markers
 from tessera.core.credentials.redaction import Redactor, excerpt, redact
 from tessera.core.failures.causes import headline
 from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
+from tessera.core.purposes import meaning_of
 from tessera.features.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
 from tessera.features.alerts.rules_file import KEY
 from tessera.features.queue.parking.input_schema import template
@@ -143,9 +143,7 @@ def question_details(row: UnalertedQuestion, title: str = "", brief: str = "") -
         is_parked=is_parked and row.wait_key is None,
         due=row.due if is_parked else None,
         template=Redactor().redact(template(row.answer_schema))[:ALERT_CHARS_MAX],
-        review_of=review_questions.task_of(
-            *old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema)
-        ),
+        review_of=review_questions.task_of(*meaning_of(row.purpose, row.subject)),
         title=titles.displayed(title, brief),
     )
 

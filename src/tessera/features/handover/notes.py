@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, NotFound
-from tessera.core.limits import NOTE_BYTES_MAX, NOTES_SHOWN_MAX
+from tessera.core.limits import NOTE_BYTES_MAX, NOTES_SHOWN_MAX, WORKER_CHARS_MAX
 from tessera.core.operations.paging import page_of
+from tessera.core.purposes import PERSON_LABEL
 from tessera.core.runtime import Runtime
 from tessera.core.states import LEASED
 from tessera.core.text import text_sizes
@@ -40,12 +40,10 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
     else:
         assert request.queue is not None
         queue = tasks.accessible_queue(tx, caller, request.queue)
-    kind = request.kind
+    kind = None if request.kind == "general" else request.kind
     if kind == "message":
-        worker = old_markers.person(request.worker or caller.name or "somebody")
-    elif kind is None and old_markers.note_in(request.text, worker)[0] != "general":
-        # Stored without a kind, its wording or the lease holder's name would be read as a marker.
-        kind = "message" if old_markers.is_person(request.worker) else "general"
+        name = (request.worker or caller.name or "somebody").removesuffix(PERSON_LABEL)
+        worker = name[: WORKER_CHARS_MAX - len(PERSON_LABEL)] + PERSON_LABEL
     note_id = runtime.new_id("n_")
     runtime.reach("note.read")
 

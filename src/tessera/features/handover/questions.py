@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec import UNSET, structs
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import canonical, json_text
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.limits import (
@@ -14,7 +13,7 @@ from tessera.core.limits import (
 )
 from tessera.core.models import NULL, raw
 from tessera.core.operations.paging import page_of
-from tessera.core.purposes import INTERRUPTED_AT
+from tessera.core.purposes import INTERRUPTED_AT, WITHDRAWER
 from tessera.core.runtime import Runtime
 from tessera.core.states import INPUT, WAITING
 from tessera.core.text import text_sizes
@@ -49,9 +48,7 @@ def ask(tx: Transaction, runtime: Runtime, caller: Caller, request: AskQuestion)
     Repeating an unanswered question under the same lease returns the original question.
     """
     text_sizes.check_text_size(request.question, "question", REASON_BYTES_MAX)
-    schema = stored_questions.checked_schema(
-        request.answer_schema, "answer_schema", request.purpose, request.subject
-    )
+    schema = stored_questions.checked_schema(request.answer_schema, "answer_schema", request.subject)
     purpose, subject = (request.purpose, request.subject) if request.purpose else ("general", {})
     task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
     newest = tx.all(
@@ -104,16 +101,14 @@ def answer(tx: Transaction, runtime: Runtime, caller: Caller, request: AnswerQue
     may_start(caller, task.effect)
     question = handover.question(row, tx.now)
     worker = request.worker
-    withdraws = request.withdraw
-    if withdraws is None:
-        withdraws = old_markers.is_withdrawal(question.purpose, worker, row.worker)
+    withdraws = bool(request.withdraw)
     if withdraws:
         if question.purpose == "general":
             raise InvalidState(
                 "only Tessera's own questions can be withdrawn: answer this one, or cancel its task"
             )
         document = "null"
-        worker = old_markers.withdrawer(question.purpose)
+        worker = WITHDRAWER
     if question.answered_at is not None:
         if (bytes(question.answer).decode(), bool(question.withdrawn_at)) == (document, withdraws):
             return question

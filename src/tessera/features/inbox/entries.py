@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import msgspec
-from msgspec import UNSET, Struct
+from msgspec import Struct
 from msgspec.structs import replace
 
 from tessera.core.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, Unauthorized
@@ -77,13 +77,7 @@ def existing(facts: Facts, spec: TaskSpec) -> KnownTask | None:
 def entry(facts: Facts, runtime: Runtime, caller: Caller, spec: TaskSpec) -> Entry:
     """Return the row for a new task."""
     depends_on = [_dependency(facts, caller, *each) for each in enumerate(spec.depends_on)]
-    # Version 0.6 may deliver the task, and rejects the addresses even if they are null.
-    stored = replace(
-        spec,
-        depends_on=[*dict.fromkeys(depends_on)],
-        sender=spec.sender or UNSET,
-        recipient=spec.recipient or UNSET,
-    )
+    stored = replace(spec, depends_on=[*dict.fromkeys(depends_on)])
     return Entry(
         task_id=spec.task_id or runtime.new_id("t_"),
         payload=msgspec.json.encode(stored).decode(),

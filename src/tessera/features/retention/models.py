@@ -57,7 +57,7 @@ class Retention(Answer, frozen=True):
     """The store's retention settings and status.
 
     `transcript_terms` lists the retention periods for transcripts, and `terms` lists all other retention
-    periods. The lists are separate for compatibility with older clients.
+    periods.
 
     When a task is removed, the hashes of its results are kept in a Merkle tree. `receipts` counts the tree's
     entries. `signed_root` is the tree's signed root hash, and `public_key` verifies the signature. Both are

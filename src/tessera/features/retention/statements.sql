@@ -402,11 +402,6 @@ select task_id, owner from removed_owners where task_id in texts(:task_ids) orde
 update uploads set expires_at = :now where upload in (
   select b.upload from step_blobs b where b.is_used = 0 and b.serial in integers(:serials));
 
--- name: any_owner
--- row: Text
--- One removed task that has an owner, if there is any.
-select task_id as value from removed_owners order by task_id limit 1;
-
 -- name: remember_last_numbers
 -- Save the highest task and result numbers. Cursors hold them, and SQLite would reuse those of deleted rows.
 insert into meta (name, value) values ('last_serial', (select coalesce(max(serial), 0) from tasks)),

@@ -18,6 +18,7 @@ from typing import Final
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from tessera.core import task_addresses
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import OVERDUE_BATCH_MAX
@@ -108,8 +109,8 @@ def validated_spec(task: str) -> TaskSpec:
     spec = spec_of(task)
     briefs.accepted(spec.brief, "task.brief")
     label_text.encode(spec.labels)
-    if not label_text.fits_version_0_6(spec.labels):  # which may run the schedule
-        raise InvalidRequest("task.labels: a scheduled task can have 8 labels, and no `tessera:` keys")
+    if not spec.labels.keys().isdisjoint(task_addresses.KEYS):
+        raise InvalidRequest("task.labels: a scheduled task cannot have `tessera:` keys")
     unique_tasks.validate_uniqueness(spec)
     return spec
 

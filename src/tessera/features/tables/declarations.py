@@ -42,7 +42,7 @@ _TASKS: Final = (
     Table(
         "sent_tasks",
         Erasure.ERASED,
-        Exported("tasks", "sent_among", since=8),
+        Exported("tasks", "sent_among"),
         with_task=("serial",),
         retry="Inserting the retry puts it in the task's place on the list.",
     ),
@@ -150,7 +150,7 @@ _ATTEMPTS: Final = (
     Table(
         "task_edits",
         Erasure.ERASED,
-        Exported("tasks", "exported_edits", since=2),
+        Exported("tasks", "exported_edits"),
         with_task=("serial",),
         imported_by=("import_edit",),
         retry="The retry has the edited values, and no edit to undo.",

@@ -35,12 +35,10 @@ class Exported(Struct, frozen=True):
 
     Attributes:
         query: The statement that reads the rows of a page of tasks, given their `serials`.
-        since: The first export format for which `query` runs.
     """
 
     part: str
     query: str | None = None
-    since: int = 1
 
 
 class Omitted(Struct, frozen=True):

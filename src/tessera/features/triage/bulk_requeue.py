@@ -50,7 +50,6 @@ class BulkRequeue:
         if request is None:
             return None
         request |= {"from_failure": self._from_failure, "on_change": self._on_change}
-        # Unset options are omitted, since an older service rejects fields that it does not know.
         return {name: value for name, value in request.items() if value} | {"change_id": self.change_id}
 
     def record(self, response: Requeued) -> None:

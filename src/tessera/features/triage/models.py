@@ -586,7 +586,7 @@ class WorkflowCost(Answer, frozen=True):
     budget: Budget | None
     """The budget that the task counts against."""
     calls: int | None = None
-    """The number of recorded costs, including those of 0. An older service omits it."""
+    """The number of recorded costs, including those of 0."""
 
 
 class ListWorkflowWaits(WorkflowRef, frozen=True):

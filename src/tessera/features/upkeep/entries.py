@@ -57,24 +57,6 @@ from tessera.features.steps.models import (
 from tessera.features.transcripts.models import EntryText, ExitCode, Label, StoredKind
 
 FORMAT: Final = 8
-ADDRESSES_FORMAT: Final = 8  # added Tessera's own labels, such as senders and recipients
-TURNS_FORMAT: Final = 7  # added the `JSON_SETTINGS` of queues, such as `turns_by`
-MEANINGS_FORMAT: Final = 6  # added labels, the purposes of questions and the kinds of notes
-# An export has the lowest format that holds its data, so that earlier releases can read it if possible.
-FORMAT_MIN: Final = 2
-# The later parts are listed with the format that added each.
-LATER_PARTS: Final = {
-    "transcripts": 3,
-    "steps": 4,
-    "shared_limits": 4,
-    "groups": 5,
-    "messages": 5,
-    "budgets": 5,
-    "step_inputs": 5,
-    "named_budgets": 6,
-    "budget_rules": 6,
-    "erased": 7,
-}
 # Every store starts with these buckets. An export includes them only if their description was changed.
 BUILT_IN_BUCKETS: Final = {
     "nouns": "What there is: facts, documents, summaries",

@@ -7,11 +7,10 @@ from itertools import groupby
 from typing import Final, cast
 
 import msgspec
-from msgspec import UNSET, Raw, UnsetType, to_builtins
+from msgspec import UNSET, Raw, to_builtins
 from msgspec.structs import asdict
 
 from tessera.core.canonical_json import json_text
-from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX
 from tessera.core.models import raw
 from tessera.core.names import TOMBSTONES
@@ -26,7 +25,7 @@ from tessera.features.access.grants import (
     require_store_scope,
     sees_queue,
 )
-from tessera.features.queue import define_queue, queue_settings
+from tessera.features.queue import define_queue
 from tessera.features.queue.limits import label_budgets
 from tessera.features.queue.limits.shared_limits import matching_limits
 from tessera.features.queue.rows import QueueRow
@@ -34,10 +33,6 @@ from tessera.features.queue.state import removed_tasks, tasks
 from tessera.features.schedules.models import Missed, Overlap
 from tessera.features.upkeep import export_files, export_steps, export_tasks, task_extras
 from tessera.features.upkeep.entries import (
-    ADDRESSES_FORMAT,
-    LATER_PARTS,
-    MEANINGS_FORMAT,
-    TURNS_FORMAT,
     BudgetRuleEntry,
     CostEntry,
     GroupMember,
@@ -74,15 +69,8 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
 
     Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
     page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
-
-    `format` is the version of the export format. Use the latest, 8, for a complete export. Use an earlier
-    version only if an older Tessera must import the data.
     """
     require_admin(caller)
-    if request.format < (needed := LATER_PARTS.get(request.what, 1)):
-        raise InvalidRequest(f"format: must be {needed} or higher to export {request.what}")
-    if request.format == 1 and request.what not in ("tasks", "notes", "records"):
-        raise InvalidRequest(f"format: must be 2 or higher to export {request.what}")
     reader = _Reader(tx, caller, request)
     entries: list[Raw] = []
     size = 0
@@ -94,7 +82,7 @@ def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: E
         if size >= PAGE_BYTES_MAX or len(entries) >= request.limit or cursors >= _CURSORS_MAX:
             after = cursor
             break
-    return Exported(entries, after, reader.left_out, reader.not_exported, reader.format_needed)
+    return Exported(entries, after, reader.left_out, reader.not_exported)
 
 
 class _Reader:
@@ -115,18 +103,6 @@ class _Reader:
         self._is_whole = request.queues is None and caller.queues is None
         self.left_out: dict[str, str] = {}
         self.not_exported: dict[str, int] = {}
-        self.format_needed = self._format_needed() if request.what == "notes" else UNSET
-
-    def _format_needed(self) -> int | UnsetType:
-        if self._tx.one("has_own_labels", queues=self._numbers):
-            return ADDRESSES_FORMAT
-        settings = queue_settings.json_by_queue(self._tx)
-        if any(settings.get(queue) for queue in self._names):
-            return TURNS_FORMAT
-        # Retention adds owners without being asked, so they must not stop an older client's exports.
-        if self._request.format >= TURNS_FORMAT and self._tx.one("any_owner"):
-            return TURNS_FORMAT
-        return MEANINGS_FORMAT if self._tx.one("has_declared_meanings", queues=self._numbers) else UNSET
 
     def pages(self) -> Pages:
         """Yield `(paging cursor, entries)` pairs for the type of data requested, such as tasks or feeds.
@@ -167,10 +143,6 @@ class _Reader:
                 for row in tx.all("limits_page", queue=queue.queue)
             ]
             settings = to_builtins(define_queue.shown(tx, [queue])[0])
-            for name in queue_settings.JSON_SETTINGS:
-                if name in settings and self._request.format < TURNS_FORMAT:
-                    del settings[name]
-                    self.left_out[f"{name} of {queue.name}"] = "it needs export format 7: export again"
             yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
 
     def _count_omissions(self) -> None:
@@ -200,17 +172,10 @@ class _Reader:
     def tasks(self) -> Pages:
         """Yield a `(paging cursor, entries)` pair for each task, with all of the task's data.
 
-        The cursor is the task's row number, which stays valid even if the task is deleted. Version 1 of the
-        export format uses the task id instead.
+        The cursor is the task's row number, which stays valid even if the task is deleted.
         """
         tx = self._tx
-        request = self._request
-        by_id = request.format == 1
-        last = (
-            tasks.get_task(tx, self._caller, request.after).serial
-            if by_id and request.after
-            else cursor_number(request.after)
-        )
+        last = cursor_number(self._request.after)
         while rows := tx.all(
             "tasks_page_of",
             after=last,
@@ -219,16 +184,16 @@ class _Reader:
             kind=None,
             states=_ANY_STATE,
         ):
-            page = TaskPage(tx, rows, self._names, request.format, self.left_out)
+            page = TaskPage(tx, rows, self._names, self.left_out)
             for row in rows:
-                yield row.task_id if by_id else str(row.serial), page.entries(row)
+                yield str(row.serial), page.entries(row)
             last = rows[-1].serial
 
     def removed(self) -> Pages:
         """Yield what remains of tasks that the retention policy deleted: their ids and result hashes."""
         first = cursor_number(self._request.after)
         while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
-            found = export_tasks.removed(self._tx, leaves, self._names, self._request.format)
+            found = export_tasks.removed(self._tx, leaves, self._names)
             for row in leaves:
                 first = row.leaf + 1
                 yield str(first), [found[row.leaf]] if row.leaf in found else []
@@ -238,10 +203,6 @@ class _Reader:
         first = cursor_number(self._request.after)
         while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
             rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
-            needed = max((export_tasks.format_for(row.labels) for row in rows), default=1)
-            if self._request.format < needed:
-                self.left_out["costs"] = export_tasks.LABELS_NEED_FORMAT.format(needed)
-                rows = [row for row in rows if export_tasks.format_for(row.labels) <= self._request.format]
             for day, group in groupby(rows, lambda row: row.day):
                 date = removed_tasks.day_text(day)
                 yield (
@@ -268,7 +229,7 @@ class _Reader:
         limit = self._request.limit
         while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
             for row in rows:
-                yield str(row.note), [note_entry(row, self._names[row.queue], None, self._request.format)]
+                yield str(row.note), [note_entry(row, self._names[row.queue], None)]
             after = rows[-1].note
 
     def transcripts(self) -> Pages:
@@ -336,7 +297,7 @@ class _Reader:
             "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
         ):
             for row in rows:
-                oldest = bool(row.is_oldest and row.version > 1 and self._request.format > 1) or UNSET
+                oldest = bool(row.is_oldest and row.version > 1) or UNSET
                 at = rfc3339(row.created_at)
                 entry = RecordEntry(row.store, row.key, row.version, raw(row.value), at, oldest)
                 yield f"{row.store}/{row.key}/{row.version}", [entry]
@@ -371,10 +332,7 @@ class _Reader:
             rows = {row for queue in self._names for row in matching_limits(self._tx, queue)}
         for row in sorted(rows, key=lambda row: row.resource):
             if row.resource > (self._request.after or ""):
-                fields = asdict(row)
-                if row.tokens_per_minute is None:  # earlier releases reject the field
-                    del fields["tokens_per_minute"]
-                yield row.resource, [{"type": "shared_limit", **fields}]
+                yield row.resource, [{"type": "shared_limit", **asdict(row)}]
 
     def schedules(self) -> Pages:
         """Yield the schedules in order of name."""

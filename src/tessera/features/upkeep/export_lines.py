@@ -13,12 +13,11 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera.core.canonical_json import strict_json
-from tessera.core.errors import Forbidden, InvalidRequest, NotFound, Unavailable
+from tessera.core.errors import Forbidden, NotFound, Unavailable
 from tessera.core.names import VERSION
 from tessera.core.operations.paging import all_pages
 from tessera.core.operations.progress import ProgressCallback
-from tessera.features.upkeep.entries import FORMAT_MIN, LATER_PARTS, TURNS_FORMAT
-from tessera.features.upkeep.models import Exported
+from tessera.features.upkeep.entries import FORMAT
 
 HEADER: Final = "tessera"
 # The order matters. Removed tasks follow tasks, so a task that retention removes during the export is still
@@ -26,9 +25,9 @@ HEADER: Final = "tessera"
 # Erased versions follow records and objects, so those erased during the export are included.
 # Schedules come last, so the importing store has their earlier tasks before it creates new ones.
 _WHOLE_STORE: Final = ("feeds", "buckets", "blobs", "objects")
-_QUEUE_PARTS: Final = tuple(what for what in LATER_PARTS if what != "erased")
 _PARTS: Final = (
-    "queues", "pauses", "tasks", *_QUEUE_PARTS, "removed", "costs", "notes", "records", *_WHOLE_STORE,
+    "queues", "pauses", "tasks", "transcripts", "steps", "shared_limits", "groups", "messages", "budgets",
+    "step_inputs", "named_budgets", "budget_rules", "removed", "costs", "notes", "records", *_WHOLE_STORE,
     "erased", "schedules",
 )  # fmt: skip
 _HASH: Final = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
@@ -40,7 +39,6 @@ def exported(
 ) -> Iterator[dict[str, Any]]:
     """Yield the lines of an export."""
     names = None if queues is None else list(queues)
-    check_version(store, FORMAT_MIN)
     counts = store.counts()
     if names is not None and (unknown := sorted({*names} - {queue.name for queue in store.queues()})):
         raise NotFound(f"queue {unknown[0]} does not exist")
@@ -52,12 +50,9 @@ def exported(
                 "exporting records needs an API key with the `store` scope: use such a key, or export "
                 "the queues by name with `tessera export QUEUE`, which omits records"
             ) from error
-    lowest = _format_needed(store, names)
-    later = tuple(LATER_PARTS) if records or names is None else _QUEUE_PARTS
-    format = max([lowest, *(LATER_PARTS[what] for what in later if _has(store, what, names))])
     yield {
         "type": HEADER,
-        "format": format,
+        "format": FORMAT,
         "version": VERSION,
         "exported_at": counts.as_of,
         "queues": names,
@@ -71,7 +66,7 @@ def exported(
     )
     wanted = dict.fromkeys(_WHOLE_STORE, names is None) | {
         "records": records,
-        **{what: what in later and format >= needed for what, needed in LATER_PARTS.items()},
+        "erased": records or names is None,
     }
     if not blobs:
         wanted |= {"blobs": False, "objects": False}
@@ -82,7 +77,7 @@ def exported(
     for what in (part for part in _PARTS if wanted.get(part, True)):
         done = 0
         total = tasks if what == "tasks" else not_exported.pop(what, 0)
-        for page in all_pages(store.export_entries, what, names, format=format):
+        for page in all_pages(store.export_entries, what, names):
             left_out |= page.left_out
             not_exported |= page.not_exported
             if blobs and names is not None and what not in ("removed", "transcripts", "erased"):
@@ -100,33 +95,6 @@ def exported(
     not_exported.pop("transcripts", None)  # they are exported with their queues
     not_exported = {name: number for name, number in not_exported.items() if number > 0}
     yield {"type": "end", "lines": lines + 1, "left_out": left_out, "not_exported": not_exported}
-
-
-def check_version(store: Any, format: int) -> None:
-    """Raise `InvalidRequest` if the store's service is too old to support an export format."""
-    try:
-        store.export_entries("pauses", limit=1, format=format)
-    except InvalidRequest as error:
-        raise InvalidRequest(
-            f"the service does not support export format {format}: upgrade the service, or use a client "
-            "with the same version as the service"
-        ) from error
-
-
-def _format_needed(store: Any, queues: list[str] | None) -> int:
-    try:
-        page: Exported = store.export_entries("notes", queues, limit=1, format=TURNS_FORMAT)
-    except InvalidRequest:  # the service is older than this format
-        page = store.export_entries("notes", queues, limit=1)
-    return page.format_needed or FORMAT_MIN
-
-
-def _has(store: Any, what: str, queues: list[str] | None) -> bool:
-    try:
-        page: Exported = store.export_entries(what, queues, limit=1, format=LATER_PARTS[what])
-    except InvalidRequest:  # the service is older than this part
-        return False
-    return bool(page.entries or page.left_out)
 
 
 def _is_progress(what: str, line: dict[str, Any]) -> bool:

@@ -25,10 +25,6 @@ from tessera.features.queue.waits import suspensions
 from tessera.features.tables.declarations import TABLES
 from tessera.features.tables.parts import Exported
 from tessera.features.upkeep.entries import (
-    ADDRESSES_FORMAT,
-    LATER_PARTS,
-    MEANINGS_FORMAT,
-    TURNS_FORMAT,
     EditEntry,
     Entry,
     InputEntry,
@@ -47,15 +43,7 @@ from tessera.features.upkeep.rows import ExportedLeaf, ExportedLink, ExportedNot
 from tessera.storage.port import Transaction
 
 _DEPENDENCY, _INHERITED, _OUTSIDE = range(3)  # the roles of an ExportedLink
-LABELS_NEED_FORMAT: Final = "labels need export format {}: upgrade the client, or export again"
 _DAMAGED: Final = "is damaged in the exported store: run `tessera verify` there"
-
-
-def format_for(labels: str | None) -> int:
-    """Return the lowest export format that can hold the labels of a row."""
-    if not labels:
-        return 1
-    return MEANINGS_FORMAT if label_text.fits_version_0_6(label_text.decode(labels)) else ADDRESSES_FORMAT
 
 
 class TaskPage:
@@ -66,7 +54,6 @@ class TaskPage:
         tx: Transaction,
         rows: Sequence[TaskRow],
         queues: Mapping[int, str],
-        format: int,
         left_out: dict[str, str],
     ) -> None:
         """Read the related data of the tasks in `rows`.
@@ -78,14 +65,13 @@ class TaskPage:
         serials = json_text([row.serial for row in rows])
         self._tx = tx
         self._queues = queues
-        self._format = format
         self._left_out = left_out
         self._briefs = briefs.each_intact(tx, rows)
         self._titles = handover.stored_titles(tx, [row.serial for row in rows])
         self._details = {part.serial: part for part in tx.all("exported_details", serials=serials)}
         self._links = _by_task(tx.all("exported_links", serials=serials, queues=json_text(list(queues))))
         self._rows = {
-            table.name: _by_task(tx.all(part.query, serials=serials) if format >= part.since else ())
+            table.name: _by_task(tx.all(part.query, serials=serials))
             for table in TABLES
             if isinstance(part := table.export, Exported) and part.query
         }
@@ -96,23 +82,15 @@ class TaskPage:
     def entries(self, row: TaskRow) -> list[Entry]:
         """Return a task's entry, followed by the entries for its related data."""
         task = self._task(row)
-        if self._format < (needed := format_for(row.labels)):
-            self._left_out[row.task_id] = LABELS_NEED_FORMAT.format(needed)
-            return []
         waits = self._waits.get(row.serial)
         if waits is not None:
-            if self._format < LATER_PARTS["groups"]:
-                self._left_out[row.task_id] = (
-                    "its waits need export format 5: upgrade the client, or export again"
-                )
-                return []
             has_unfinished = row.state not in ENDED and row.pending_children > 0
             flags = (waits.is_suspended, waits.needs_cleanup, has_unfinished, suspensions.mailboxes_of(waits))
             task = replace(task, waits=TaskWaits(*map(bool, flags)))
-        return [task if self._format == 1 else self._with_format_2_fields(task, row), *self._parts(row)]
+        return [self._with_relations(task, row), *self._parts(row)]
 
     def _task(self, row: TaskRow) -> TaskEntry:
-        """Return a task's export entry, with only the fields that every version of the format has.
+        """Return a task's export entry, without its waits, progress and some relatives.
 
         If the task's input (`brief`) is damaged, it is exported as null, which makes an import skip the task.
         """
@@ -122,7 +100,6 @@ class TaskPage:
         title = self._titles.get(row.serial)
         details: TaskDetails = self._details[row.serial]
         parked = row.state == WAITING and row.wait_reason == INPUT
-        has_key = details.holds_key or self._format > 1
         return TaskEntry(
             task_id=row.task_id,
             queue=self._queues[row.queue],
@@ -155,15 +132,13 @@ class TaskPage:
             alone=resources.named(row.uses, resources.ALONE),
             labels=label_text.decode(row.labels) or UNSET,
             unread_by=next((part.sender for part in self._of(row, "sent_tasks")), UNSET),
-            unique_key=details.unique_key if has_key else None,
-            unique_seconds=details.after_end / SECOND_US
-            if has_key and details.after_end is not None
-            else None,
+            unique_key=details.unique_key,
+            unique_seconds=details.after_end / SECOND_US if details.after_end is not None else None,
             **task_facts.given(row),
         )
 
-    def _with_format_2_fields(self, task: TaskEntry, row: TaskRow) -> TaskEntry:
-        """Return a copy of a task's entry with the fields that only export format 2 has."""
+    def _with_relations(self, task: TaskEntry, row: TaskRow) -> TaskEntry:
+        """Return a copy of a task's entry with its progress and its further relatives."""
         details: TaskDetails = self._details[row.serial]
         links: Sequence[ExportedLink] = self._links.get(row.serial, ())
         later = [link for link in links if link.other > row.serial and link.queue in self._queues]
@@ -196,7 +171,6 @@ class TaskPage:
         for part in self._of(row, "task_inputs"):
             yield InputEntry(task_id, part.park, raw(part.input), part.key_id, rfc3339(part.resumed_at))
         for part in self._of(row, "questions"):
-            has_meanings = self._format >= MEANINGS_FORMAT
             yield QuestionEntry(
                 task_id,
                 part.question_id,
@@ -214,12 +188,12 @@ class TaskPage:
                 part.wait_key or UNSET,
                 rfc3339_or_none(part.expires_at) or UNSET,
                 bool(part.is_withdrawn) or UNSET,
-                part.purpose if has_meanings and part.subject else UNSET,
-                msgspec.json.decode(part.subject) if has_meanings and part.subject else UNSET,
-                part.closed_as if has_meanings and part.closed_as else UNSET,
+                part.purpose or "general",
+                msgspec.json.decode(part.subject) if part.subject else UNSET,
+                part.closed_as or UNSET,
             )
         for part in self._of(row, "notes"):
-            yield note_entry(part, queue, task_id, self._format)
+            yield note_entry(part, queue, task_id)
         for part in self._of(row, "jobs"):
             yield JobEntry(
                 task_id,
@@ -232,7 +206,7 @@ class TaskPage:
                 part.cost_usd,
                 rfc3339(part.created_at),
                 rfc3339(part.updated_at),
-                part.worker if part.worker and self._format > 1 else UNSET,
+                part.worker or UNSET,
             )
         for number, part in enumerate(self._of(row, "task_edits"), 1):
             yield EditEntry(
@@ -275,14 +249,13 @@ class TaskPage:
         for leaf in self._leaves.get(task_id, ()):
             if not result.output and leaf.sha256 is not None and leaf.sha256.hex() == result.sha256:
                 day = removed_tasks.day_text(leaf.removed_on)
-                return replace(entry, removed_on=day) if self._format > 1 else None
+                return replace(entry, removed_on=day)
         self._left_out[result.idempotency_key] = f"this result of task {task_id} {_DAMAGED}"
         return None
 
 
-def note_entry(row: ExportedNote, queue: str, task_id: str | None, format: int) -> NoteEntry:
+def note_entry(row: ExportedNote, queue: str, task_id: str | None) -> NoteEntry:
     """Return the entry for a note on a task, or on a queue if `task_id` is None."""
-    kind, subject = (row.kind, row.subject) if format >= MEANINGS_FORMAT else (None, None)
     return NoteEntry(
         row.note_id,
         queue,
@@ -291,13 +264,13 @@ def note_entry(row: ExportedNote, queue: str, task_id: str | None, format: int) 
         row.key_id,
         row.text,
         rfc3339(row.created_at),
-        kind or UNSET,
-        subject or UNSET,
+        row.kind or "general",
+        row.subject or UNSET,
     )
 
 
 def removed(
-    tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str], version: int
+    tx: Transaction, leaves: Sequence[ExportedLeaf], queues: Mapping[int, str]
 ) -> dict[int, RemovedEntry]:
     """Build the export entries of deleted tasks from their receipts (records of their results).
 
@@ -318,9 +291,8 @@ def removed(
         for item in tx.all("exported_tombstones", task_ids=dead, tombstones=TOMBSTONES)
     }
     owners: dict[str, list[str]] = {}
-    if version >= TURNS_FORMAT:
-        for item in tx.all("owners_of", task_ids=json_text(list(receipts_by_task))):
-            owners.setdefault(item.task_id, []).append(item.owner)
+    for item in tx.all("owners_of", task_ids=json_text(list(receipts_by_task))):
+        owners.setdefault(item.task_id, []).append(item.owner)
     return {
         rows[-1].leaf: RemovedEntry(
             task_id=task_id,

@@ -18,8 +18,8 @@ from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.limits import BATCH_BYTES_MAX, INTEGER_MAX
 from tessera.core.models import decode
 from tessera.features.queue.models import DefineLimit, DefineQueue, DefineSharedLimit, QueueConfig
-from tessera.features.upkeep.entries import FORMAT, FORMAT_MIN, read_entry, references
-from tessera.features.upkeep.export_lines import HEADER, check_version
+from tessera.features.upkeep.entries import FORMAT, read_entry, references
+from tessera.features.upkeep.export_lines import HEADER
 from tessera.features.upkeep.models import Imported
 
 IMPORTED_TOGETHER_MAX: Final = 500  # entries that an import writes per transaction
@@ -36,7 +36,6 @@ def imported(store: Any, lines: Iterable[Line], on_progress: Callable[[int], Non
     number, header = next(numbered, (1, {}))
     with _at_line(number):
         _check_header(header)
-    check_version(store, max(int(header["format"]), FORMAT_MIN))
     importer = _Import(store)
     count = 1
     ended = False

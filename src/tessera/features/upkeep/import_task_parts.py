@@ -12,6 +12,9 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any, Final
 
+import msgspec
+from msgspec import UNSET
+
 from tessera.core import old_markers
 from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.limits import (
@@ -24,6 +27,7 @@ from tessera.core.limits import (
 )
 from tessera.core.models import optional_document
 from tessera.core.names import EFFECT_RANK
+from tessera.core.purposes import Subject
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
 from tessera.core.text.text_sizes import check_text_size
 from tessera.features.access import grants
@@ -285,7 +289,7 @@ class TaskParts:
             if known != entry.question_id or entry.park is None:
                 raise LeftOut(_DIVERGED)
         schema = schema_text.stored(entry.answer_schema, "answer_schema")
-        undeclared = "general" if entry.wait_key else old_markers.meaning(None, None, entry.text, schema)[0]
+        purpose, subject, closed_as = _meaning(entry, schema)
         return self._add_named(
             "question",
             "import_question",
@@ -299,19 +303,22 @@ class TaskParts:
             wait_key=entry.wait_key or None,
             expires_at=instant_or_none(entry.expires_at or None, "expires_at"),
             is_withdrawn=int(bool(entry.withdrawn)),
-            purpose=entry.purpose or undeclared,
-            subject=json_text(entry.subject or {}) if entry.purpose else None,
-            closed_as=entry.closed_as or None,
+            purpose=purpose,
+            subject=None if purpose == "general" and entry.subject is UNSET else json_text(subject),
+            closed_as=closed_as,
         )
 
     def _note(self, entry: NoteEntry, queue: int) -> bool:
+        kind, subject = (
+            (entry.kind, entry.subject) if entry.kind else old_markers.note_in(entry.text, entry.worker)
+        )
         return self._add_named(
             "note",
             "import_note",
             entry.note_id,
             entry,
-            kind=entry.kind or None,
-            subject=entry.subject or None,
+            kind=None if kind == "general" else kind,
+            subject=subject or None,
             queue=queue,
             created_at=instant(entry.created_at, "created_at"),
         )
@@ -389,6 +396,15 @@ class TaskParts:
         self._edits[task_id] += 1
         self._changes.add((task_id, entry.change_id))
         return True
+
+
+def _meaning(entry: QuestionEntry, schema: str | None) -> tuple[str, Subject, str | None]:
+    """Return a question's purpose, subject and ending. An earlier export may have only markers for them."""
+    if entry.purpose or entry.wait_key:
+        return entry.purpose or "general", entry.subject or {}, entry.closed_as or None
+    purpose, subject = old_markers.question_in(entry.text, msgspec.json.decode(schema or "null"))
+    is_withdrawn = old_markers.is_withdrawal(purpose, entry.answered_by, entry.worker)
+    return purpose, subject, entry.closed_as or ("withdrawn" if is_withdrawn else None)
 
 
 def _answer(entry: QuestionEntry) -> str | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from msgspec import UNSET, Meta, UnsetType
+from msgspec import Meta
 
 from tessera.core import limits
 from tessera.core.models import Answer, Document, Limit, Model, Name
@@ -153,18 +153,7 @@ class Diagnosis(Answer, frozen=True):
 class ExportEntries(Model, frozen=True):
     """A request for one page of an export. Set `after` to the previous page's `next`.
 
-    `what` is the type of data to export, and `format` is the version of the export format. Each version adds
-    choices for `what`:
-
-    - 1: `tasks`, `notes` and `records`.
-    - 2: `queues`, `pauses`, `schedules`, `feeds`, `buckets`, `objects`, `blobs`, `removed` and `costs`. Tasks
-      and records also get more fields.
-    - 3: `transcripts`.
-    - 4: `steps` and `shared_limits`.
-    - 5: `groups`, `messages`, `budgets` and `step_inputs`.
-    - 6: `named_budgets` and `budget_rules`. Tasks get labels, questions their purpose, and notes their kind.
-    - 7: `erased`. Queues get `turns_by`.
-    - 8: Tasks and costs get Tessera's own labels, such as `tessera:to`.
+    `what` is the type of data to export.
 
     Notes on a task come with `tasks`, so `notes` covers only notes on queues. `removed` and `costs` describe
     deleted tasks. `blobs` returns only hashes; use `get_blob` for the content.
@@ -198,8 +187,8 @@ class ExportEntries(Model, frozen=True):
     """Comma-separated queue names. Default: all queues."""
     limit: Limit = limits.PAGE_MAX
     after: Annotated[str, Meta(max_length=400)] | None = None
-    format: Annotated[int, Meta(ge=1, le=8)] = 1
-    """8 for a complete export. Earlier formats omit what their readers would reject."""
+    format: Annotated[int, Meta(ge=1, le=8)] = 8
+    """Has no effect. Entries always have the current format."""
 
 
 class Exported(Answer, frozen=True):
@@ -215,8 +204,6 @@ class Exported(Answer, frozen=True):
     next: str | None
     left_out: dict[str, str] = {}
     not_exported: dict[str, int] = {}
-    format_needed: int | UnsetType = UNSET
-    """With `notes`: the format that the queues' labels, questions and notes need, if it is 6 or higher."""
 
 
 class ImportEntries(Model, frozen=True):

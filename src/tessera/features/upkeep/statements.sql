@@ -464,32 +464,6 @@ from json_each(:serials) j cross join task_inputs i on i.serial = j.value::bigin
 select q.*, q.answered_by, q.answer_key
 from json_each(:serials) j cross join questions q on q.serial = j.value::bigint order by q.serial, q.question;
 
--- name: has_declared_meanings
--- row: Scalar
--- A row if the given queues (a JSON array of numbers) have labels, or a question or note with a declared meaning.
-select 1 as value from questions
-where coalesce(subject, closed_as) is not null and queue in (select value::bigint from json_each(:queues))
-union all
-select 1 from notes where kind is not null and queue in (select value::bigint from json_each(:queues))
-union all
-select 1 from task_labels where lane in (select lane from lanes where queue in (select value::bigint from json_each(:queues)))
-union all
-select 1 from removed_label_costs where queue in (select value::bigint from json_each(:queues))
-limit 1;
-
--- name: has_own_labels
--- row: Scalar
--- A row if the given queues (a JSON array of numbers) have a task or a cost with a `tessera:` label, or with a ninth label.
-select 1 as value from task_labels
-where label between 'tessera:a' and 'tessera:z' and lane in (select lane from lanes where queue in integers(:queues))
-union all
-select 1 from task_labels b cross join tasks t on t.serial = b.serial
-where b.label = 'tessera.format=text' and t.queue + 0 in integers(:queues) and t.labels like '%,%,%,%,%,%,%,%,%'
-union all
-select 1 from removed_label_costs
-where queue in integers(:queues) and (',' || labels like '%,tessera:%' or labels like '%,%,%,%,%,%,%,%,%')
-limit 1;
-
 -- name: exported_notes
 -- row: ExportedNote
 -- The notes on the given tasks (a JSON array of serials).

@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterable
 from enum import StrEnum
 from typing import Any, Final
 
-from tessera.core import old_markers
 from tessera.core.agent_names import STARTED_WORKER as STARTED_WORKER
 from tessera.core.names import LANDING_KIND as LANDING_KIND
 from tessera.core.names import TEAM_QUEUE as TEAM_QUEUE
@@ -27,7 +26,7 @@ REPLACED: Final = "Replaced by a newer version from its plan"  # the reason for 
 CONTINUED: Final = "Continued as {}"  # a person has started this later round
 CLOSED_IN_PLAN: Final = "Its item in the plan is no longer open"
 LEFT_PLAN: Final = (REPLACED, CLOSED_IN_PLAN)  # tasks that were cancelled for these reasons are not reported
-WITHDRAWN: Final = old_markers.NOTE_TEXTS["issue_closed"]  # why an issue's task was cancelled
+WITHDRAWN: Final = "The issue was closed or lost its label."  # why an issue's task was cancelled
 TASK_ID_CHARS_MAX: Final = 128
 _REWORK: Final = re.compile(r"again(\d{1,9}):(.+)")
 _PREFIXES: Final = re.compile(r"^(land:|tick:)?(again\d+:)?")

@@ -9,7 +9,6 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import Final
 
-from tessera.core import old_markers
 from tessera.core.limits import SECOND_US
 from tessera.core.purposes import MISSING_WORK
 from tessera.core.times.timestamps import instant_us
@@ -52,6 +51,6 @@ def idle_since(question: Question) -> int:
 def description_in(text: str) -> tuple[str, str]:
     """Split the text of a blocked task's question into `(summary, message)`. The summary may be empty."""
     if not text.endswith(ENDING):
-        return "", text.removesuffix(old_markers.PROBLEM_ENDING).strip()
+        return "", text.strip()
     summary, _, message = text.removesuffix(ENDING).partition("\n")
     return summary, message

@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
@@ -103,7 +102,7 @@ class Stages:
         self._withdrawn = {
             serial
             for serial, row in by_serial(tx, "overview_of", failed).items()
-            if (row.note_kind or old_markers.note_in(row.note or "", None)[0]) == "issue_closed"
+            if row.note_kind == "issue_closed"
         }
         queues = json_text(sorted({step.row.queue for step in unfinished}))
         numbers = tx.all(

@@ -7,10 +7,11 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
-from tessera.core import old_markers, text_tasks
+from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
 from tessera.core.credentials.redaction import redact
 from tessera.core.documents import lenient
+from tessera.core.purposes import PERSON_LABEL
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import SENDER, without_warning
 from tessera.core.text.label_text import value_of
@@ -121,7 +122,7 @@ def _requests(job: Job, steps: list[CardTask]) -> Iterator[_Said]:
 
 def _notes(tx: Transaction, page: dict[str, Any]) -> Iterator[_Said]:
     for note in tx.all("newest_notes", queue=0, **page):
-        author = (note.worker or "").removesuffix(old_markers.person(""))
+        author = (note.worker or "").removesuffix(PERSON_LABEL)
         yield note.created_at, note.task_id, "wrote about", author, without_warning(note.text, author)
 
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from tessera.core.errors import Unavailable
+from tessera.storage.conversions import SQLITE_TEXT, with_conversion
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.statements import BoundStatement, bind_values
 from tessera.storage.d1.worker import NoResponse, Rejected, Unreachable
@@ -63,7 +64,8 @@ def migrate(database: Database, *, whole: bool = True) -> None:
                 definite=True,
             )
         missing = known if version is None else known[version : version + 1]
-        text = schema(known) if version is None else missing[0][2]
+        _, name, text = missing[0]
+        text = schema(known) if version is None else with_conversion(name, text, database.rows, SQLITE_TEXT)
         batch = [BoundStatement(sql) for sql in statements_of(text)] + list(_recorded(database, missing))
         if version is None:
             store_id = database.runtime.new_id("st_")

@@ -26,6 +26,7 @@ from tessera.core.errors import Unavailable
 from tessera.core.limits import CONNECT_SECONDS_MAX, SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
+from tessera.storage.conversions import POSTGRES_TEXT, with_conversion
 from tessera.storage.postgres.migration_steps import Step, new_tables, next_step
 from tessera.storage.sqlite.migrate import Migration
 
@@ -101,8 +102,8 @@ class Upgrade:
 
     def _apply_step(self, sender: psycopg.Connection[Any], migration: Migration, applied: int) -> None:
         """Apply a migration's next step, or pause if another process is applying it."""
-        version, _, script = migration
-        step = next_step(script, applied)
+        version, name, script = migration
+        step = next_step(with_conversion(name, script, self._rows, POSTGRES_TEXT), applied)
         record = self._record(migration, step, applied)
         batches = self._index_build(step, record) if step.index_name else self._transaction(step, record)
         self._runtime.reach("migrate.written")
@@ -122,6 +123,9 @@ class Upgrade:
         sender.rollback()
         self._report("waiting for another process to upgrade the store")
         self._runtime.sleep(_RETRY_SECONDS)
+
+    def _rows(self, query: str) -> list[Any]:
+        return self._connection.execute(query.encode()).fetchall()
 
     def _begin(self, sender: psycopg.Connection[Any], progress: tuple[int, int]) -> bool:
         """Begin a step's transaction. Return False if another process is applying the step, or has done so.

@@ -133,9 +133,11 @@ def _step(connection: apsw.Connection, runtime: Runtime, known: list[Migration])
             f"this version supports {len(known)}): upgrade Tessera, or open an older backup",
             definite=True,
         )
+    from tessera.storage.conversions import SQLITE_TEXT, with_conversion  # deferred: upgrades are rare
+
     missing = known[version : version + 1]
-    for _, _, text in missing:
-        connection.execute(text)
+    for _, name, text in missing:
+        connection.execute(with_conversion(name, text, connection.execute, SQLITE_TEXT))
     _record(connection, runtime, missing)
     return not missing
 

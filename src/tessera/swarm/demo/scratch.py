@@ -93,7 +93,6 @@ def created(directory: Path | None) -> Iterator[Scratch]:
     with locked(marker, busy=busy) as lock:
         remove_tree(scratch.repository)
         remove_tree(scratch.state)
-        (scratch.directory / "up.log").unlink(missing_ok=True)  # of version 0.7
         scratch.cues.mkdir(parents=True)
         _isolate_environment(scratch)
         state_home().mkdir(mode=0o700)

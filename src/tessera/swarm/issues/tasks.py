@@ -8,7 +8,6 @@ from contextlib import suppress
 
 import msgspec
 
-from tessera.core import old_markers
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.purposes import NoteKind
 from tessera.features.user_tasks.names import WITHDRAWN
@@ -91,8 +90,9 @@ class IssueTasks:
     def mark(self, task: UserTask, *, has_ended: bool) -> None:
         """Record whether later polls should stop tracking `task` and updating its issue."""
         kind: NoteKind = "issue_closed" if has_ended else "issue_reopened"
+        text = WITHDRAWN if has_ended else "The issue is open and has its label again."
         with suppress(NotFound):
-            self._store.note(old_markers.NOTE_TEXTS[kind], latest_id(task), worker=self._worker, kind=kind)
+            self._store.note(text, latest_id(task), worker=self._worker, kind=kind)
         self._withdrawn_at.pop(id_of(task), None)
 
     def cancel(self, task_id: str) -> None:

@@ -7,7 +7,6 @@ work then ends up split between the clones.
 from __future__ import annotations
 
 import hashlib
-import platform
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
@@ -35,9 +34,7 @@ def _shortened(full: str) -> str:
 
 def is_own(worker: str, root: Path) -> bool:
     """Return True if `worker` is the name of a `tessera up` worker for this machine and checkout."""
-    name = worker.partition("@")[0]
-    # Version 0.6 uses the current host name.
-    return worker in (worker_name(name, root), _shortened(f"{name}@{platform.node()}:{root}"))
+    return worker == worker_name(worker.partition("@")[0], root)
 
 
 def holding_leases(store: Tessera, queues: Sequence[str], root: Path) -> set[str]:

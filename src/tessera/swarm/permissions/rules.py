@@ -17,7 +17,6 @@ from typing import Final
 
 from msgspec import Struct
 
-from tessera.core import old_markers
 from tessera.core.purposes import Purpose, Subject
 from tessera.core.text.safe_text import visible
 from tessera.swarm.permissions import paths
@@ -47,6 +46,7 @@ CHANGES_FILES: Final = frozenset(("edit", "delete", "move"))
 READ_ONLY_MODES: Final = frozenset(("plan", "read-only"))
 _VERBS: Final = {"execute": "run", "other": "do", "switch_mode": "do"}
 _SHELL_SYNTAX: Final = re.compile(r"[;&|<>`$\n]")
+_INCOMPLETE: Final = "\nnote: the program's description is incomplete, so only a prompt answer can be used"
 _TITLE_VERB: Final = re.compile(r"^(?:Edit|Fetch|Write) ")  # earlier releases matched a tool call's title
 _URL: Final = re.compile(r"(\w+://[^/?#@\\\s]+)([/?#].*)?")
 
@@ -110,7 +110,10 @@ class Request(Struct, frozen=True):
         """The question that asks a person to approve this request. It shows the whole subject."""
         if self.kind == "spend":
             return f"May the agent spend {self.what}?"
-        return old_markers.permission_text(self.subject)
+        subject = self.subject
+        facts = "".join(f"\n{name}: {subject[name]}" for name in ("in", "files", "with") if name in subject)
+        ending = _INCOMPLETE if "incomplete" in subject else ""
+        return f"May the agent {subject['action']} this? {subject.get('what', '')}{facts}{ending}"
 
     @property
     def answer_schema(self) -> dict[str, list[str]]:

@@ -292,9 +292,7 @@ class TaskHandler(ABC):
             if report.changes == await asyncio.to_thread(worktree.digest_of_changes, saved.worktree.base):
                 return await asyncio.to_thread(self._conclude, context, saved, worktree, report)
             saved.report = None
-        # For compatibility, a `swarm.toml` without a sandbox keeps a separate budget for each subtask.
-        is_shared = self._workspaces.sandbox is not None
-        budget = await asyncio.to_thread(budget_of, context, self._block_of(saved), is_shared=is_shared)
+        budget = await asyncio.to_thread(budget_of, context, self._block_of(saved), is_shared=True)
         approvals = await asyncio.to_thread(Approvals, context.store, context.lease.task_id)
         over_budget = request_for_more(budget)
         if over_budget is not None and approvals.decision(over_budget) == REFUSE:
@@ -365,11 +363,9 @@ class TaskHandler(ABC):
                 lease, children=list(resolution.subtask_results(context.store, lease))
             )
         spec = self._settings.spec
-        # A script from before the gates may search its prompt for a title, and must find only its own.
-        is_script = self.rules is task_prompt.FOR_COMMANDS and not spec.landing.gates
         sections = [
             *task_context.earlier_rounds(context),
-            "" if is_script or call_in(brief).is_read_only else task_context.other_tasks(context),
+            "" if call_in(brief).is_read_only else task_context.other_tasks(context),
             *lessons.sections(context.store, lease, _title(context)),
         ]
         call = call_in(brief)

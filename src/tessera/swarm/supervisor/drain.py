@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from functools import cache, partial
 from typing import Final
 
-from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
@@ -59,10 +58,7 @@ class Drain:
         return counts.items() <= self._store.counts().queues.items()  # no work has moved meanwhile
 
     def _is_all_addressed(self, queue: str) -> bool:
-        try:
-            return bool(self._store.backlog(queue, by_recipient=True).only_addressed)
-        except InvalidRequest:  # an older service has no recipients
-            return False
+        return bool(self._store.backlog(queue, by_recipient=True).only_addressed)
 
     def is_landing(self) -> bool:
         """Return True if a branch is being merged, or is ready to merge without a person's help."""

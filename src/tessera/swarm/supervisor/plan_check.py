@@ -93,7 +93,7 @@ def _follow(store: Tessera, task_id: str) -> Earlier:
         lambda name, follow: store.task(name, follow=follow), partial(stored_output, store)
     )
     chain = chains.follow(records, task_id)
-    if chain is None:  # an older service: only git has the outcome
+    if chain is None:  # the task cannot be read, so only git has the outcome
         return Earlier((task_id,), task_id, Status.LANDED)
     last = chain.last
     landed = chain.outcome if isinstance(chain.outcome, Landed) else None

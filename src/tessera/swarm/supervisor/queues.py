@@ -22,7 +22,7 @@ def define_queues(store: Tessera, names: Iterable[str], **settings: Any) -> None
     for name in names:
         queue = existing.get(name) or _create(store, name, settings)
         if not queue.max_crashes:
-            with suppress(Forbidden, ScopeDenied, InvalidRequest):  # not an admin key, or an older service
+            with suppress(Forbidden, ScopeDenied):  # not an admin key
                 store.define_queue(name, max_crashes=CRASHES_MAX)
 
 

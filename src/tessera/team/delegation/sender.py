@@ -79,8 +79,8 @@ class Sender:
     def cancel_parts(self, task_id: str) -> None:
         """Cancel what is left of the parts of a task that was cancelled while the agent held it.
 
-        Version 0.7 leaves all of them. Later ones leave a part that was added during the cancellation, and a
-        swarm's later rounds and landings.
+        The store leaves a part that was added during the cancellation, and a swarm's later rounds and
+        landings.
         """
         canceller = Canceller(self._session.store(), PART_CANCELLED.format(task_id))
         for part in attention.by_waiter(list(self._list.tasks.values()), [task_id]).get(task_id, []):

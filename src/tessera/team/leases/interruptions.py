@@ -77,7 +77,7 @@ class Interruptions:
         if await self.observe(conversation):
             self._decided_us = max(self._last_us, self._asked_us)
             for question_id in self._open:
-                with suppress(TesseraError):  # a service of version 0.7 refuses the key that has asked
+                with suppress(TesseraError):  # a person may have answered it meanwhile
                     request = {"question_id": question_id, "answer": None, "withdraw": True}
                     await self._execute(internal("answer"), request)
 

@@ -10,7 +10,6 @@ import asyncio
 from typing import Any
 
 from tessera.core.errors import Forbidden
-from tessera.mcp.held_tools import question_in
 from tessera.mcp.tool_catalog import Execute, Tool, internal
 
 
@@ -33,7 +32,8 @@ class OwnQuestions:
     async def _check(self, tool: Tool, arguments: dict[str, Any]) -> None:
         match tool.row.name:
             case "ask" | "park":
-                self._asked.add((str(arguments.get("task_id")), question_in(tool.row.name, arguments)[0]))
+                text = arguments.get("question") or arguments.get("reason")
+                self._asked.add((str(arguments.get("task_id")), str(text)))
             case "resume" if self._asked and "task_id" in arguments:
                 task = await self._execute(internal("task"), {"task_id": arguments["task_id"]})
                 self._refuse_own(task.task_id, task.park_reason)

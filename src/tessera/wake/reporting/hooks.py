@@ -75,7 +75,7 @@ def _report_by_session(
     home = str(PROGRAMS[harness].config_directory(environ))
     try:
         return client.call("activity", program=harness, session_id=session_id, home=home, **activity)
-    except (NotFound, InvalidRequest):  # An older service requires an endpoint id.
+    except (NotFound, InvalidRequest):
         return None
 
 

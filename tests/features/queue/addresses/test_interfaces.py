@@ -24,19 +24,6 @@ from tests.support.last_release import released_source
 pytestmark = pytest.mark.costly
 
 TASK = {"queue": "q", "kind": "k", "brief": {}}
-OLD_WORKER = """
-import sys, tessera
-
-with tessera.open(sys.argv[1]) as store:
-    print(store.define_queue("q").name)
-    sys.stdin.read()
-    store.requeue("dead")
-    store.edit_tasks(["edited"], priority=1)
-    while lease := store.claim("q", "old"):
-        print(lease.task_id)
-        store.submit(lease.task_id, lease.fencing_token, None, lease.task_id)
-    store.edit_tasks(["edited"], priority=2)
-"""
 
 
 @pytest.fixture
@@ -47,38 +34,8 @@ def live(url):
         yield store
 
 
-@pytest.fixture(params=["sqlite", "postgres"])
-def old_worker(request, tmp_path):
-    """A running worker of version 0.6, which waits for its input to end, and its store after the upgrade."""
-    with ExitStack() as stack:
-        url = str(tmp_path / "old.db")
-        if request.param == "postgres":
-            url = stack.enter_context(database(request.getfixturevalue("postgres")))
-        environment = os.environ | {"PYTHONPATH": str(released_source("03a7432c"))}
-        command = [sys.executable, "-uc", OLD_WORKER, url]
-        process = stack.enter_context(Popen(command, env=environment, stdin=PIPE, stdout=PIPE))
-        process.stdout.readline()
-        yield process, stack.enter_context(tessera.open(url))
 
 
-def test_version_0_6_claims_no_addressed_task_even_if_it_makes_it_ready(old_worker):
-    process, live = old_worker
-    live.enqueue(TASK, recipient="codex", task_id="dead")
-    live.claim("q", "w", addresses=["codex"])
-    live.submit("dead", 1, None, "i", ok=False, error="no", retry=False)
-    live.enqueue(TASK, task_id="plain", sender="lead")
-    live.enqueue(TASK, recipient="codex", depends_on=["plain"], alone=["src"])
-    live.enqueue(TASK, recipient="codex", task_id="edited")
-
-    assert process.communicate(timeout=60)[0] == b"plain\n"
-    assert process.returncode == 0
-
-    assert live.claim("q", "w") is None
-    for _ in range(3):
-        lease = live.claim("q", "w", addresses=["codex"])
-        live.submit(lease.task_id, lease.fencing_token, None, lease.task_id)
-        assert live.claim("q", "w", addresses=["claude"]) is None
-    assert live.verify().findings == []
 
 
 def test_draining_does_not_wait_for_a_recipient(live, world):

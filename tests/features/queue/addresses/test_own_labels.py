@@ -20,23 +20,6 @@ pytestmark = pytest.mark.costly
 EIGHT = dict.fromkeys("abcdefgh", "x")
 NINE = EIGHT | {"i": "x"}
 TOO_NEW = [{DEPTH: "1"}, {ORIGIN: "o"}, EIGHT | {text_tasks.LABEL: text_tasks.TEXT}]
-OLD_APP = """
-import tessera
-
-app = tessera.App(queue="q")
-
-@app.task
-def part(context):
-    pass
-
-@app.task
-def whole(context):
-    context.call(part)
-    context.enqueue(part)
-
-app.work(drain=True)
-assert app.store.task("t").labels["tessera:from"] == "lead"
-"""
 
 
 @on_every_engine
@@ -47,7 +30,6 @@ def test_keys_that_version_0_6_could_store_mean_nothing(team):
 
     assert team.claim().labels == labels
     assert team.store.sent_tasks().tasks == []
-    assert next(team.store.export())["format"] == 6
 
 
 @on_every_engine
@@ -79,9 +61,9 @@ def test_other_labels_stay_invalid(harness, store, labels):
         tessera.App(store).task(name="k")(lambda context: None).options(labels=labels)
 
 
-@pytest.mark.parametrize("labels", TOO_NEW)
-def test_a_schedule_has_no_labels_that_version_0_6_rejects(store, labels):
-    with pytest.raises(InvalidRequest, match="a scheduled task can have"):
+@pytest.mark.parametrize("labels", [{ORIGIN: "o"}, {DEPTH: "1"}])
+def test_a_schedule_has_no_addresses(store, labels):
+    with pytest.raises(InvalidRequest, match="a scheduled task cannot have"):
         store.define_schedule(
             "s", task={"queue": "q", "kind": "k", "brief": {}, "labels": labels}, every_seconds=60
         )
@@ -89,13 +71,12 @@ def test_a_schedule_has_no_labels_that_version_0_6_rejects(store, labels):
 
 @on_every_engine
 @pytest.mark.parametrize("labels", TOO_NEW)
-def test_tasks_and_their_remaining_costs_need_format_8(team, labels):
+def test_tasks_and_their_remaining_costs_are_exported_with_their_labels(team, labels):
     store = team.store
     lease = team.leased(labels=labels)
     store.record_steps(lease.task_id, 1, [{"key": "a", "name": "ask", "model": "large", "cost_usd": 1}])
     team.ok(lease)
-    assert next(store.export())["format"] == 8
-    assert "format 8" in store.export_entries("tasks", format=7).left_out[lease.task_id]
+    assert store.export_entries("tasks").entries[0]["labels"] == labels
 
     newest = team.leased()  # retention keeps it
     store.record_steps(newest.task_id, 1, [{"key": "a", "name": "ask", "model": "large", "cost_usd": 1}])
@@ -103,19 +84,6 @@ def test_tasks_and_their_remaining_costs_need_format_8(team, labels):
     team.world.pass_seconds(86_400)
     store.set_retention("tasks", "q", 0)
     store.remove_expired()
-    assert next(store.export())["format"] == 8
-    assert "format 8" in store.export_entries("costs", format=7).left_out["costs"]
+    assert store.export_entries("costs").entries[0]["labels"] == labels
 
 
-def test_a_durable_worker_of_version_0_6_runs_a_delegated_task(tmp_path):
-    with serving(tmp_path) as service, tessera.open(str(service.store)) as store:
-        store.define_queue("q")
-        store.enqueue("q", "whole", {}, task_id="t", sender="lead", labels=EIGHT | {ORIGIN: "o", DEPTH: "1"})
-        environment = os.environ | {
-            "PYTHONPATH": str(released_source("03a7432c")),
-            "TESSERA_STORE": f"http://127.0.0.1:{service.port}",
-            "TESSERA_KEY": service.admin,
-        }
-        subprocess.run([sys.executable, "-c", OLD_APP], env=environment, check=True, timeout=60)
-
-        assert [task.state for task in store.tasks(labels=EIGHT).tasks] == ["done"] * 3

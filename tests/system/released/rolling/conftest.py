@@ -1,4 +1,4 @@
-"""Runs the commands of an earlier release, and of this version with one more column, on one store."""
+"""Runs the commands of the last release, and of this version with one more column, on one store."""
 
 import os
 import shutil
@@ -44,11 +44,6 @@ class Installations:
         return process.log.read_text()
 
 
-@pytest.fixture(params=["03a7432c", "6074eea0"], ids=["0.6", "0.7"])
-def old_source(request):
-    return released_source(request.param)
-
-
 @pytest.fixture(scope="session")
 def new_source(tmp_path_factory):
     """A copy of this version with a further migration, which adds a column to `tasks`."""
@@ -60,9 +55,9 @@ def new_source(tmp_path_factory):
 
 
 @pytest.fixture
-def installations(tmp_path, old_source, new_source):
+def installations(tmp_path, new_source):
     shutil.copy(Path(__file__).with_name("tasks.py"), tmp_path)
-    installations = Installations(tmp_path, old_source, new_source)
+    installations = Installations(tmp_path, released_source(), new_source)
     yield installations
     for process in installations.processes:
         process.kill()

@@ -1,4 +1,4 @@
-"""Workers of version 0.6 and of this version share a full limit."""
+"""Workers of the last release and of this version share a full limit."""
 
 from collections import Counter
 from itertools import accumulate
@@ -6,16 +6,10 @@ from itertools import accumulate
 import pytest
 
 import tessera
-from tests.support.last_release import released_source
 from tests.support.waiting import until
 
 TASKS = 60
 STEPS = 4
-
-
-@pytest.fixture
-def old_source():
-    return released_source("03a7432c")
 
 
 def share_a_limit(installations, url):

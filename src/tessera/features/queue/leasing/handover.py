@@ -10,10 +10,10 @@ from typing import Final
 
 from msgspec import UNSET, structs
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX
 from tessera.core.models import NULL, raw
+from tessera.core.purposes import PERSON_LABEL, meaning_of
 from tessera.core.task_addresses import is_from_agent
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
 from tessera.features.queue.models import Handover, Instructions, Note, Progress, Question
@@ -125,10 +125,10 @@ def instructions(queue: QueueRow, row: InstructionsRow) -> Instructions:
 
 def note(row: NoteRow) -> Note:
     """Convert a note row to its API model."""
-    kind, subject = (row.kind, row.subject) if row.kind else old_markers.note_in(row.text, row.worker)
+    kind = row.kind or "general"
     worker = row.worker
     if worker and kind == "message" and is_from_agent(row.text):  # every message is stored as a person's
-        worker = worker.removesuffix(old_markers.person(""))
+        worker = worker.removesuffix(PERSON_LABEL)
     return Note(
         note_id=row.note_id,
         queue=row.queue,
@@ -138,7 +138,7 @@ def note(row: NoteRow) -> Note:
         text=row.text,
         created_at=rfc3339(row.created_at),
         kind=kind,
-        subject=subject,
+        subject=row.subject,
     )
 
 
@@ -192,12 +192,8 @@ def question(row: QuestionRow, now: int) -> Question:
             answer = row.park_input
             author = author or row.park_answered_by
             at = at or row.park_ended_at
-    purpose, subject = old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema)
-    is_withdrawn = (
-        row.closed_as == "withdrawn"
-        if row.closed_as
-        else old_markers.is_withdrawal(purpose, author, row.worker)
-    )
+    purpose, subject = meaning_of(row.purpose, row.subject)
+    is_withdrawn = row.closed_as == "withdrawn"
     return Question(
         question_id=row.question_id,
         task_id=row.task_id,

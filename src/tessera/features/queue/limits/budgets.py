@@ -14,10 +14,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import DAY_SECONDS, DELAY_SECONDS_MAX, SECOND_US
 from tessera.core.names import CLEANUP_PREFIX
+from tessera.core.purposes import WITHDRAWER
 from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED
 from tessera.core.text import label_text
@@ -33,9 +33,7 @@ from tessera.storage.port import Transaction
 
 _ANSWER_SCHEMA: Final = json_text({"enum": ["allow"]})
 RECHECK_SECONDS: Final = 600
-_WITHDRAWAL: Final = dict(
-    answer="null", answered_by=old_markers.withdrawer("budget"), answer_key=None, closed_as="withdrawn"
-)
+_WITHDRAWAL: Final = dict(answer="null", answered_by=WITHDRAWER, answer_key=None, closed_as="withdrawn")
 
 
 def of_task(tx: Transaction, task: TaskRow) -> BudgetRow | None:

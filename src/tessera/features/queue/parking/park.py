@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
 from tessera.core.limits import QUESTIONS_WITH_LEASE_MAX, REASON_BYTES_MAX
+from tessera.core.purposes import meaning_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
@@ -27,9 +27,7 @@ def park(tx: Transaction, runtime: Runtime, caller: Caller, request: Park) -> Ta
     identical question that is still open, no duplicate is created.
     """
     text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
-    schema = stored_questions.checked_schema(
-        request.input_schema, "input_schema", request.purpose, request.subject
-    )
+    schema = stored_questions.checked_schema(request.input_schema, "input_schema", request.subject)
     task, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
     parked = transitions.parked(task, tx.now, request.reason, caller.key_id, request.resume_within)
     view = tasks.view(tx, caller, parked)
@@ -65,7 +63,7 @@ def _open_question(tx: Transaction, caller: Caller, task: TaskRow, request: Park
         if (
             (row.text, row.key_id, row.park, row.answered_at) == (request.reason, caller.key_id, None, None)
             and schema_text.are_equal(row.answer_schema or "{}", schema)
-            and old_markers.meaning(row.purpose, row.subject, row.text, row.answer_schema) == meaning
+            and meaning_of(row.purpose, row.subject) == meaning
         ):
             return row.question_id
     return None

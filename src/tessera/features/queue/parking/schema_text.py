@@ -75,7 +75,6 @@ def _inlined(schema: Any, where: str) -> Any:
         del result["$ref"]
         target = copy(definitions[name], (*outer, name))
         if isinstance(target, dict) and part.keys() <= _ANNOTATIONS:
-            target.pop("$comment", None)  # at the top of a schema, it would pass for a worker's tag
             return target | result
         return {"allOf": [target, result]}
 

@@ -5,12 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-import msgspec
 from msgspec import Raw, Struct
 
-from tessera.core import old_markers
 from tessera.core.canonical_json import json_text
-from tessera.core.purposes import Purpose, Subject
+from tessera.core.purposes import Purpose, Subject, meaning_of
 from tessera.core.runtime import Runtime
 from tessera.core.text import text_sizes
 from tessera.features.access.grants import Caller
@@ -36,16 +34,13 @@ class Resumption(Struct, frozen=True):
     has_stored_question: bool  # false if an earlier Tessera version parked the task and stored no question
 
 
-def checked_schema(document: Raw, where: str, purpose: Purpose | None, subject: Subject) -> str | None:
+def checked_schema(document: Raw, where: str, subject: Subject) -> str | None:
     """Validate a question's answer schema and subject, and return the schema's text to store."""
     text_sizes.check_text_size(json_text(subject), "subject", SUBJECT_BYTES_MAX)
     schema = schema_text.stored(document, where)
     if schema is not None:
         input_schema.validate_schema(schema, where)
-    if purpose is None:
-        return schema
-    tagged = old_markers.tagged(msgspec.json.decode(schema or "null"), purpose, subject)
-    return schema_text.stored(Raw(msgspec.json.encode(tagged)), where)
+    return schema
 
 
 def question_values(
@@ -61,8 +56,6 @@ def question_values(
 
     `key_id` is the API key that asked the question.
     """
-    if purpose is None and old_markers.meaning(None, None, text, schema)[0] != "general":
-        purpose = "general"  # declared, or an export would lose it and an import would read the wording
     return dict(
         serial=task.serial,
         queue=task.queue,
@@ -101,7 +94,7 @@ def resumption(
     known = tx.one("question_of_park", serial=task.serial, park=task.parks)
     asked: ParkQuestion = known or ParkQuestion(runtime.new_id("q_"), None, None)
     if schema is not None and not withdraws:
-        purpose, subject = old_markers.meaning(asked.purpose, asked.subject, "", schema.value)
+        purpose, subject = meaning_of(asked.purpose, asked.subject)
         if purpose == "review":
             review_authors.refuse(tx, caller, worker, task, subject.get("tasks", "").split())
         input_schema.validate_input(document, schema.value, where)
@@ -117,7 +110,6 @@ def write_resumption(
     tx.write("insert_input", input=resumed.document, **answer)
     if not resumed.has_stored_question:
         parked = question_values(task, task.parked_by, task.park_reason or "", None, task.parks)
-        parked |= {"purpose": old_markers.question_in(task.park_reason or "", None)[0], "subject": None}
         tx.write("insert_question", question_id=resumed.question_id, now=task.updated_at, **parked)
     write_answer(tx, caller, resumed.question_id, None, worker, withdraws)
     tasks.move(tx, task, resumed.after, "resumed", caller.key_id, park=task.parks)

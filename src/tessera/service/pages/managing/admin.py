@@ -9,7 +9,6 @@ import re
 from typing import Final
 
 from tessera import models
-from tessera.core import old_markers
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import InvalidState
 from tessera.core.models import ListNames
@@ -37,8 +36,7 @@ class Admin(RetryHandlers):
             request,
             lambda store, name: name if is_coding_task(store, task_id) else None,
         )
-        fields = dict(text=text, task_id=task_id, worker=worker, kind="message" if worker else None)
-        params = models.AddNote(**old_markers.declared("note", fields))
+        params = models.AddNote(text=text, task_id=task_id, worker=worker, kind="message" if worker else None)
         await self._actions.write(request, "note", params)
         return redirect(path_of("admin", "tasks", params.task_id or ""))
 

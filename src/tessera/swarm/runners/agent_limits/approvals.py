@@ -11,7 +11,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 from tessera import models
-from tessera.core import old_markers
 from tessera.core.errors import Forbidden, InvalidState, NotFound, ScopeDenied
 from tessera.core.limits import DAY_SECONDS, SECOND_US, TITLE_CHARS_MAX
 from tessera.core.purposes import Subject
@@ -176,7 +175,7 @@ class Approvals:
                 self._store.submit(lease.task_id, lease.fencing_token, answer, f"answered:{lease.task_id}")
                 continue
             text = lease.brief["question"]
-            subject = lease.brief.get("subject") or old_markers.question_in(text, ANSWER_SCHEMA)[1]
+            subject = lease.brief.get("subject") or {}
             self._store.park(
                 lease.task_id,
                 lease.fencing_token,

@@ -12,7 +12,6 @@ from typing import Any, Final
 from msgspec import structs
 
 from tessera import models
-from tessera.core import old_markers
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import Forbidden, NotFound, StaleLease, TesseraError, Unavailable
 from tessera.core.names import TOMBSTONES
@@ -78,9 +77,7 @@ def run(context: Context, operation: str, request: Mapping[str, Any]) -> Any:
     if operation in ("ask", "note", "park", "release", "split", "submit"):  # keeps the order of events
         recording.of(context).flush()
     try:
-        response = context.store.door.call(
-            operation, request_json(operation, old_markers.declared(operation, fields))
-        )
+        response = context.store.door.call(operation, request_json(operation, fields))
     except StaleLease:
         if is_held(context):
             raise Unavailable(definite=True) from None  # the worker has just renewed the lease

@@ -9,7 +9,6 @@ from typing import Any, Final
 
 from tessera.core.errors import TesseraError
 from tessera.core.failures.account_errors import ProgramError, Signal, diagnose
-from tessera.core.old_markers import SESSION_ENDING
 from tessera.swarm.lifecycle.tasks import is_held
 from tessera.swarm.runners.checkpoint import Checkpoint
 from tessera.swarm.runners.costs.task_costs import ModelJob
@@ -239,9 +238,7 @@ class LiveTask:
         if not self._is_waiting_for_user:
             name = self._session.name
             self._is_waiting_for_user = True
-            question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}" + SESSION_ENDING.format(
-                name
-            )
+            question = f"{name}: {self._recorder.redact(text)[-QUESTION_CHARS_MAX:]}\n(tessera open {name})"
             self._open_question = self._context.ask(question, purpose="session").question_id
             self._context.progress("waiting for an answer")
             self._settings.say(question)

@@ -14,7 +14,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tessera.core import old_markers
 from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
 from tessera.features.queue.models import Question
@@ -109,13 +108,14 @@ class Asker:
 
         An oversized request is written to a file, and the returned request asks the person to read that file.
         """
-        text = old_markers.permission_text(request.subject).encode()
+        text = request.question.encode()
         if len(text) <= REASON_BYTES_MAX:
             return request
         file = self._long_requests / f"{hashlib.sha256(text).hexdigest()}.txt"
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_bytes(text + b"\n")
-        return Request("other", old_markers.LONG_REQUEST.format(file), is_complete=request.is_complete)
+        what = f"The request is too long to show here. Read it in {file}"
+        return Request("other", what, is_complete=request.is_complete)
 
     def _earlier_decision(self, request: Request, is_allowed: bool) -> str | None:
         if is_allowed:

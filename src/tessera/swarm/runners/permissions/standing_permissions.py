@@ -8,7 +8,6 @@ cannot be changed.
 
 from __future__ import annotations
 
-from tessera.core import old_markers
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_pages
@@ -46,7 +45,7 @@ def revoke(store: Tessera, question_id: str) -> list[Question]:
         )
     revoked = granted(store, given.queue, given.subject)
     for question in revoked:
-        text = old_markers.NOTE_TEXTS["revocation"].format(subject=question.question_id)
+        text = f'The answer "always" to question {question.question_id} is revoked.'
         store.note(text, question.task_id, kind="revocation", subject=question.question_id)
     return revoked
 

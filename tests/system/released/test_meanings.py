@@ -1,0 +1,66 @@
+"""The upgrade stores the meanings that the earliest releases gave to questions and notes by their wording."""
+
+from contextlib import ExitStack, closing
+
+import pytest
+
+import tessera
+from tessera.core.runtime import real_runtime
+from tessera.storage.d1.database import Database
+from tessera.storage.d1.statements import BoundStatement
+from tessera.testing_postgres import database
+from tests.support import raw_sql
+from tests.system.cloudflare.databases import Databases
+
+pytestmark = pytest.mark.costly
+
+COMMAND = "echo 'naïve\\n;' -- alter table missing; create table more (a) ?"
+AS_WRITTEN_THEN = (
+    "update questions set purpose = null, subject = null, closed_as = null",
+    "update notes set kind = null",
+    "delete from migrations where version >= 53",
+)
+
+
+@pytest.fixture(params=["sqlite", "postgres", "d1"])
+def url(request, tmp_path):
+    with ExitStack() as stack:
+        if request.param == "postgres":
+            yield stack.enter_context(database(request.getfixturevalue("postgres")))
+        elif request.param == "d1":
+            yield stack.enter_context(Databases(1)).urls[0]
+        else:
+            yield str(tmp_path / "store.db")
+
+
+def test_markers_become_columns(url):
+    with tessera.open(url) as store:
+        store.define_queue("q")
+        store.enqueue(queue="q", kind="k", brief={}, task_id="t")
+        store.claim("q", "w")
+        store.ask("t", 1, f"May the agent execute this? {COMMAND}", answer_schema={"enum": ["allow", "refuse"]})
+        idle = store.ask("t", 1, "Idle.", answer_schema={"$comment": "blocked:idle 9"})
+        store.answer(idle.question_id, "gone", worker="Tessera (no longer blocked)")
+        store.ask("t", 1, "Tea?")
+        for text in ('The answer "always" to question q_1 is revoked.', "The issue is odd."):
+            store.note(text, "t")
+        store.note("Use tabs.", "t", worker="ann (person)")
+    if url.startswith("d1"):
+        with closing(Database(url, real_runtime())) as old:
+            old.run(list(map(BoundStatement, AS_WRITTEN_THEN)))
+    else:
+        with closing(raw_sql.connect(url)) as old:
+            for statement in AS_WRITTEN_THEN:
+                old.execute(statement)
+
+    with tessera.open(url) as store:
+        questions = store.questions("t").questions
+        notes = store.notes("t").notes
+        assert store.verify().findings == []
+
+    assert [(each.purpose, each.subject, bool(each.withdrawn_at)) for each in questions] == [
+        ("permission", {"action": "execute", "what": COMMAND}, False),
+        ("problem", {"kind": "idle", "seconds": "9"}, True),
+        ("general", {}, False),
+    ]
+    assert [(each.kind, each.subject) for each in notes] == [("revocation", "q_1"), ("general", None), ("message", None)]
