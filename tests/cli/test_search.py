@@ -5,8 +5,6 @@ import shlex
 
 import pytest
 
-from tessera.errors import NotFound
-from tessera.library import Tessera
 from tests.features.search.scene import ANSWERS, fill, finish
 
 pytestmark = pytest.mark.costly
@@ -37,8 +35,6 @@ def test_programs_and_filters_get_only_tasks(cli, store):
         assert re.findall("solved|Dana", cli(*line.split()).stdout) == ["solved"]
     assert len(cli.json("search", "thumbnail", "--ranked")["hits"]) == len(ANSWERS)
     assert "--state" in cli("search", "thumbnail", "--ranked", "--state", "done", code=2).stderr
-
-
 
 
 def test_a_weak_match_follows_the_exact_failure_and_is_called_weak(cli, store):

@@ -1,19 +1,12 @@
 """`tessera work --address`, and how commands report the tasks that workers will take."""
 
-import os
-import subprocess
-import sys
-from contextlib import contextmanager
-
 import pytest
 
-import tessera
 from tessera.features.user_tasks.names import TEAM_QUEUE
 from tessera.wake.paths import state_directory
 from tests.cli.team_commands import LEAD, attention
 from tests.service.running import serving
 from tests.support.agent_homes import Home
-from tests.support.last_release import LAST_RELEASE, released_source
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.costly
@@ -79,10 +72,6 @@ def test_a_worker_counts_only_for_its_addresses(cli, store, url, tmp_path, monke
     assert not attention(cli)
     assert [agent["name"] for agent in cli.json("status")["agents"]] == [LEAD]
     assert "worktree:" not in cli("status").stdout
-
-
-
-
 
 
 def test_an_idle_worker_of_a_service_gets_a_new_task(cli, store, tmp_path):

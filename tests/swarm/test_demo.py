@@ -186,8 +186,6 @@ def test_the_demo_lands_everything_in_hostile_surroundings(
     until(lambda: not processes_in(directory))  # a process releases its lock just before it exits
 
 
-
-
 def test_a_directory_with_other_content_is_refused(tmp_path: Path) -> None:
     """The directory is left as it was."""
     (tmp_path / "wordstats").write_text("mine")

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.errors import InvalidRequest, NotFound, TaskFailed
-from tessera.library import Tessera
+from tessera.errors import TaskFailed
 from tessera.worker import Failed, Split, Worker
 
 
@@ -84,7 +83,3 @@ def test_retrying_a_parent_reruns_the_children_that_it_died_of(store, cause) -> 
         assert (ran, store.task(root, follow=True).state) == ([], "dead")
     else:
         assert (ran, store.result(root)) == (["ab"], "aa ab ba bb")
-
-
-
-

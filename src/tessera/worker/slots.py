@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar, cast
 from msgspec import Struct
 
 from tessera.client import AsyncTessera
-from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.errors import TesseraError
 from tessera.core.limits import (
     ANNOUNCE_SECONDS,
     CLAIMS_PER_BATCH_MAX,

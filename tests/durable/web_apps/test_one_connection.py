@@ -1,7 +1,6 @@
 """`connection=` needs no other connection, and leaves uniqueness to the delivery."""
 
 import asyncio
-import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +18,6 @@ from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pool import Busy, Use
 from tessera.testing_postgres import database
 from tests.durable.app_connections import ASYNCHRONOUS, AWKWARD, DJANGO, SYNCHRONOUS, outputs
-from tests.support.last_release import released_source
 from tests.support.waiting import until
 
 DAY = 86_400
@@ -290,9 +288,6 @@ def test_retention_keeps_a_duplicate_as_long_as_its_survivor(echo, store, db, wo
     db.commit()
     expire()
     assert [task.task_id for task in store.tasks().tasks] == [newest.task_id]
-
-
-
 
 
 @pytest.mark.parametrize("mode", ["disable", "require", "verify-full"])

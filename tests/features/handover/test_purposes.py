@@ -11,7 +11,6 @@ import pytest
 
 import tessera
 from tessera import Tessera
-from tessera.core import old_markers
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
 from tessera.core.purposes import INTERRUPTED_AT
 from tessera.mcp import tool_server

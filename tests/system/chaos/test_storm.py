@@ -7,21 +7,14 @@ TESSERA_CHAOS_SEED to repeat the fault order of an earlier run.
 from __future__ import annotations
 
 import os
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-import tessera
-from tessera.core.errors import Unavailable, VersionConflict
-from tests.support.last_release import released_source
 from tests.system.chaos import faults
 from tests.system.chaos.checks import assert_consistent
 from tests.system.chaos.cluster import cluster
-from tests.system.chaos.deployment import BackgroundLoop, running_deployment
-from tests.system.chaos.failover_client import FailoverClient
-from tests.system.chaos.nodes import Node
-from tests.system.chaos.worker import QUEUE
+from tests.system.chaos.deployment import running_deployment
 
 pytestmark = pytest.mark.slow
 
@@ -53,5 +46,3 @@ def test_n01_postgres_nodes_on_one_database(tmp_path: Path, seed: int) -> None:
         faults.inject(deployment, faults.POSTGRES_FAULTS, rounds, seed)
         deployment.finish()
         assert_consistent(deployment)
-
-

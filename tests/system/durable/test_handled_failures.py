@@ -161,8 +161,6 @@ def test_a_run_that_failed_under_a_release(request, released):
     assert (handle.state(), invoices.take_effects()) == ("done", CONTINUATION)
 
 
-
-
 @pytest.mark.parametrize(
     ("released", "effects"), [(None, ["mark", "delete"]), ("0.5", ["delete"])], indirect=["released"]
 )

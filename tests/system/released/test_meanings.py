@@ -38,7 +38,9 @@ def test_markers_become_columns(url):
         store.define_queue("q")
         store.enqueue(queue="q", kind="k", brief={}, task_id="t")
         store.claim("q", "w")
-        store.ask("t", 1, f"May the agent execute this? {COMMAND}", answer_schema={"enum": ["allow", "refuse"]})
+        store.ask(
+            "t", 1, f"May the agent execute this? {COMMAND}", answer_schema={"enum": ["allow", "refuse"]}
+        )
         idle = store.ask("t", 1, "Idle.", answer_schema={"$comment": "blocked:idle 9"})
         store.answer(idle.question_id, "gone", worker="Tessera (no longer blocked)")
         store.ask("t", 1, "Tea?")
@@ -63,4 +65,8 @@ def test_markers_become_columns(url):
         ("problem", {"kind": "idle", "seconds": "9"}, True),
         ("general", {}, False),
     ]
-    assert [(each.kind, each.subject) for each in notes] == [("revocation", "q_1"), ("general", None), ("message", None)]
+    assert [(each.kind, each.subject) for each in notes] == [
+        ("revocation", "q_1"),
+        ("general", None),
+        ("message", None),
+    ]

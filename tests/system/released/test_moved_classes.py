@@ -5,12 +5,9 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from importlib import import_module
-from importlib.util import find_spec
 
 import pytest
 
-from tessera.core.moved_modules import current_name
 from tests.support.last_release import released_source
 
 pytestmark = pytest.mark.usefixtures("new_interpreters")
@@ -55,10 +52,6 @@ if not is_old:
 @pytest.fixture(scope="module", params=["ce57eb98", "0781d31c", "03a7432c"])
 def source(request):
     return released_source(request.param)
-
-
-
-
 
 
 @pytest.mark.costly

@@ -129,8 +129,6 @@ def test_public_names_can_be_imported() -> None:
         assert [name for name in module.__all__ if not hasattr(module, name)] == []
 
 
-
-
 def test_examples_and_guides_import_only_public_names() -> None:
     """Code that users copy depends on nothing internal."""
     command = ["git", "ls-files", "README.md", "docs/*.md", "examples/*.py", "examples/*.md"]

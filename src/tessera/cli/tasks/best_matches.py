@@ -10,8 +10,6 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
-from tessera.cli.common.command_lines import command
-from tessera.core.errors import NotFound
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -14,7 +14,6 @@ from tessera.cli.common import options
 from tessera.cli.common.command_lines import flags_of
 from tessera.cli.tasks import best_matches, retries, waiting_hints
 from tessera.cli.tasks.landing_hints import hint_at_redo
-from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, SCENTS_MAX
 from tessera.core.names import LAPSED
 
@@ -134,12 +133,7 @@ def _search_everything(
 ) -> None:
     from tessera.features.triage.models import FILTER_CHARS_MAX
 
-    try:
-        found = best_matches.find(store, query, limit)
-    except NotFound as error:
-        options.hint(f"Only tasks are listed: {error.detail}")
-        list_tasks([])
-        return
+    found = best_matches.find(store, query, limit)
     fits_filter = len(query) <= FILTER_CHARS_MAX
     if found.hits or not fits_filter:
         emit(found)

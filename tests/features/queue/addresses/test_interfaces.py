@@ -1,10 +1,8 @@
 """Senders and recipients in workers, commands, MCP tools and the inbox, and beside version 0.6."""
 
 import json
-import os
 import sys
-from contextlib import ExitStack
-from subprocess import PIPE, Popen, check_output
+from subprocess import check_output
 
 import psycopg
 import pytest
@@ -16,10 +14,8 @@ from tessera.features.inbox.entries import entry
 from tessera.features.inbox.facts import Facts
 from tessera.models import TaskBatch
 from tessera.swarm.supervisor.drain import Drain
-from tessera.testing_postgres import database
 from tessera.worker import Worker
 from tests.mcp.agent import Agent
-from tests.support.last_release import released_source
 
 pytestmark = pytest.mark.costly
 
@@ -32,10 +28,6 @@ def live(url):
     with tessera.open(url) as store:
         store.define_queue("q")
         yield store
-
-
-
-
 
 
 def test_draining_does_not_wait_for_a_recipient(live, world):

@@ -1,9 +1,5 @@
 """Tessera's own labels take neither keys nor room from those of users."""
 
-import os
-import subprocess
-import sys
-
 import pytest
 
 import tessera
@@ -12,14 +8,12 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.task_addresses import DEPTH, KEYS, ORIGIN
 from tessera.team.delegation import new_tasks
 from tests.features.queue.addresses.conftest import on_every_engine
-from tests.service.running import serving
-from tests.support.last_release import released_source
 
 pytestmark = pytest.mark.costly
 
 EIGHT = dict.fromkeys("abcdefgh", "x")
 NINE = EIGHT | {"i": "x"}
-TOO_NEW = [{DEPTH: "1"}, {ORIGIN: "o"}, EIGHT | {text_tasks.LABEL: text_tasks.TEXT}]
+OWN_LABELS = [{DEPTH: "1"}, {ORIGIN: "o"}, EIGHT | {text_tasks.LABEL: text_tasks.TEXT}]
 
 
 @on_every_engine
@@ -70,7 +64,7 @@ def test_a_schedule_has_no_addresses(store, labels):
 
 
 @on_every_engine
-@pytest.mark.parametrize("labels", TOO_NEW)
+@pytest.mark.parametrize("labels", OWN_LABELS)
 def test_tasks_and_their_remaining_costs_are_exported_with_their_labels(team, labels):
     store = team.store
     lease = team.leased(labels=labels)
@@ -85,5 +79,3 @@ def test_tasks_and_their_remaining_costs_are_exported_with_their_labels(team, la
     store.set_retention("tasks", "q", 0)
     store.remove_expired()
     assert store.export_entries("costs").entries[0]["labels"] == labels
-
-
