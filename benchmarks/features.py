@@ -148,7 +148,12 @@ def mcp_rows() -> Iterator[Row]:
             response = json.loads(server.stdout.readline())
             assert not response.get("result", {"isError": True}).get("isError"), response
 
-        request("initialize", protocolVersion="2025-11-25")
+        request(
+            "initialize",
+            protocolVersion="2025-11-25",
+            capabilities={},
+            clientInfo={"name": "b", "version": "1"},
+        )
         arguments = {"queue": QUEUE, "worker": "m"}
         yield (
             "MCP claim",

@@ -30,12 +30,23 @@ COMMANDS = {
     "tessera claim, a service": [TESSERA, "claim", "q", "--worker", "w", "--idempotency-key", "s"],
     "tessera mcp stdio": [TESSERA, "mcp", "stdio", "--short"],
 }
-MCP_REQUESTS = "".join(
-    json.dumps({"jsonrpc": "2.0", "id": number, "method": method, "params": params}) + "\n"
-    for number, (method, params) in enumerate(
-        [("initialize", {"protocolVersion": "2025-11-25"}), ("tools/list", {})]
-    )
-).encode()
+MCP_META = {  # this revision needs no handshake
+    "io.modelcontextprotocol/protocolVersion": "2026-07-28",
+    "io.modelcontextprotocol/clientCapabilities": {},
+}
+MCP_REQUEST = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/list", "params": {"_meta": MCP_META}})
+
+
+def run(command: list[str], environ: dict[str, str]) -> None:
+    """Run a command. An MCP server's stdin stays open until it has listed its tools."""
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environ, text=True) as process:
+        if "mcp" in command:
+            print(MCP_REQUEST, file=process.stdin, flush=True)
+            assert process.stdout
+            assert "inputSchema" in process.stdout.readline()
+        process.communicate()
+    assert process.returncode == 0, command
 
 
 def child_cpu_seconds() -> float:
@@ -69,7 +80,7 @@ def measure(stores: dict[str, str], default_store: str) -> None:
             environ = {**os.environ, "TESSERA_STORE": stores.get(name, default_store)}
             start = time.perf_counter()
             before = child_cpu_seconds()
-            subprocess.run(command, input=MCP_REQUESTS, stdout=subprocess.DEVNULL, check=True, env=environ)
+            run(command, environ)
             measured[name].append((time.perf_counter() - start, child_cpu_seconds() - before))
     base = [used for _, used in measured['python -c "import click"']]
     for name, times in measured.items():

@@ -22,6 +22,10 @@ from tessera.team.started.records import Records
 
 LANDING_SECONDS_MAX = 1_200
 _NOW = "date +%s.%N"
+MCP_META = {  # this revision needs no handshake
+    "io.modelcontextprotocol/protocolVersion": "2026-07-28",
+    "io.modelcontextprotocol/clientCapabilities": {},
+}
 
 
 class Lead:
@@ -35,7 +39,7 @@ class Lead:
         """Call a tool, and return its text."""
         assert self._server.stdin
         assert self._server.stdout
-        params = {"name": tool, "arguments": arguments}
+        params = {"name": tool, "arguments": arguments, "_meta": MCP_META}
         request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
         print(json.dumps(request), file=self._server.stdin, flush=True)
         response = next(each for each in map(json.loads, self._server.stdout) if "id" in each)

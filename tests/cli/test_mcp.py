@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -22,6 +23,7 @@ from tests.cli.conftest import Cli
 from tests.service.running import serving
 from tests.support.long_runs import cases
 from tests.support.waiting import until
+from tests.swarm.mcp_client import META, McpClient
 
 TESSERA = [sys.executable, "-m", "tessera.cli.main"]
 USER_CONFIG = '# mine\nmodel = "x" # stays\n\n[mcp_servers.other]\ncommand = "y"\n'
@@ -260,33 +262,29 @@ def test_stdio_sends_heartbeats_and_refuses_own_answers(tmp_path: Path, backend:
         assert store.task("t").state == "waiting"
 
 
-def test_handshake_does_not_load_the_store(tmp_path: Path) -> None:
-    """`initialize` and `tools/list` do not import the store, the client, any operation or the MCP SDK.
-
-    Agents drop a server that takes seconds to start.
-    """
-    messages = [
-        {"id": 1, "method": "initialize", "params": {"protocolVersion": "2025-11-25"}},
-        {"id": 2, "method": "tools/list"},
-    ]
-    lines = "".join(json.dumps({"jsonrpc": "2.0", **message}) + "\n" for message in messages)
+@pytest.mark.costly
+def test_listing_the_tools_does_not_load_the_store(tmp_path: Path) -> None:
+    """Agents start without a server that is slow. It also ends on SIGINT, which Claude Code sends."""
     words = [*TESSERA, "mcp", "stdio", "--store", str(tmp_path / "none.db")]
     command = [words[0], "-X", "importtime", *words[1:]]
-    ran = subprocess.run(command, input=lines, capture_output=True, text=True, check=True)
-    results = {response["id"]: response["result"] for response in map(json.loads, ran.stdout.splitlines())}
-    assert results[1]["serverInfo"]["name"] == "tessera"
-    assert len(results[2]["tools"]) == 7
-    loaded = {line.rpartition("|")[2].strip() for line in ran.stderr.splitlines()}
-    assert not loaded & {
-        "tessera.surface",
-        "tessera.models",
-        "tessera.app",
-        "httpx",
-        "apsw",
-        "mcp",
-        "pydantic",
-    }
+    pipe = subprocess.PIPE
+    with (
+        (tmp_path / "imports").open("w") as imports,
+        subprocess.Popen(
+            command, stdin=pipe, stdout=pipe, stderr=imports, text=True, preexec_fn=_interruptible
+        ) as server,
+    ):
+        assert len(McpClient(server).tools()) == 7
+        server.send_signal(signal.SIGINT)
+        server.wait(60)
+    loaded = {line.rpartition("|")[2].strip() for line in (tmp_path / "imports").read_text().splitlines()}
+    assert "mcp" in loaded
+    assert not loaded & {"tessera.surface", "tessera.models", "tessera.app", "httpx", "apsw"}
     assert not (tmp_path / "none.db").exists()
+
+
+def _interruptible() -> None:
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # a shell ignores it for background jobs
 
 
 @pytest.mark.costly
@@ -351,8 +349,12 @@ def test_a_cancelled_claim_over_stdio_leases_nothing(tmp_path: Path, backend: st
         def send(method: str, **message: Any) -> None:
             print(json.dumps({"jsonrpc": "2.0", "method": method, **message}), file=bridge.stdin, flush=True)
 
-        given = {"name": "claim", "arguments": {"queue": "q", "worker": "w", "wait_seconds": 20}}
-        empty = {"name": "claim", "arguments": {"queue": "q", "worker": "w"}}
+        given = {
+            "name": "claim",
+            "arguments": {"queue": "q", "worker": "w", "wait_seconds": 20},
+            "_meta": META,
+        }
+        empty = {"name": "claim", "arguments": {"queue": "q", "worker": "w"}, "_meta": META}
         for cancelled in (1, 2):
             send("tools/call", id=cancelled, params=given)
             send("tools/call", id=f"after {cancelled}", params=empty)

@@ -23,6 +23,7 @@ from tessera.library import Tessera
 from tessera.swarm.lifecycle.tasks import enqueue_landing
 from tessera.testing import World, serving
 from tests.cli.conftest import Cli
+from tests.swarm.mcp_client import McpClient
 
 WORK = {"answer": "Added it.", "branch": "tessera/a", "commit": "abcd", "files": ["a.txt"]}
 LANDED = {"landed": "beef", "into": "main", "branch": "tessera/a"}
@@ -276,12 +277,10 @@ def test_install_finds_the_swarm(root: Path, monkeypatch: pytest.MonkeyPatch, un
     args = tomllib.loads(path.read_text())["mcp_servers"]["tessera"]["args"]
     assert args == ["mcp", "stdio", "--delegate", str(root), "--store", str(root / "tessera.db")]
 
-    request = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/list"})
-    command = [sys.executable, "-X", "importtime", "-m", "tessera.cli.main", *args]
-    ran = subprocess.run(command, input=request, capture_output=True, text=True, check=True, cwd="/")
-    names = [tool["name"] for tool in json.loads(ran.stdout)["result"]["tools"]]
-    assert names == ["delegate", "status", "tell", "cancel"]
-    assert "tessera.surface" not in ran.stderr
+    pipe = subprocess.PIPE
+    command = [sys.executable, "-m", "tessera", *args]
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, cwd="/") as server:
+        assert list(McpClient(server).tools()) == ["delegate", "status", "tell", "cancel"]
 
     cli(*words, "--store", unreachable_url)
     assert tomllib.loads(path.read_text())["mcp_servers"]["tessera"]["env_vars"] == ["TESSERA_KEY"]

@@ -177,17 +177,16 @@ def test_unsupported_bodies_are_rejected(service: RunningService) -> None:
     headers = ACCEPT | {"content-type": "application/json"}
     assert service.post("/mcp", b"{}", headers={"content-type": "text/plain"}).status == 415
     assert service.post("/mcp", b"{}", headers=headers | {"content-encoding": "gzip"}).status == 415
-    assert service.post("/mcp", {}, headers={"accept": "text/html"}).code == "invalid_request"
+    assert service.post("/mcp", {}, headers={"accept": "text/html"}).status == 400
+    assert post(service, "tools/list", accept="text/html").status == 406
     codes = [
         service.post("/mcp", body, headers=headers).json["error"]["code"]
         for body in (b"", b"{", b'{"a": NaN}', b"[]", b"[{}]", b"{}", ANSWER)
     ]
     assert codes == [-32700, -32700, -32700, -32600, -32600, -32600, -32600]
     deep = b'{"params": {"a": ' + b"[" * 190_000
-    surrogate_error = "a lone surrogate is not valid Unicode (byte 7)"
-    for body, why in ((rb'{"a": "\ud800"}', surrogate_error), (deep, "the body is nested too deeply")):
-        error = service.post("/mcp", body, headers=headers).json["error"]
-        assert (error["code"], error["message"]) == (-32700, why)
+    for body in (rb'{"method": "\ud800"}', deep):
+        assert service.post("/mcp", body, headers=headers).json["error"]["code"] == -32700
     noted = {"jsonrpc": "2.0", "method": "notifications/initialized"}
     reply = service.post("/mcp", noted, headers=headers)
     assert (reply.status, reply.body) == (202, b"")
@@ -218,7 +217,7 @@ def test_subscriptions_are_not_supported(service: RunningService, revision: str)
     headers = {"mcp_protocol_version": revision, "mcp_method": "subscriptions/listen"}
     reply = post(service, "subscriptions/listen", params, **headers)
 
-    assert reply.status == 404
+    assert reply.status == (404 if revision == "2026-07-28" else 200)
     assert (reply.json["id"], reply.json["error"]["code"]) == (1, -32601)
 
 
@@ -285,15 +284,16 @@ def test_h01_half_a_message_has_no_effect(service: RunningService) -> None:
 def test_header_and_body_revisions_must_match(service: RunningService) -> None:
     """Different revisions in the header and in `_meta` give 400."""
     about = {
-        "io.modelcontextprotocol/protocolVersion": "2026-07-28",
+        "io.modelcontextprotocol/protocolVersion": "2025-11-25",
         "io.modelcontextprotocol/clientCapabilities": {},
     }
-    reply = post(service, "tools/list", {"_meta": about}, mcp_protocol_version="2025-11-25")
+    headers = {"mcp_protocol_version": "2026-07-28", "mcp_method": "tools/list"}
+    reply = post(service, "tools/list", {"_meta": about}, **headers)
     assert (reply.status, reply.json["error"]["code"]) == (400, -32020)
 
 
 def test_supported_revisions_are_listed(service: RunningService) -> None:
-    """Both the error for an unsupported revision and discovery list the supported revisions."""
+    """Both the error for an unsupported revision and discovery list the revision without a handshake."""
     for version, method in (("2027-01-01", "tools/list"), ("2026-07-28", "server/discover")):
         about = {
             "io.modelcontextprotocol/protocolVersion": version,
@@ -304,7 +304,7 @@ def test_supported_revisions_are_listed(service: RunningService) -> None:
             reply.json["result"]["supportedVersions"] if reply.status == 200 else reply.json["error"]["data"]
         )
         supported = discovered if isinstance(discovered, list) else discovered["supported"]
-        assert supported == ["2026-07-28", "2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05"]
+        assert supported == ["2026-07-28"]
 
 
 def _lease_arguments(tool: str, lease: dict[str, Any]) -> dict[str, Any]:

@@ -6,6 +6,11 @@ import json
 import subprocess
 from typing import Any
 
+META = {  # this revision needs no handshake
+    "io.modelcontextprotocol/protocolVersion": "2026-07-28",
+    "io.modelcontextprotocol/clientCapabilities": {},
+}
+
 
 class McpClient:
     """Talks to an MCP server on its stdin and stdout."""
@@ -17,7 +22,7 @@ class McpClient:
         """Return a request's result, or its JSON-RPC error."""
         assert self._process.stdin
         assert self._process.stdout
-        message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
+        message = {"jsonrpc": "2.0", "id": 1, "method": method, "params": {**params, "_meta": META}}
         self._process.stdin.write(f"{json.dumps(message)}\n")
         self._process.stdin.flush()
         response = json.loads(self._process.stdout.readline())

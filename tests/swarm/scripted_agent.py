@@ -95,6 +95,10 @@ def call(tool: str, **arguments: Any) -> str:
 
 def request_mcp(method: str, **params: Any) -> str:
     response = ""
+    params["_meta"] = {  # this revision needs no handshake
+        "io.modelcontextprotocol/protocolVersion": "2026-07-28",
+        "io.modelcontextprotocol/clientCapabilities": {},
+    }
     for path in map(Path, _tools):
         with socket.socket(socket.AF_UNIX) as connection, contextlib.chdir(path.parent):
             connection.connect(path.name)

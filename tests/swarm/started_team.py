@@ -19,7 +19,7 @@ from tessera.team.started.records import Records
 from tests.service.pages.ui_client import UiClient
 from tests.service.running import RunningService
 from tests.support.waiting import until
-from tests.swarm.mcp_client import McpClient
+from tests.swarm.mcp_client import META, McpClient
 from tests.swarm.project import AGENT
 
 SCRIPTED = {"program": AGENT, "name": "scripted", "count": 2}
@@ -97,7 +97,7 @@ class Lead(McpClient):
 
     def send(self, tool, **arguments):
         """Call a tool without reading its response."""
-        params = {"name": tool, "arguments": arguments}
+        params = {"name": tool, "arguments": arguments, "_meta": META}
         request = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
         self._process.stdin.write(f"{json.dumps(request)}\n")
         self._process.stdin.flush()

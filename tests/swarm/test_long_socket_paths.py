@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import subprocess
 from contextlib import closing
@@ -14,6 +13,7 @@ import pytest
 from tessera.core.runtime import real_runtime
 from tessera.swarm.runners.agent_tools.tools import ToolSocket
 from tessera.swarm.runners.live.relay_client import RelayClient
+from tests.swarm.mcp_client import McpClient, start
 
 
 @pytest.fixture
@@ -33,12 +33,9 @@ def test_an_agent_gets_its_tools(scratch: Path, monkeypatch: pytest.MonkeyPatch)
         return create(*args, sock=sock, **options)
 
     monkeypatch.setattr(asyncio.SelectorEventLoop, "create_unix_server", inspecting)
-    request = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/list"})
 
-    with ToolSocket(scratch) as tools:
-        response = subprocess.check_output(tools.command, input=f"{request}\n", text=True, timeout=120)
-
-    assert "report" in [tool["name"] for tool in json.loads(response)["result"]["tools"]]
+    with ToolSocket(scratch) as tools, start(tools.command, {}) as relay:
+        assert "report" in McpClient(relay).tools()
 
 
 @pytest.mark.costly

@@ -5,7 +5,6 @@ import re
 
 import pytest
 
-from tessera.mcp import tool_server
 from tessera.team.started.starter import Starter
 from tests.team.joined_agents import delegate, enqueue, ignores, machine, outcome, store  # noqa: F401
 
@@ -150,10 +149,3 @@ def test_an_agent_that_claims_and_submits_gets_nothing_else(cluster, store, mach
 
     assert agent.call("submit", **lease, output="done").keys() == {"state", "sha256"}
     assert (store.results(first)[0].output, store.task(second).attempts) == ("done", 0)
-
-
-@pytest.mark.parametrize("is_team", [True, False])
-def test_the_tool_is_listed_only_for_a_team(is_team):
-    listed = json.loads(bytes(tool_server.server("joined", is_team=is_team)._tools()))
-
-    assert ("next_task" in {each["name"] for each in listed}) == is_team

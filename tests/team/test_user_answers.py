@@ -14,9 +14,8 @@ from msgspec.structs import replace
 import tessera
 from tessera.core.system.user_name import user_name
 from tessera.features.user_tasks.reviews.verdicts import review_in
-from tessera.mcp import protocol
 from tessera.mcp.answer_authors import attributed
-from tessera.mcp.protocol import Caller, FormReply, Result, Server
+from tessera.mcp.declarations import Caller, FormReply
 from tessera.team import ask_rules
 from tessera.team.sessions import joined_session
 from tessera.team.tools.question_forms import QuestionForm
@@ -178,31 +177,6 @@ def test_a_question_that_is_closed_during_the_dialog_is_reported(store, lead):
 
 def test_a_problem_has_nothing_to_decide(store, lead):
     assert "nothing to decide" in ask(lead, park(store, schema=None, purpose="problem")).text
-
-
-def test_forms_and_replies_in_the_stateless_protocol():
-    meta = {
-        "io.modelcontextprotocol/protocolVersion": protocol.STATELESS[0],
-        "io.modelcontextprotocol/clientCapabilities": {"elicitation": {"form": {}}},
-    }
-
-    def request(**meta):
-        params = {"name": "answer", "_meta": meta, "inputResponses": {"q": {"action": "cancel"}}}
-        message = {"jsonrpc": "2.0", "id": 1, "method": protocol.CALL, "params": params}
-        return protocol.read(json.dumps(message).encode())
-
-    async def call(name, arguments):
-        return Result(None, forms={"q": {"message": "May it?"}})
-
-    response = asyncio.run(Server("s", "S", "", list).answer(request(**meta), call, stateless=True))
-    result = json.loads(response)["result"]
-
-    assert result["resultType"] == "input_required"
-    assert result["inputRequests"] == {
-        "q": {"method": "elicitation/create", "params": {"message": "May it?"}}
-    }
-    assert request(**meta).caller() == Caller("", True, {"q": FormReply("cancel")})
-    assert request(threadId="t").caller() == Caller("t")
 
 
 def test_an_unknown_client_that_fills_in_forms_gets_the_command(tmp_path):

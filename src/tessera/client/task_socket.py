@@ -7,7 +7,7 @@ Tessera calls to that socket, and the worker decides which of them to allow.
 from __future__ import annotations
 
 import socket
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO
 
 import msgspec
 from msgspec import Raw, Struct
@@ -16,18 +16,12 @@ from tessera.core.errors import Unavailable, from_problem
 from tessera.core.system.socket_paths import socket_address
 from tessera.surface import SURFACE
 
-METHOD: Final = "tessera/operation"  # a JSON-RPC method with the parameters `name` and `request`
-
 
 class SocketReply(Struct, frozen=True, omit_defaults=True):
     """An operation's response, or its error as a problem document."""
 
     response: Raw = Raw(b"null")
     problem: dict[str, Any] | None = None
-
-
-class _Response(Struct, frozen=True):
-    result: SocketReply
 
 
 class TaskTransport:
@@ -38,14 +32,13 @@ class TaskTransport:
 
     def call(self, verb: str, ask: bytes, body: bytes | BinaryIO = b"") -> Any:
         """Run an operation. Raise `Unavailable` if the worker does not respond."""
-        params = {"name": verb, "request": Raw(ask)}
-        message = msgspec.json.encode({"jsonrpc": "2.0", "id": 1, "method": METHOD, "params": params})
+        message = msgspec.json.encode({"type": "operation", "name": verb, "request": Raw(ask)})
         try:
             with socket.socket(socket.AF_UNIX) as connection, socket_address(self._path) as address:
                 connection.connect(address)
                 connection.sendall(message + b"\n")
                 with connection.makefile("rb") as lines:
-                    outcome = msgspec.json.decode(lines.readline(), type=_Response).result
+                    outcome = msgspec.json.decode(lines.readline(), type=SocketReply)
         except (OSError, msgspec.MsgspecError) as error:
             detail = f"the task's worker did not respond ({error}): the task may have ended"
             raise Unavailable(detail, definite=False) from error

@@ -1,1 +1,1 @@
-"""A Model Context Protocol (MCP) server: the protocol, the stdio transport and Tessera's tools."""
+"""A Model Context Protocol (MCP) server: Tessera's tools, and the SDK that serves them."""

@@ -1,4 +1,4 @@
-"""The record with which every MCP server declares a tool."""
+"""The records with which every MCP server declares a tool, and describes its calls and results."""
 
 from __future__ import annotations
 
@@ -6,10 +6,37 @@ from collections.abc import Callable, Collection, Mapping
 from copy import deepcopy
 from typing import Any, Self, TypeVar
 
-import msgspec
-from msgspec import Raw, Struct, structs
+from msgspec import UNSET, Struct, structs
 
-from tessera.mcp.protocol import INVALID_PARAMS, Fault
+
+class UnknownTool(Exception):
+    """A client has called a tool that its server does not offer. This is a protocol error."""
+
+
+class FormReply(Struct, frozen=True):
+    """A client's reply to a form (an elicitation). Clients may decline or cancel without asking the user."""
+
+    action: str
+    content: dict[str, Any] | None = None
+
+
+class Caller(Struct, frozen=True):
+    """What a client sends with a tool call, apart from the arguments that its model has chosen."""
+
+    thread: str = ""  # the id of the calling conversation, which only Codex sends
+    takes_forms: bool = False  # the result may have `forms`
+    replies: dict[str, FormReply] = {}  # to the `forms` of an earlier result, if the call is repeated
+    traceparent: str | None = None
+
+
+class Result(Struct, frozen=True):
+    """A tool's result: text for the model, and structured content that matches the output schema."""
+
+    text: str | None  # None if there is only structured content
+    structured: Any = UNSET
+    is_error: bool = False
+    further_text: str | None = None  # a second block, for news that is not part of the result
+    forms: dict[str, dict[str, Any]] = {}  # to show first; the client then repeats the call with the replies
 
 
 class Declaration(Struct, frozen=True, kw_only=True):
@@ -20,7 +47,6 @@ class Declaration(Struct, frozen=True, kw_only=True):
         function: Carries out a call. Its server passes the request, and what the tool acts on.
         takes: The input schema.
         gives: The output schema, or nothing for a tool that returns text.
-        is_short: True for the compact tools, whose entries have the annotations before the schemas.
         is_always_loaded: True if Claude Code should put the tool in every prompt, which saves a look-up.
     """
 
@@ -32,16 +58,19 @@ class Declaration(Struct, frozen=True, kw_only=True):
     gives: dict[str, Any] = {}
     title: str = ""
     annotations: dict[str, bool] = {}
-    is_short: bool = False
     is_always_loaded: bool = False
 
     def listed(self) -> dict[str, Any]:
-        """Return the tool's entry in `tools/list`. Even its order is stable, because prompts are cached."""
-        texts: dict[str, Any] = {"name": self.name, "title": self.title, "description": self.description}
-        schemas = {"inputSchema": self.takes, "outputSchema": self.gives}
-        behaviour = {"annotations": self.annotations}
-        entry = texts | behaviour | schemas if self.is_short else texts | schemas | behaviour
-        entry["_meta"] = {"anthropic/alwaysLoad": True} if self.is_always_loaded else {}
+        """Return the tool's entry in `tools/list`."""
+        entry = {
+            "name": self.name,
+            "title": self.title,
+            "description": self.description,
+            "inputSchema": self.takes,
+            "outputSchema": self.gives,
+            "annotations": self.annotations,
+            "_meta": {"anthropic/alwaysLoad": True} if self.is_always_loaded else {},
+        }
         return {name: value for name, value in entry.items() if value}
 
     def adapted(
@@ -65,15 +94,15 @@ def by_name(*tools: D) -> dict[str, D]:
 
 
 def find(tools: Mapping[str, D], name: str) -> D:
-    """Return the tool that a client calls. Raise `Fault` if the set has no such tool."""
+    """Return the tool that a client calls. Raise `UnknownTool` if the set has no such tool."""
     if name not in tools:
-        raise Fault(INVALID_PARAMS, "unknown tool; call tools/list for the available tools")
+        raise UnknownTool("unknown tool; call tools/list for the available tools")
     return tools[name]
 
 
-def listing(tools: Mapping[str, Declaration]) -> Raw:
-    """Encode a tool set for `tools/list`."""
-    return Raw(msgspec.json.encode([tool.listed() for tool in tools.values()]))
+def listing(tools: Mapping[str, Declaration]) -> list[dict[str, Any]]:
+    """Return a tool set's entries in `tools/list`."""
+    return [tool.listed() for tool in tools.values()]
 
 
 def hints(*, reads: bool, destructive: bool, repeatable: bool) -> dict[str, bool]:

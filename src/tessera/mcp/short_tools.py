@@ -9,7 +9,7 @@ separately, in chunks, with the `read` tool.
 
 To add a tool, add it to `TOOLS`.
 
-Why: docs/decisions/clients-and-workers.md#mcp-without-its-sdk
+Why: docs/decisions/clients-and-workers.md#mcp-results-are-small
 """
 
 from __future__ import annotations
@@ -25,8 +25,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType, structs
 from tessera import models
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.mcp import tool_results
-from tessera.mcp.declarations import Declaration, by_name
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Declaration, Result, by_name
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, catalog, internal, problem, tool_of
 from tessera.mcp.tool_schemas import input_schema, output_schema, shortened
 from tessera.surface import SURFACE
@@ -196,7 +195,6 @@ def short_tool(
         takes=shortened(input_schema(row.request, takes, frozenset(required)), takes.keys()),
         gives={} if gives is None else shortened(output_schema(gives)),
         annotations={"readOnlyHint": True} if row.reads else _WRITES,
-        is_short=True,
         fill_in=fill_in,
     )
 
@@ -212,7 +210,6 @@ def own_tool(
         function=function,
         takes=shortened(input_schema(request, texts, frozenset()), request.__struct_fields__),
         annotations=_WRITES,
-        is_short=True,
     )
 
 

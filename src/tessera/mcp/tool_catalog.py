@@ -17,8 +17,7 @@ from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.purposes import RESERVED_FIELDS
 from tessera.features.queue.reading import waitable
 from tessera.mcp import tool_results, tool_texts
-from tessera.mcp.declarations import Declaration, hints
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Declaration, Result, hints
 from tessera.mcp.redacted_errors import redact_errors
 from tessera.mcp.released_fields import as_released, hidden_fields
 from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema

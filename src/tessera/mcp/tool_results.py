@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from msgspec import Raw
 
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 
 LEVELS_MAX: Final = 150  # many clients' parsers fail at 200 levels, including the message's envelope
 

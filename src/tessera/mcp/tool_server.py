@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
-from msgspec import Raw
 
 from tessera.mcp import held_tools, tool_texts
-from tessera.mcp.declarations import find
-from tessera.mcp.protocol import Result, Server
+from tessera.mcp.declarations import Result, find
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Execute, Tool
@@ -32,26 +29,19 @@ def form(*, wide: bool, short: bool, joined: bool = False) -> Form:
     return "all" if wide else "core"
 
 
-def server(form: Form, *, held: bool = False, is_team: bool = False) -> Server:
-    """Return the MCP server for a tool set.
-
-    Set `held` if a worker has already claimed the task on the agent's behalf. The server then hides tools
-    such as `claim` and `submit`. Without `is_team`, it hides `next_task`, for which the client would have to
-    ask its user if they have allowed the tools one by one.
-    """
-    is_short = form.startswith("short")
-    instructions = tool_texts.SHORT_INSTRUCTIONS if is_short else tool_texts.INSTRUCTIONS
-    if form.startswith("joined"):
-        instructions = tool_texts.JOINED_INSTRUCTIONS
+def instructions(form: Form, *, held: bool = False) -> str:
+    """Return what a model reads about a tool set. Set `held` if a worker has claimed the task for it."""
     if held:
-        instructions = tool_texts.HELD_INSTRUCTIONS
-    return Server("tessera", "Tessera", instructions, lambda: _listed(form, held, is_team))
+        return tool_texts.HELD_INSTRUCTIONS
+    if form.startswith("joined"):
+        return tool_texts.JOINED_INSTRUCTIONS
+    return tool_texts.SHORT_INSTRUCTIONS if form.startswith("short") else tool_texts.INSTRUCTIONS
 
 
 async def call(
     form: Form, name: str, arguments: dict[str, Any], execute: Execute, *, held: bool = False
 ) -> Result:
-    """Call the MCP tool `name` and return its result. Raise `Fault` if the tool is unknown.
+    """Call the MCP tool `name` and return its result. Raise `UnknownTool` if the tool is unknown.
 
     Args:
         form: The set of tools on offer, such as `core`.
@@ -67,7 +57,7 @@ async def call(
 async def call_among(
     offered: dict[str, Tool], name: str, arguments: dict[str, Any], execute: Execute, *, held: bool = False
 ) -> Result:
-    """Call one of the `offered` tools. Raise `Fault` if none has this name."""
+    """Call one of the `offered` tools. Raise `UnknownTool` if none has this name."""
     tool = find({} if held and name in held_tools.HIDDEN_TOOLS else offered, name)
 
     async def execute_held(tool: Tool, arguments: dict[str, Any]) -> Any:
@@ -82,16 +72,10 @@ def list_file(form: Form) -> Path:
     return Path(__file__).with_name(f"{form}.json")
 
 
-@cache
-def _listed(form: Form, held: bool, is_team: bool) -> Raw:
-    listed = list_file(form).read_bytes()
-    if form.startswith("joined") and not is_team:
-        listed = msgspec.json.encode(
-            [each for each in msgspec.json.decode(listed) if each["name"] != tool_texts.NEXT_TASK]
-        )
-    if held:
-        listed = msgspec.json.encode(held_tools.offered(msgspec.json.decode(listed)))
-    return Raw(listed.replace(b"\n", b""))  # a stdio message must be a single line
+def listed(form: Form, *, held: bool = False) -> list[dict[str, Any]]:
+    """Return a tool set's entries in `tools/list`. `held` hides tools such as `claim` and `submit`."""
+    entries: list[dict[str, Any]] = msgspec.json.decode(list_file(form).read_bytes())
+    return held_tools.offered(entries) if held else entries
 
 
 def tools(form: Form) -> dict[str, Tool]:

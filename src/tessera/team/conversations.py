@@ -14,7 +14,7 @@ from typing import Any
 
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.runtime import Runtime
-from tessera.mcp.protocol import Caller, Result
+from tessera.mcp.declarations import Caller, Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.team.launch import Launch

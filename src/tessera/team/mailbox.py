@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from tessera.core.errors import InvalidState, NotFound
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 from tessera.messages import Mail, naming
 from tessera.messages.address_book import INBOX, RESOURCES
 from tessera.messages.json_rows import MessageRow

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 from tessera.team.sessions.holder import Activity, Holder
 
 IN_TURN: Final[frozenset[Activity]] = frozenset({"busy", "blocked"})

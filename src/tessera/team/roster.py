@@ -16,7 +16,7 @@ from tessera.core.text.safe_text import shortened
 from tessera.features.triage.agent_list import GONE, AgentList
 from tessera.features.triage.models import AGENT_TEXT_CHARS_MAX, AgentView, HeldTask, RunningWorker
 from tessera.library import Tessera
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 from tessera.team import known_agents, user_address
 from tessera.team.sessions.conversation import Host
 from tessera.wake.reporting.presence import Member

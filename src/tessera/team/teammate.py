@@ -16,12 +16,10 @@ from tessera.core.loggers import get_logger
 from tessera.core.models import decode
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
-from tessera.mcp.declarations import Declaration
-from tessera.mcp.protocol import Caller, Result
+from tessera.mcp.declarations import Caller, Declaration, Result
 from tessera.mcp.short_tools import error_result
 from tessera.mcp.tool_catalog import Execute
 from tessera.mcp.tool_server import Form
-from tessera.mcp.tool_texts import NEXT_TASK
 from tessera.team import notices
 from tessera.team.claims.neighbours import Neighbours
 from tessera.team.claims.store_tools import StoreTools
@@ -35,7 +33,7 @@ from tessera.team.leases.own_leases import OwnLeases
 from tessera.team.sessions import joining
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.tools import decisions, delegation_tools, identity, tool_sets, user_answers
-from tessera.team.tools.next_task import NextTask, NextTasks
+from tessera.team.tools.next_task import NEXT_TASK, NextTask, NextTasks
 from tessera.team.tools.settings_tool import ProposeSettings
 
 log = get_logger("tessera.mcp")

@@ -3,7 +3,7 @@
 import asyncio
 
 from tessera.cli.main import main
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 from tessera.team.teammate import Teammate
 
 

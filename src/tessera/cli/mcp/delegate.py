@@ -20,9 +20,9 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError, 
 from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.models import decode
-from tessera.mcp import delegate_tools, stdio
-from tessera.mcp.declarations import Declaration, find
-from tessera.mcp.protocol import Result
+from tessera.mcp import delegate_tools
+from tessera.mcp.declarations import Declaration, Result, find, listing
+from tessera.mcp.sdk_server import ToolServer
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -38,7 +38,12 @@ def serve(directory: Path, url: str, key: str | None) -> None:
     """Serve the tools for the swarm in `directory`, whose store is `url`, until stdin is closed."""
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     with Session(directory, url, key) as session:
-        asyncio.run(stdio.serve(delegate_tools.server(), session.call))
+        server = ToolServer(
+            delegate_tools.INSTRUCTIONS,
+            lambda: listing(delegate_tools.TOOLS),
+            lambda _, name, arguments: session.call(name, arguments),
+        )
+        asyncio.run(server.serve())
 
 
 class Session(ExitStack):
@@ -59,7 +64,7 @@ class Session(ExitStack):
         self._queues: list[str] = []
 
     async def call(self, name: str, arguments: dict[str, Any]) -> Result:
-        """Call a tool and return its result or error. Raise `Fault` if the tool is unknown."""
+        """Call a tool and return its result or error. Raise `UnknownTool` if the tool is unknown."""
         from tessera.mcp.tool_catalog import problem
 
         tool = find(delegate_tools.TOOLS, name)

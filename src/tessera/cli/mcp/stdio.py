@@ -11,19 +11,16 @@ import logging
 import os
 import sys
 from functools import cache, partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
-
-from msgspec import Raw
 
 import tessera
 from tessera.core.errors import TesseraError
-from tessera.core.locations import repository_store
 from tessera.core.locations.store_urls import is_service
 from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
-from tessera.mcp import stdio, tool_server
-from tessera.mcp.protocol import Caller, Result, Server
+from tessera.mcp import tool_server
+from tessera.mcp.declarations import Caller, Result
+from tessera.mcp.sdk_server import ToolServer
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool
@@ -77,16 +74,20 @@ async def _serve(launch: Launch, held: bool) -> None:
         await conversations().keep_joined()
 
     joining = None
-    server = tool_server.server(launch.form, held=held, is_team=bool(launch.queues) and _is_team())
+    server = ToolServer(
+        tool_server.instructions(launch.form, held=held),
+        partial(tool_server.listed, launch.form, held=held),
+        call,
+        instance=launch.instance if launch.queues else None,
+    )
     lacks_key = is_service(launch.url) and not (launch.key or os.environ.get("TESSERA_KEY"))
     if (lacks_key or launch.queues) and is_agents_process():
         # A swarm's agent inherited the user's entry. These tools would only be mistaken for its task's.
-        server = Server("tessera", "Tessera", "", lambda: Raw(b"[]"))
+        server = ToolServer("", list, call)
     elif launch.queues:
-        server.identify(launch.instance)
         joining = asyncio.create_task(join())
     try:
-        await stdio.serve_conversations(server, call)
+        await server.serve()
     finally:
         if joining is not None:
             joining.cancel()
@@ -94,11 +95,6 @@ async def _serve(launch: Launch, held: bool) -> None:
             await conversations().close()
         for store in stores.values():
             await store.close()
-
-
-def _is_team() -> bool:
-    repository = repository_store.repository_of(Path.cwd())
-    return repository is not None and (repository.state / repository_store.TEAM_CONSENT).exists()
 
 
 class _Service:

@@ -6,33 +6,61 @@ for the rest of the service.
 
 from __future__ import annotations
 
+import asyncio
 import ipaddress
+from codecs import BOM_UTF8
 from collections.abc import Awaitable, Callable
 from functools import partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final, Literal
 
-from tessera.core.errors import Forbidden, InvalidRequest, MethodNotAllowed, NotFound, TesseraError
+import msgspec
+
+from tessera.core.errors import (
+    Forbidden,
+    InvalidRequest,
+    MethodNotAllowed,
+    NotFound,
+    TesseraError,
+    Unauthorized,
+)
 from tessera.core.network.proxies import is_loopback
 from tessera.core.settings import Settings
 from tessera.features.access.grants import Caller
-from tessera.mcp import protocol, tool_server
-from tessera.mcp.protocol import Fault, Message
+from tessera.mcp import declarations, tool_server
 from tessera.service.http.builtin_routes import MCP, MCP_SHORT
+from tessera.service.http.exchange import ClientDisconnected
 from tessera.service.http.request_parsing import Headers, check_content_type, check_no_key_in_query
-from tessera.service.http.responses import PLAIN, Response
-from tessera.service.mcp_endpoint import mcp_headers
-from tessera.service.mcp_endpoint.mcp_calls import AuthenticationFailed, Calls
+from tessera.service.http.responses import JSON, PLAIN, Response
+from tessera.service.mcp_endpoint.mcp_calls import Calls
 
-if TYPE_CHECKING:
-    from tessera.mcp.tool_catalog import Tool  # imported lazily, on the first tool call
+if TYPE_CHECKING:  # imported on the first request
+    from tessera.mcp.sdk_server import ToolServer
+    from tessera.mcp.tool_catalog import Tool
 
 PATHS: Final = {MCP: MCP, f"{MCP}/": MCP, MCP_SHORT: MCP_SHORT}  # request path -> route
 ALLOW: Final = "POST, OPTIONS"
 
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 _WILDCARD_ADDRESSES: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104 - only compared, never bound
-_ACCEPT: Final = ("*/*", "application/*", "application/json")
+_MCP_HEADERS: Final = (b"mcp-protocol-version", b"mcp-method", b"mcp-name")  # the SDK never sees the API key
+_ERROR_CODES: Final = {200: None, 202: None, 404: NotFound.code}  # for the request log
+_NOT_JSON: Final = (-32700, "the body is not valid JSON")
+_NOT_A_MESSAGE: Final = (-32600, "the body must be one JSON-RPC request or notification")
+
+
+class _Params(msgspec.Struct, frozen=True, rename="camel"):
+    request_id: Any = None
+
+
+class _Message(msgspec.Struct, frozen=True):
+    """The envelope of a message. The SDK ignores a cancellation without a session, and quotes a bad body."""
+
+    jsonrpc: Literal["2.0"]
+    method: str
+    id: int | str | msgspec.UnsetType = msgspec.UNSET
+    params: _Params = _Params()
 
 
 class HostPolicy:
@@ -84,6 +112,7 @@ class Mcp:
         wide = settings.mcp_tools == "all"
         self._forms = {path: tool_server.form(wide=wide, short=path == MCP_SHORT) for path in PATHS.values()}
         self._host_policy = HostPolicy(settings)
+        self._server_class: type[ToolServer] | None = None
 
     async def post(self, request: Any) -> Response:
         """Handle one POST. Raise `ClientDisconnected` if the client disconnects."""
@@ -94,62 +123,49 @@ class Mcp:
         request.caller = await self._authenticate(request)
         self._host_policy.check(headers)
         check_content_type(headers.get(b"content-type"))
-        _check_accept(headers.get(b"accept"))
-        body = await self._body(request)
+        body = (await self._body(request)).removeprefix(BOM_UTF8)
         try:
-            message = protocol.read(body)
-        except Fault as fault:
-            return _json_response(HTTPStatus.BAD_REQUEST, protocol.error(fault), InvalidRequest.code)
-        stateless = mcp_headers.is_stateless(headers)
-        try:
-            mcp_headers.check(message, headers)
-            if message.is_request:
-                return await self._handle_request(message, request, stateless=stateless)
-            cancelled = message.cancels
-            if cancelled is not None:
-                self._calls.cancel(request.caller, cancelled)
-            return _json_response(HTTPStatus.ACCEPTED, b"")
-        except Fault as fault:
-            status = mcp_headers.status_of(fault, message, stateless=stateless)
-            code = NotFound.code if status == HTTPStatus.NOT_FOUND else InvalidRequest.code
-            return _json_response(status, protocol.error(fault, message.id), code)
-        except AuthenticationFailed as failure:
-            raise failure.error from None
+            message = msgspec.json.decode(body, type=_Message)
+        except (ValueError, RecursionError) as error:
+            code, text = _NOT_A_MESSAGE if isinstance(error, msgspec.ValidationError) else _NOT_JSON
+            document = {"jsonrpc": "2.0", "id": None, "error": {"code": code, "message": text}}
+            return Response(HTTPStatus.BAD_REQUEST, PLAIN, msgspec.json.encode(document), InvalidRequest.code)
+        if message.method == "notifications/cancelled" and isinstance(message.params.request_id, int | str):
+            self._calls.cancel(request.caller, message.params.request_id)
+        return await self._respond(request, message.id, body)
 
-    async def _handle_request(self, message: Message, request: Any, *, stateless: bool) -> Response:
-        """Run a JSON-RPC request and return the response."""
+    async def _respond(self, request: Any, request_id: object, body: bytes) -> Response:
+        """Have the SDK handle a message, and run any tool for the request's caller."""
         form = self._forms[request.route]
-        codes: list[str] = []  # error codes, for the request log
+        errors: list[TesseraError | ClientDisconnected] = []
 
-        async def run_tool(tool: Tool, arguments: dict[str, Any]) -> Any:
+        async def run_tool(traceparent: str | None, tool: Tool, arguments: dict[str, Any]) -> Any:
             from tessera.mcp import late_calls  # imported lazily, like the tools
 
-            execute = partial(self._calls.run_tool, message=message, request=request)
+            execute = partial(self._calls.run_tool, request, request_id, traceparent)
             try:
                 return await late_calls.run(execute, tool, arguments)
-            except TesseraError as error:
-                codes.append(error.code)
-                raise
+            except (TesseraError, ClientDisconnected) as error:
+                errors.append(error)
+                raise error if isinstance(error, TesseraError) else TesseraError() from None
 
-        call = partial(tool_server.call, form, execute=run_tool)
+        async def call(
+            caller: declarations.Caller, name: str, arguments: dict[str, Any]
+        ) -> declarations.Result:
+            return await tool_server.call(form, name, arguments, partial(run_tool, caller.traceparent))
 
-        document = await tool_server.server(form).answer(message, call, stateless=stateless)
-        return _json_response(HTTPStatus.OK, document, codes[0] if codes else None)
-
-
-def _json_response(status: int, document: bytes, code: str | None = None) -> Response:
-    return Response(status, PLAIN, document, code)
-
-
-def _check_accept(accept: bytes | None) -> None:
-    """Raise `InvalidRequest` if the `Accept` header excludes JSON."""
-    if accept is None:
-        return
-    kinds = (item.partition(";")[0].strip().lower() for item in accept.decode("latin-1").split(","))
-    if not any(kind in _ACCEPT for kind in kinds):
-        raise InvalidRequest(
-            "the Accept header does not allow JSON; send Accept: application/json, text/event-stream"
-        )
+        if self._server_class is None:  # in a thread, so that the import does not delay heartbeats
+            self._server_class = (await asyncio.to_thread(import_module, "tessera.mcp.sdk_server")).ToolServer
+        server = self._server_class(tool_server.instructions(form), partial(tool_server.listed, form), call)
+        headers = [(name, value) for name in _MCP_HEADERS if (value := request.headers.get(name)) is not None]
+        accept = (b"accept", request.headers.get(b"accept") or b"*/*")
+        status, document = await server.post([*headers, accept, JSON], body)
+        code = _ERROR_CODES.get(status, InvalidRequest.code)
+        for error in reversed(errors):
+            if isinstance(error, Unauthorized | ClientDisconnected):  # the model cannot fix these
+                raise error
+            code = error.code
+        return Response(status, PLAIN, document, code)
 
 
 def _host(value: str) -> str:

@@ -8,12 +8,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from tessera.core.errors import TesseraError, Unauthorized
+from tessera.core.errors import TesseraError
 from tessera.core.loggers import get_logger
 from tessera.core.network.trace_context import well_formed
 from tessera.features.access.grants import Caller
 from tessera.features.queue.creating.task_traces import of_tasks
-from tessera.mcp.protocol import Message
 from tessera.models import Claim, Empty, Model
 from tessera.service.claims.waiting import until_disconnect
 from tessera.service.http.exchange import ClientDisconnected, WaitForDisconnect
@@ -29,14 +28,6 @@ log = get_logger("tessera.service")
 RunOperation = Callable[
     [RoutedOperation, Caller, Model, WaitForDisconnect, Callable[[], bool]], Awaitable[Any]
 ]
-
-
-class AuthenticationFailed(Exception):
-    """An authentication failure to report as an HTTP error instead of as a tool result."""
-
-    def __init__(self, error: Unauthorized) -> None:
-        super().__init__()
-        self.error = error
 
 
 class Calls:
@@ -64,25 +55,26 @@ class Calls:
         for cancelled in self._claims.get((caller.key_id, request_id), ()):
             cancelled.set()
 
-    async def run_tool(self, tool: Tool, arguments: dict[str, Any], message: Message, request: Any) -> Any:
+    async def run_tool(
+        self, request: Any, request_id: object, trace: str | None, tool: Tool, arguments: dict[str, Any]
+    ) -> Any:
         """Run a tool's operation for the request's caller and return the result."""
-        trace = message.meta().traceparent
-        trace = well_formed(trace if isinstance(trace, str) else None)
+        trace = well_formed(trace)
         if self._spans is None:
             trace = trace or tracing.traceparent_of(request.headers)
-            return await self._run_and_record(tool, arguments, message, request, trace)
+            return await self._run_and_record(tool, arguments, request_id, request, trace)
         with self._spans.tool_call(trace):
-            return await self._run_and_record(tool, arguments, message, request, self._spans.here())
+            return await self._run_and_record(tool, arguments, request_id, request, self._spans.here())
 
     async def _run_and_record(
-        self, tool: Tool, arguments: dict[str, Any], message: Message, request: Any, trace: str | None
+        self, tool: Tool, arguments: dict[str, Any], request_id: object, request: Any, trace: str | None
     ) -> Any:
         verb = tool.row.name
         outcome = TesseraError.code
         try:
             params = of_tasks(tool.ask(arguments)[0], trace)
             if isinstance(params, Claim):
-                result = await self._claim(self._targets[verb], params, message, request)
+                result = await self._claim(self._targets[verb], params, request_id, request)
             else:
                 target = self._targets[verb]
                 result = await self._run_operation(
@@ -94,9 +86,6 @@ class Calls:
                 )
             outcome = outcome_of(result)
             return result
-        except Unauthorized as error:
-            outcome = error.code
-            raise AuthenticationFailed(error) from None
         except TesseraError as error:
             outcome = error.code
             raise
@@ -111,14 +100,14 @@ class Calls:
             if self._spans is not None:
                 self._spans.record_outcome(verb, outcome)
 
-    async def _claim(self, target: RoutedOperation, params: Claim, message: Message, request: Any) -> Any:
+    async def _claim(self, target: RoutedOperation, params: Claim, request_id: object, request: Any) -> Any:
         """Run a claim that the client can cancel.
 
         Cancellation acts like a disconnect: the claim stops waiting, and any lease that it just acquired is
         released.
         """
         cancelled = asyncio.Event()
-        in_progress = self._claims[request.caller.key_id, message.id]
+        in_progress = self._claims[request.caller.key_id, request_id]
         in_progress.append(cancelled)
 
         async def wait_for_disconnect() -> None:
@@ -139,4 +128,4 @@ class Calls:
         finally:
             in_progress.remove(cancelled)
             if not in_progress:
-                self._claims.pop((request.caller.key_id, message.id), None)
+                self._claims.pop((request.caller.key_id, request_id), None)

@@ -23,6 +23,10 @@ from tessera.swarm.runners.launching.programs import TESSERA
 WAKE_HOME: Final = "../state/run"
 _INBOX: Final = "../state/lead.sock"
 _SESSION: Final = "scripted-lead"
+_META: Final = {  # this revision of MCP needs no handshake
+    "io.modelcontextprotocol/protocolVersion": "2026-07-28",
+    "io.modelcontextprotocol/clientCapabilities": {},
+}
 
 
 class Lead(ExitStack):
@@ -56,7 +60,7 @@ class Lead(ExitStack):
 
     def call(self, tool: str, **arguments: Any) -> str:
         """Call an MCP tool, and return the text that a model would read. Raise `TesseraError` if it fails."""
-        call = {"name": tool, "arguments": arguments}
+        call = {"name": tool, "arguments": arguments, "_meta": _META}
         request = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call})
         self._requests.write(f"{request}\n".encode())
         response = self._responses.readline().decode()

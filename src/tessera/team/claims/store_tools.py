@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 from tessera.mcp.tool_catalog import Execute, Tool, internal
 from tessera.mcp.tool_server import Form
 from tessera.models import Claimed, Lease

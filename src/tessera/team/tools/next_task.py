@@ -19,15 +19,15 @@ from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.models import KnownId, Model, Token
 from tessera.core.runtime import Runtime
 from tessera.core.system.asyncio_waits import cancel_all
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 from tessera.mcp.short_tools import own_tool
-from tessera.mcp.tool_texts import NEXT_TASK
 from tessera.team import task_wakes
 from tessera.team.leases.agent_session import AgentSession
 from tessera.team.leases.heartbeats import Heartbeats
 from tessera.team.notices import BETWEEN_TURNS, Notice
 from tessera.team.sessions.joined_session import JoinedSession
 
+NEXT_TASK: Final = "next_task"
 WATCH_SECONDS: Final = 0.1  # between two looks at the transcript's size
 StoreCall = Callable[[str, dict[str, Any]], Awaitable[Result]]  # calls a tool such as `claim`
 _CALL: Final = "Do this task, then call next_task with its task_id, fencing_token and output."

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from tessera.core.models import Model
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 from tessera.mcp.short_tools import own_tool
 
 

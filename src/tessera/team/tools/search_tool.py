@@ -11,7 +11,7 @@ import msgspec
 
 from tessera.core.errors import InvalidRequest, NotFound
 from tessera.core.models import After, Model
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Result
 from tessera.mcp.short_tools import own_tool
 from tessera.team.tools import hit_texts
 

@@ -10,7 +10,7 @@ import textwrap
 from typing import Any, Final
 
 from tessera.core.models import Model
-from tessera.mcp.protocol import Caller, Result
+from tessera.mcp.declarations import Caller, Result
 from tessera.mcp.short_tools import own_tool
 from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.sessions.terminal import Terminal

@@ -7,15 +7,14 @@ from typing import Any
 import msgspec
 
 from tessera.mcp import tool_server
-from tessera.mcp.declarations import Declaration
-from tessera.mcp.protocol import Result
+from tessera.mcp.declarations import Declaration, Result
 from tessera.mcp.tool_catalog import Execute, Tool
 from tessera.team.tools import delegation_tools, next_task, peer_tools, search_tool, settings_tool
 from tessera.team.tools.joined_tools import joined_catalog
 
 
 async def call(form: tool_server.Form, name: str, arguments: dict[str, Any], execute: Execute) -> Result:
-    """Call a tool that runs an operation of the store. Raise `Fault` if the tool is unknown."""
+    """Call a tool that runs an operation of the store. Raise `UnknownTool` if the tool is unknown."""
     return await tool_server.call_among(_store_tools(form), name, arguments, execute)
 
 

@@ -20,7 +20,7 @@ from tessera.features.user_tasks.problems import takes_answer
 from tessera.features.user_tasks.reviews import questions, verdicts
 from tessera.library import Tessera
 from tessera.mcp.answer_authors import described
-from tessera.mcp.protocol import Caller, FormReply, Result
+from tessera.mcp.declarations import Caller, FormReply, Result
 from tessera.mcp.short_tools import error_result
 from tessera.models import Model, Question, decode
 from tessera.team import ask_rules

@@ -8,9 +8,8 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from tessera.core.documents.decoding_errors import expected
-from tessera.mcp import stdio
-from tessera.mcp.declarations import Declaration, by_name, find, listing
-from tessera.mcp.protocol import Result, Server
+from tessera.mcp.declarations import Caller, Declaration, Result, by_name, find, listing
+from tessera.mcp.sdk_server import ToolServer
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 
@@ -28,7 +27,7 @@ class _Ack(msgspec.Struct, frozen=True):
 def serve(client: Client) -> None:
     """Run the MCP server that lets agents acknowledge wake-up prompts, until stdin is closed."""
 
-    async def call(name: str, arguments: dict[str, Any]) -> Result:
+    async def call(_: Caller, name: str, arguments: dict[str, Any]) -> Result:
         tool = find(_TOOLS, name)
         try:
             request = msgspec.convert(arguments, tool.request)
@@ -38,9 +37,7 @@ def serve(client: Client) -> None:
         return await asyncio.to_thread(tool.function, client, request)
 
     instructions = "Acknowledge each [Tessera wake m_…] once."
-    asyncio.run(
-        stdio.serve(Server("tessera-wake", "Tessera wake", instructions, lambda: listing(_TOOLS)), call)
-    )
+    asyncio.run(ToolServer(instructions, lambda: listing(_TOOLS), call, name="tessera-wake").serve())
 
 
 def _acknowledge(client: Client, ack: _Ack) -> Result:

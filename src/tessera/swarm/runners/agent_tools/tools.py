@@ -13,16 +13,19 @@ import shutil
 import socket
 import sys
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
+from importlib import import_module
 from pathlib import Path
 from typing import Final, Self
+
+import msgspec
 
 from tessera.core.locations.store_urls import TASK_SCHEME
 from tessera.core.system.socket_paths import socket_address
 from tessera.swarm.processes.launcher import Launcher
 from tessera.swarm.runners.agent_tools import tools_relay
-from tessera.swarm.runners.agent_tools.tools_requests import ToolRequests
+from tessera.swarm.runners.agent_tools.tools_requests import CheckPaths, Operation, ToolRequests
 from tessera.swarm.runners.committing import commit_check
 from tessera.swarm.runners.turns.reports import Report
 from tessera.swarm.sandbox.launcher import SandboxLauncher
@@ -42,7 +45,6 @@ class ToolSocket:
         path: The socket's path.
         access: Read access to the socket's directory, to be granted to the agent's sandbox.
         requests: Handles what the agent sends.
-        command: What the agent program runs as its MCP server: a script that forwards stdio to the socket.
     """
 
     def __init__(self, scratch: Path) -> None:
@@ -52,7 +54,7 @@ class ToolSocket:
         self.path = directory / "socket"
         self.access = Access(read=(directory,))
         relay = shutil.copyfile(tools_relay.__file__, directory / "relay.py")
-        self.command = [os.path.realpath(sys.executable), "-I", "-S", str(relay), str(self.path)]
+        self._relay = [os.path.realpath(sys.executable), "-I", "-S", str(relay), str(self.path)]
         self.requests = ToolRequests()
         self._connections = 0
         self._closed = asyncio.Event()
@@ -69,6 +71,12 @@ class ToolSocket:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    @property
+    def command(self) -> list[str]:
+        """What an agent program runs as its MCP server: a script that forwards stdio to the socket."""
+        import_module("tessera.mcp.sdk_server")  # now, because the program's first turn would not wait for it
+        return self._relay
 
     @contextmanager
     def serving(self, context: Context, on_report: Callable[[Report], None] | None = None) -> Iterator[None]:
@@ -93,7 +101,7 @@ class ToolSocket:
         if isinstance(launcher, SandboxLauncher):
             store_env = {"TESSERA_STORE": f"{TASK_SCHEME}{self.path}"}
         hooks = self.path.with_name("hooks")
-        check = [*self.command, "paths"]
+        check = [*self._relay, "paths"]
         return {
             **store_env,
             **commit_check.environment(launcher.worktree, hooks, check, launcher.environment()),
@@ -116,17 +124,46 @@ class ToolSocket:
         server.close()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Respond to one connection's messages in order. An oversized message ends the connection."""
+        """Respond to one connection. An oversized message ends the connection."""
         self._connections += 1
-        is_admitted = self._connections <= CONNECTIONS_MAX
         try:
             with suppress(OSError, ValueError, asyncio.CancelledError):
-                while is_admitted and (line := await reader.readline()):
-                    if line.strip() and (response := await self.requests.respond(line)):
-                        writer.write(response + b"\n")
-                        await writer.drain()
+                if self._connections <= CONNECTIONS_MAX and (line := await reader.readline()):
+                    await self._respond(line, reader, writer)
                 writer.close()
                 await writer.wait_closed()
         finally:
             self._connections -= 1
             writer.transport.abort()
+
+    async def _respond(self, line: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Respond to a command's only request, or else serve the MCP client that has sent this first line."""
+        try:
+            request = msgspec.json.decode(line, type=Operation | CheckPaths)
+        except (ValueError, RecursionError):
+            connection = _McpConnection(line, reader, writer)
+            await self.requests.mcp_server().serve(connection, connection)
+        else:
+            writer.write(await self.requests.respond(request) + b"\n")
+
+
+class _McpConnection:
+    """A socket as the text file that the MCP SDK reads and writes. A failure ends it like end of file."""
+
+    def __init__(self, first: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._first = first
+        self._reader = reader
+        self._writer = writer
+
+    async def __aiter__(self) -> AsyncIterator[str]:
+        yield self._first.decode(errors="replace")
+        with suppress(OSError, ValueError):
+            async for line in self._reader:
+                yield line.decode(errors="replace")
+
+    async def write(self, text: str) -> None:
+        self._writer.write(text.encode())
+
+    async def flush(self) -> None:
+        with suppress(OSError):
+            await self._writer.drain()

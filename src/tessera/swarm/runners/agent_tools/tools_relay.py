@@ -16,7 +16,6 @@ import sys
 import threading
 from contextlib import suppress
 
-CHECK_PATHS = "tessera/check_paths"  # a JSON-RPC method with the parameter `files`
 CHUNK_BYTES = 65_536
 
 
@@ -58,19 +57,18 @@ def check_paths(path: str) -> int:
     import json
 
     files = [name.decode(errors="replace") for name in sys.stdin.buffer.read().split(b"\0") if name]
-    request = {"jsonrpc": "2.0", "id": 1, "method": CHECK_PATHS, "params": {"files": files}}
+    request = {"type": "check_paths", "files": files}
     try:
         with connect(path) as connection, connection.makefile("rb") as lines:
             connection.sendall(json.dumps(request).encode() + b"\n")
             response = json.loads(lines.readline())
     except (OSError, ValueError) as error:
-        response = {"error": {"message": error}}
+        response = {"error": error}
     if "error" in response:  # this must not keep the agent from saving its work; the worker checks again
-        cause = response["error"]["message"]
-        sys.stderr.write(f"Tessera could not check path locks, and allows this commit: {cause}\n")
+        sys.stderr.write(f"Tessera could not check path locks, and allows this commit: {response['error']}\n")
         return 0
-    if response["result"] is not None:
-        sys.stderr.write(f"Tessera refuses this commit. Remove these files from it:\n{response['result']}\n")
+    if response["refusal"] is not None:
+        sys.stderr.write(f"Tessera refuses this commit. Remove these files from it:\n{response['refusal']}\n")
         return 1
     return 0
 

@@ -1,4 +1,4 @@
-"""Handle an agent's JSON-RPC requests, such as MCP tool calls and pre-commit file checks."""
+"""Handle an agent's requests: MCP tool calls, `tessera` commands and pre-commit file checks."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from tessera.client import task_socket
 from tessera.core.errors import InvalidState, TesseraError, Unavailable
 from tessera.core.loggers import get_logger
 from tessera.features.user_tasks.calls import call_in
-from tessera.mcp import held_tools, protocol, stdio, tool_server
-from tessera.mcp.declarations import Declaration, by_name, find, listing
-from tessera.mcp.protocol import INTERNAL_ERROR, Fault, Message, Result, Server
+from tessera.mcp import held_tools, tool_server
+from tessera.mcp.declarations import Caller, Declaration, Result, by_name, find, listing
 from tessera.mcp.tool_schemas import shortened
 from tessera.swarm.git.command import GitError
-from tessera.swarm.runners.agent_tools import tools_relay, tools_scope
+from tessera.swarm.runners.agent_tools import tools_scope
 from tessera.swarm.runners.committing import commit_check
 from tessera.swarm.runners.turns import reports
 from tessera.worker import Context
 
 if TYPE_CHECKING:
+    from tessera.mcp.sdk_server import ToolServer
     from tessera.mcp.tool_catalog import Tool
 
 _INSTRUCTIONS: Final = (
@@ -47,7 +47,7 @@ _SEARCH_TOOLS: Final = {
     "read_noun": "Read a stored document, whose ref is place/key. To continue, pass next as first.",
 }
 _NOT_OFFERED: Final = ("checkpoint", "queue", "renew", "worker")  # the worker's business
-_OPTIONAL: Final = ("task_id", "fencing_token")  # conversations that began in earlier releases send them
+_OPTIONAL: Final = ("task_id", "fencing_token")  # the worker fills them in
 _REPORT: Final = Declaration(
     name="report",
     description="Report the outcome of your task. Call this last, then end your turn.",
@@ -74,8 +74,21 @@ _REPORT: Final = Declaration(
 log = get_logger("tessera.mcp")
 
 
+class Operation(msgspec.Struct, frozen=True, tag="operation"):
+    """The request of a sandboxed `tessera` command."""
+
+    name: str
+    request: dict[str, Any]
+
+
+class CheckPaths(msgspec.Struct, frozen=True, tag="check_paths"):
+    """The request of the pre-commit hook."""
+
+    files: list[str]
+
+
 class ToolRequests:
-    """Handles the JSON-RPC requests, such as MCP tool calls, that one agent sends to its worker.
+    """Handles the requests, such as MCP tool calls, that one agent sends to its worker.
 
     Attributes:
         context: The handler context of the agent's current task, or None while it has no task.
@@ -88,37 +101,29 @@ class ToolRequests:
         self.on_report: Callable[[reports.Report], None] | None = None
         self.has_mcp_client = False
 
-    async def respond(self, line: bytes) -> bytes | None:
-        """Return the response to a message, or None for a notification."""
-        try:
-            message = protocol.read(line)
-        except Fault as fault:
-            return protocol.error(fault)
-        if not message.is_request:
-            return None
-        methods = {task_socket.METHOD: self._operation, tools_relay.CHECK_PATHS: self._check_paths}
-        if message.method not in methods:
-            self.has_mcp_client = True
-            return await stdio.respond(self._server(), self._call_tool, message)
-        try:
-            result = await asyncio.to_thread(methods[message.method], message)
-        except Fault as fault:
-            return protocol.error(fault, message.id)
-        return msgspec.json.encode({"jsonrpc": "2.0", "id": message.id, "result": result})
+    async def respond(self, request: Operation | CheckPaths) -> bytes:
+        """Return the encoded response to a request that does not come from an MCP client."""
+        if isinstance(request, Operation):
+            return msgspec.json.encode(await asyncio.to_thread(self._operation, request))
+        return msgspec.json.encode(await asyncio.to_thread(self._check_paths, request.files))
 
-    def _server(self) -> Server:
+    def mcp_server(self) -> ToolServer:
+        """Return the server for an MCP client that has connected."""
+        from tessera.mcp.sdk_server import ToolServer
+
+        self.has_mcp_client = True
+        is_snapshot = call_in(self.context and self.context.lease.brief).snapshot
+        instructions = _SNAPSHOT_INSTRUCTIONS if is_snapshot else _INSTRUCTIONS
+        return ToolServer(instructions, self._offered, self._call_tool)
+
+    def _offered(self) -> list[dict[str, Any]]:
         context = self.context
         call = call_in(context and context.lease.brief)
         hidden = _NOT_ON_SNAPSHOTS if call.snapshot else ("split",) if call.change else ()
-        instructions = _SNAPSHOT_INSTRUCTIONS if call.snapshot else _INSTRUCTIONS
+        useless = () if context is None or tools_scope.has_searches(context) else _SEARCH_TOOLS
+        return listing({name: tool for name, tool in _tools().items() if name not in (*hidden, *useless)})
 
-        def offered() -> msgspec.Raw:
-            useless = () if context is None or tools_scope.has_searches(context) else _SEARCH_TOOLS
-            return listing({name: tool for name, tool in _tools().items() if name not in (*hidden, *useless)})
-
-        return Server("tessera", "Tessera", instructions, offered)
-
-    async def _call_tool(self, name: str, arguments: dict[str, Any]) -> Result:
+    async def _call_tool(self, _: Caller, name: str, arguments: dict[str, Any]) -> Result:
         """Call an MCP tool. The result always has text, because Gemini CLI ignores structured content."""
         tool = find(_tools(), name)
         if tool is _REPORT:
@@ -144,9 +149,9 @@ class ToolRequests:
     async def _execute(self, tool: Tool, arguments: dict[str, Any]) -> Any:
         return await asyncio.to_thread(self._run, tool.row.name, tool.fill_in(arguments))
 
-    def _operation(self, message: Message) -> task_socket.SocketReply:
+    def _operation(self, request: Operation) -> task_socket.SocketReply:
         try:
-            response = self._run(message.param("name", str), message.param("request", dict[str, Any]))
+            response = self._run(request.name, request.request)
         except TesseraError as error:
             return task_socket.SocketReply(problem=error.problem())
         return task_socket.SocketReply(msgspec.Raw(msgspec.json.encode(response)))
@@ -169,18 +174,15 @@ class ToolRequests:
             log.exception("a tool failed")
             raise TesseraError from None
 
-    def _check_paths(self, message: Message) -> str | None:
+    def _check_paths(self, files: list[str]) -> dict[str, str | None]:
         context = self.context
         if context is None:
-            return None
-        files = message.param("files", list[str])
+            return {"refusal": None}
         lease = context.lease
         try:
-            return commit_check.refusal(context.store, lease.queue, lease.task_id, files)
+            return {"refusal": commit_check.refusal(context.store, lease.queue, lease.task_id, files)}
         except TesseraError as error:
-            raise Fault(
-                INTERNAL_ERROR, f"could not check whether another task has locked these files ({error.code})"
-            ) from error
+            return {"error": f"could not check whether another task has locked these files ({error.code})"}
 
 
 @cache

@@ -1,0 +1,169 @@
+"""Serve Tessera's tools with the official MCP SDK, on stdio, on a socket or over HTTP.
+
+The SDK is slow to import, so this is the only module that imports it. Import it only to serve a client.
+
+Why: docs/decisions/libraries.md#mcp
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import CancelledError
+from contextlib import suppress
+from itertools import chain
+from threading import Thread
+from typing import Any, Final
+
+import anyio
+import msgspec
+from mcp import MCPError, types
+from mcp.server import Server, ServerRequestContext
+from mcp.server.caching import CacheHint
+from mcp.server.stdio import stdio_server
+from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
+from mcp.types.version import MODERN_PROTOCOL_VERSIONS
+
+from tessera.core.loggers import get_logger
+from tessera.core.names import VERSION
+from tessera.core.system.asyncio_waits import cancel_all
+from tessera.mcp.declarations import Caller, FormReply, Result, UnknownTool
+
+Call = Callable[[Caller, str, dict[str, Any]], Awaitable[Result]]  # also takes a tool's name and arguments
+
+_LIST_CACHE: Final = CacheHint(ttl_ms=3_600_000, scope="public")  # the tool list changes only on upgrade
+log = get_logger("tessera.mcp")
+logging.getLogger("mcp.server.streamable_http").setLevel(logging.WARNING)  # these two log every request
+logging.getLogger("mcp.server.streamable_http_manager").setLevel(logging.WARNING)
+
+
+class ToolServer(Server[Any]):
+    """An MCP server that offers only tools.
+
+    Args:
+        instructions: What the model reads about the server.
+        tools: Returns the entries of `tools/list`.
+        call: Runs a tool. It is cancelled if the client cancels its request or leaves.
+        name: The server's name.
+        instance: Makes Codex start the server with every conversation, and list it with this description.
+            Codex otherwise reuses an earlier tool list, and starts the server only for the first tool call.
+    """
+
+    def __init__(
+        self,
+        instructions: str,
+        tools: Callable[[], list[dict[str, Any]]],
+        call: Call,
+        *,
+        name: str = "tessera",
+        instance: str | None = None,
+    ) -> None:
+        super().__init__(
+            name,
+            version=VERSION,
+            title=name.capitalize().replace("-", " "),
+            description=instance,
+            instructions=instructions,
+            cache_hints={"tools/list": _LIST_CACHE},
+            get_tool_input_schema=lambda _: None,  # no argument is repeated in a header
+            on_list_tools=self._list_tools,
+            on_call_tool=self._call_tool,
+        )
+        self.middleware.clear()  # the service records its own spans
+        self._tools = tools
+        self._call = call
+
+    def get_capabilities(self, *args: Any, **options: Any) -> types.ServerCapabilities:
+        """Return the capabilities, for both `initialize` and `server/discover`."""
+        capabilities = super().get_capabilities(*args, **options)
+        if self.description:
+            capabilities.experimental = {"codex/tool-catalog-cache": {"cacheable": False}}
+        return capabilities
+
+    async def serve(self, lines: Any = None, output: Any = None) -> None:
+        """Serve one client until it leaves. By default, it is connected to stdin and stdout.
+
+        `lines` is an asynchronous iterator of text. `output` has the coroutines `write` and `flush`.
+        """
+        source: Any = lines or _stdin_lines()
+        async with stdio_server(source, output) as (requests, responses):
+            await self.run(requests, responses, self.create_initialization_options())
+
+    async def post(self, headers: list[tuple[bytes, bytes]], body: bytes) -> tuple[int, bytes]:
+        """Handle one Streamable HTTP request without a session, and return its status and JSON body."""
+        received: asyncio.Queue[Any] = asyncio.Queue()
+        received.put_nowait({"type": "http.request", "body": body})
+        sent: asyncio.Queue[Any] = asyncio.Queue()
+        manager = StreamableHTTPSessionManager(
+            self, json_response=True, stateless=True, max_request_body_size=sys.maxsize
+        )
+        async with manager.run():
+            scope = {"type": "http", "method": "POST", "path": "/", "headers": headers}
+            await manager.handle_request(scope, received.get, sent.put)
+        return sent.get_nowait()["status"], sent.get_nowait()["body"]
+
+    async def _list_tools(self, *_: object) -> types.ListToolsResult:
+        return types.ListToolsResult.model_validate({"tools": self._tools()})
+
+    async def _call_tool(
+        self, context: ServerRequestContext[Any], params: types.CallToolRequestParams
+    ) -> types.CallToolResult | types.InputRequiredResult:
+        # AnyIO cancels every `await` in a cancelled task, so a claim could not release its lease in this one.
+        running = asyncio.ensure_future(
+            self._call(_caller(context, params), params.name, params.arguments or {})
+        )
+        try:
+            return _to_sdk(await asyncio.shield(running))
+        except UnknownTool as error:
+            raise MCPError(types.INVALID_PARAMS, str(error)) from None
+        except Exception:  # the SDK would send the exception's message
+            log.exception("a tool failed")
+            raise MCPError(types.INTERNAL_ERROR, "the tool failed; see the server's log") from None
+        finally:
+            with anyio.CancelScope(shield=True):
+                await cancel_all([running])
+
+
+def _caller(context: ServerRequestContext[Any], params: types.CallToolRequestParams) -> Caller:
+    """Describe the sender of a tool call. Forms need a protocol revision in which calls are repeated."""
+    meta: dict[str, Any] = {
+        name: value for name, value in (context.meta or {}).items() if isinstance(value, str)
+    }
+    capabilities = context.session.client_capabilities
+    modes = capabilities.elicitation if capabilities else None
+    takes_forms = context.protocol_version in MODERN_PROTOCOL_VERSIONS and bool(modes and modes.form)
+    replies = {
+        key: FormReply(reply.action, reply.content)
+        for key, reply in (params.input_responses or {}).items()
+        if takes_forms and isinstance(reply, types.ElicitResult)
+    }
+    return Caller(meta.get("threadId", ""), takes_forms, replies, meta.get("traceparent"))
+
+
+def _to_sdk(result: Result) -> types.CallToolResult | types.InputRequiredResult:
+    if result.forms:
+        forms = {key: {"method": "elicitation/create", "params": form} for key, form in result.forms.items()}
+        return types.InputRequiredResult.model_validate({"inputRequests": forms})
+    texts = (result.text, result.further_text)
+    return types.CallToolResult(
+        content=[types.TextContent(text=text) for text in texts if text is not None],
+        structured_content=msgspec.json.decode(msgspec.json.encode(result.structured or None)),
+        is_error=result.is_error,
+    )
+
+
+async def _stdin_lines() -> AsyncIterator[str]:
+    """Yield the lines of stdin. Unlike the SDK's reader, this one lets the process end on SIGINT."""
+    loop = asyncio.get_running_loop()
+    lines: asyncio.Queue[bytes] = asyncio.Queue(1)
+
+    def read() -> None:
+        with open(sys.stdin.fileno(), "rb", closefd=False) as stdin, suppress(RuntimeError, CancelledError):
+            for line in chain(stdin, [b""]):
+                asyncio.run_coroutine_threadsafe(lines.put(line), loop).result()
+
+    Thread(target=read, name="tessera-mcp-stdin", daemon=True).start()
+    while line := await lines.get():
+        yield line.decode("utf-8-sig", errors="replace")

@@ -1,0 +1,96 @@
+"""What Tessera's server adds to the MCP SDK: forms, the caller, cancellation and hidden errors."""
+
+import asyncio
+import subprocess
+import sys
+
+import pytest
+from mcp import Client, MCPError, types
+
+from tessera.mcp.declarations import Caller, FormReply, Result, find
+from tessera.mcp.sdk_server import ToolServer
+
+FORM = {"message": "May it?", "requestedSchema": {"type": "object", "properties": {"a": {"type": "string"}}}}
+MODES = ["legacy", "2026-07-28"]
+
+
+def talk(call, act, instance=None, **options):
+    async def session():
+        async with Client(ToolServer("", list, call, instance=instance), **options) as client:
+            return await act(client)
+
+    return asyncio.run(session())
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_only_the_stateless_protocol_takes_forms(mode):
+    callers = []
+
+    async def call(caller, name, arguments):
+        callers.append(caller)
+        return Result(None, forms={"q": FORM}) if caller.takes_forms and not caller.replies else Result("ok")
+
+    async def accept(context, params):
+        return types.ElicitResult(action="accept", content={"a": params.message})
+
+    talk(
+        call,
+        lambda client: client.call_tool("t", meta={"threadId": "7"}),
+        mode=mode,
+        elicitation_callback=accept,
+    )
+
+    replied = [Caller("7", True), Caller("7", True, {"q": FormReply("accept", {"a": "May it?"})})]
+    assert callers == ([Caller("7")] if mode == "legacy" else replied)
+
+
+@pytest.mark.parametrize("mode", ["legacy", "auto"])
+def test_codex_is_told_not_to_cache_the_tools_of_a_joined_server(mode):
+    async def act(client):
+        return client.server_info.description, client.server_capabilities.experimental
+
+    assert talk(None, act, "one", mode=mode) == ("one", {"codex/tool-catalog-cache": {"cacheable": False}})
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_failures_are_protocol_errors_without_details(mode):
+    async def call(caller, name, arguments):
+        raise find({"broken": RuntimeError("sesame")}, name)
+
+    async def act(client):
+        for name, code in (("broken", types.INTERNAL_ERROR), ("sesame", types.INVALID_PARAMS)):
+            with pytest.raises(MCPError) as raised:
+                await client.call_tool(name)
+            assert (raised.value.code, "sesame" in str(raised.value)) == (code, False)
+
+    talk(call, act, mode=mode)
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_a_cancelled_call_can_clean_up(mode):
+    started = asyncio.Event()
+    released = asyncio.Event()
+
+    async def call(caller, name, arguments):
+        try:
+            started.set()
+            await asyncio.Future()
+        finally:
+            await asyncio.sleep(0.01)
+            released.set()
+
+    async def act(client):
+        calling = asyncio.create_task(client.call_tool("claim"))
+        await started.wait()
+        calling.cancel()
+        await asyncio.wait_for(released.wait(), 60)
+
+    talk(call, act, mode=mode)
+
+
+@pytest.mark.costly
+def test_the_service_and_the_swarm_load_the_sdk_only_to_serve_a_client():
+    modules = "tessera.service.service, tessera.swarm.runners.agent_tools.tools, tessera.team.teammate"
+    subprocess.run(
+        [sys.executable, "-c", f"import sys, {modules}; sys.exit('mcp' in sys.modules)"], check=True
+    )
