@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 from pydantic import BaseModel, ConfigDict, Field, computed_field
-from tessera.durable.task import Task
 
 import tessera
+from tessera.durable import Task
 from tessera.errors import ApprovalTimeout, CodeChanged, TaskFailed
 from tessera.testing import run_task
 from tessera.worker import Failed

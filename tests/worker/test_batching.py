@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 import tessera
-from tessera.core.errors import NotFound, Unavailable
+from tessera.core.errors import Unavailable
 from tessera.core.network.trace_context import current
 from tessera.library import Door, Tessera
 from tessera.worker import Context, Worker
@@ -249,19 +249,13 @@ def test_a_result_overtakes_slow_batches(store, tap) -> None:
     assert store.counts().queues["q"].done == 3
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-def test_heartbeats_travel_together(store, tap, is_older, caplog, monkeypatch) -> None:
-    """Invalid progress costs no lease. An older service is asked for each new operation once, silently."""
+def test_heartbeats_travel_together(store, tap, caplog, monkeypatch) -> None:
+    """Invalid progress costs no lease."""
     monkeypatch.setattr("tessera.worker.lease_state.PROGRESS_SECONDS", 0)
     ids = enqueue(store, 10)
     worker = tap.worker(5)
     together = asyncio.Barrier(5)
     running: list[Context] = []
-
-    def refuse(verb: str, send: Callable[[], Any]) -> Any:
-        if is_older and verb in ("heartbeat_batch", "submit_and_claim"):
-            raise NotFound("no such route")
-        return send()
 
     @worker.handles()
     async def work(lease, context):
@@ -273,12 +267,11 @@ def test_heartbeats_travel_together(store, tap, is_older, caplog, monkeypatch) -
             await asyncio.sleep(0.005)
         await together.wait()
 
-    tap.around = refuse
     worker.run(drain=True)
 
     assert tap.words() == {"done": 10}
-    assert [len(each["heartbeats"]) for each in tap.sent("heartbeat_batch")] == [5] * (1 if is_older else 2)
-    assert len(tap.sent("submit_and_claim")) == (1 if is_older else 2)
+    assert [len(each["heartbeats"]) for each in tap.sent("heartbeat_batch")] == [5, 5]
+    assert len(tap.sent("submit_and_claim")) == 2
     assert [message.split(": ")[:2] for message in caplog.messages] == [
         [ids[5], "the progress report was rejected"]
     ]

@@ -27,14 +27,12 @@ def test_a_family_of_several_pages_is_erased_and_the_store_continues(url):
         shapes.workflow(store, 450)
         shapes.finish(store)
         (parent,) = store.find_tasks(kind="parent").tasks
-        cursor = store.export_entries("tasks", limit=1, format=7).next
+        cursor = store.export_entries("tasks", limit=1).next
 
         assert store.erase_tasks([parent.task_id]).erased == 451
 
         new = store.enqueue_batch([shapes.TASK] * 3)
-        assert [
-            entry["task_id"] for entry in store.export_entries("tasks", after=cursor, format=7).entries
-        ] == new
+        assert [entry["task_id"] for entry in store.export_entries("tasks", after=cursor).entries] == new
         assert store.verify().findings == []
 
 

@@ -9,26 +9,12 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.features.queue.models import Lease
-from tessera.mcp import held_tools
 
 QUESTIONS = [("ask", "answer_schema"), ("park", "input_schema")]
 SCHEMA = {
     "$defs": {"Place": {"properties": {"street": {"type": "string"}, "city": {"type": "string"}}}},
     "properties": {"to": {"$ref": "#/$defs/Place"}, "fee": {"maximum": 1.5}},
 }
-
-
-@pytest.mark.parametrize(("operation", "field"), QUESTIONS)
-def test_a_definition_cannot_supply_a_workers_tag(
-    store: tessera.Tessera, lease: Lease, operation: str, field: str
-) -> None:
-    """An agent may not set `$comment`, which marks reviews and blocked tasks."""
-    tagged = {"$comment": "blocked:dependency other", "enum": ["run"]}
-    fields = {field: {"$ref": "#/$defs/Answer", "$defs": {"Answer": tagged}}}
-    held_tools.check(operation, fields)
-    getattr(store, operation)("t", lease.fencing_token, "Continue?", **fields)
-    (question,) = store.questions("t").questions
-    assert question.answer_schema == {"enum": tagged["enum"]}
 
 
 @pytest.mark.parametrize(("operation", "field"), QUESTIONS)

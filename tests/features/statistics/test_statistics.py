@@ -122,7 +122,7 @@ def test_imported_history_is_counted_once(harness: StoreHarness, tmp_path: Path)
     harness.dead()
     harness.enqueue()
     harness.world.pass_seconds(3_600)
-    entries = [entry for what in ("tasks", "costs") for entry in store.export_entries(what, format=3).entries]
+    entries = [entry for what in ("tasks", "costs") for entry in store.export_entries(what).entries]
     with tessera.open(str(tmp_path / "other.db"), runtime=harness.world.runtime()) as other:
         other.define_queue("q")
         expected = store.statistics(since, bucket_seconds=DAY_SECONDS).total

@@ -164,13 +164,11 @@ def test_a_shared_blob_is_removed_with_the_last_task(harness: StoreHarness) -> N
 def test_a_blob_spans_the_batches_of_an_interrupted_import(
     harness: StoreHarness, lease: Lease, tmp_path: Path
 ) -> None:
-    """An export needs format 4 only for steps, and no store scope. An altered blob is not imported."""
+    """An export of steps needs no store scope. An altered blob is not imported."""
     store = harness.store
     data = b"".join(bytes([48 + number]) * (1 << 20) for number in range(3)) + b"3"
-    assert next(store.export())["format"] == 2
     sha256 = record_blob(store, lease, data)
     lines = list(harness.key(scopes=["admin"]).export(["q"], records=False, blobs=False))
-    assert lines[0]["format"] == 4
     last = max(index for index, line in enumerate(lines) if line["type"] == "step_chunk")
     altered = [*lines[:last], lines[last] | {"data": base64.b64encode(b"4").decode()}, *lines[last + 1 :]]
     with tessera.open(str(tmp_path / "copy.db"), runtime=harness.world.runtime()) as copy:

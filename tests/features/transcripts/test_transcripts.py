@@ -112,14 +112,3 @@ def test_retention(harness: StoreHarness) -> None:
     assert store.remove_expired() == 1
     assert [line["task_id"] for line in store.export() if line["type"] == "transcript"] == ["parked"] * 2
     assert store.verify().ok
-
-
-def test_only_exports_with_transcripts_need_the_new_format(harness: StoreHarness) -> None:
-    """Earlier releases can still import an export that has no transcripts."""
-    store = harness.store
-    harness.queue("other")
-    harness.leased(task_id="t")
-    assert next(store.export())["format"] == 2
-    store.append_transcript("t", 1, 1, output("x"))
-    assert (next(store.export())["format"], next(store.export(["other"]))["format"]) == (3, 2)
-    assert store.export_entries("queues", format=2).not_exported["transcripts"] == 1

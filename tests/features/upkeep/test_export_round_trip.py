@@ -326,12 +326,12 @@ def test_pages_of_one_entry(original: Original, tmp_path: Path) -> None:
     with tessera.open(str(tmp_path / "copy.db"), runtime=original.world().runtime()) as store:
         store.import_lines(original.lines)
         for what in get_args(get_type_hints(ExportEntries)["what"]):
-            page = store.export_entries(what, limit=1, format=8)
+            page = store.export_entries(what, limit=1)
             entries = page.entries
             while page.next is not None:
-                page = store.export_entries(what, limit=1, after=page.next, format=8)
+                page = store.export_entries(what, limit=1, after=page.next)
                 entries += page.entries
-            assert entries == store.export_entries(what, format=8).entries != [], what
+            assert entries == store.export_entries(what).entries != [], what
 
 
 @pytest.mark.costly

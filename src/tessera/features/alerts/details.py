@@ -97,7 +97,7 @@ class Stalled(msgspec.Struct, frozen=True, tag="stalled"):
 class KeyExpiry(msgspec.Struct, frozen=True, tag="stalled"):
     """Details of an alert about an API key that expires soon.
 
-    Version 0.5 cannot list any alerts while one has an unknown tag, so this also decodes as `Stalled`.
+    It is stored with the tag and the fields of `Stalled`.
     """
 
     key_id: str

@@ -1,7 +1,6 @@
 """Create the queue and publish the signature that a row of the inbox needs, if its application could not.
 
-A row lists these in its `problem`. Version 0.6 would ignore them, so a row that is known to need them has no
-`action`, which hides it from that version.
+A row lists these in its `problem`. One that is known to need them has no `action`.
 """
 
 from __future__ import annotations

@@ -104,7 +104,6 @@ def test_versions_stay_used_in_copies(harness: StoreHarness, store: Tessera, tmp
     store.erase_objects("kits", "walrus")
     lines = list(store.export())
     assert "walrus" not in str(lines)
-    assert (lines[0]["format"], next(store.export(["q"]))["format"]) == (7, 2)
     assert len(store.import_lines(earlier).passed_over) == 2
 
     with tessera.open(tmp_path / "imported.db") as copy:

@@ -98,8 +98,6 @@ def test_addresses_survive_import_and_export(team, tmp_path):
     header, *entries = team.store.export()
     assert header["format"] == 8
     assert [entry.get("unread_by") for entry in entries if "brief" in entry] == [None, "heir", "lead"]
-    assert next(team.store.export(["q"]))["format"] == 2
-    assert len(team.store.export_entries("tasks", format=7).left_out) == 3
     assert team.store.claim("r", "w") is None
     assert team.claim("r", addresses=["codex"]).task_id == "ready"
 

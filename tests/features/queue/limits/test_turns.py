@@ -106,8 +106,6 @@ def test_an_import_restores_the_turns(store):
     store.define_queue("q", turns_by="tenant")
     add(store, "q", "aaab", uses=[f"r{number}" for number in range(32)])
     lines = list(store.export())
-    assert lines[0]["format"] == 7
-    assert list(store.export_entries("queues", format=6).left_out) == ["turns_by of q"]
     with temporary_store() as copy:
         copy.import_lines(lines)
         assert takes_turns(served(copy, "q"), "ab")

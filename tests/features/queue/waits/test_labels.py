@@ -184,7 +184,6 @@ def test_labels_and_budgets_survive_an_export(family: Family) -> None:
     with temporary_store(family.world) as source:
         moved = over_budget(source, family.world, f"{family.queue}-moved")
         lines = list(source.export())
-        assert "format 6" in str(source.export_entries("tasks", format=5).left_out)
     for _ in range(2):
         assert family.store.import_lines(lines).passed_over == {}
     assert_continues(moved, family.store)

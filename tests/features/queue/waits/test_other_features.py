@@ -141,7 +141,6 @@ def test_waits_continue_after_an_import(family: Family) -> None:
         source.requeue(old.id)
         old.wake()
         old.update(questions=asking("y"), groups=["g"], suspend=True)
-        assert old.id in source.export_entries("tasks", format=4).left_out
         lines = list(source.export([old.queue]))
 
     for _ in range(2):

@@ -27,7 +27,6 @@ def test_a_malformed_entry_fails_the_batch(harness: StoreHarness) -> None:
     refused(harness, "invalid_request", harness.store.import_lines, [{"type": "tessera", "format": 5}])
     refused(harness, "not_found", harness.store.export_entries, queues=["nowhere"])
     refused(harness, "invalid_request", harness.store.export_entries, "keys")
-    refused(harness, "invalid_request", harness.store.export_entries, "removed")  # only in format 2
     key = harness.store.as_key(harness.store.issue_key(queues=["q"], effect_classes=["read"]).key)
     refused(harness, "scope_denied", key.export_entries)
     refused(harness, "scope_denied", key.import_entries, [])

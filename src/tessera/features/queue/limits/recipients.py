@@ -3,7 +3,7 @@
 Such a task uses a hidden resource that names its recipient, which takes it out of the indexes of ordinary
 tasks. It joins no task group either, so it is found only through the index `tasks_ready_for`.
 
-The resource's usage row is created as locked. Only version 0.6, which knows no recipients, obeys that lock.
+The resource's usage row is stored as locked, which claims ignore.
 
 Why: docs/decisions/limits.md#a-recipient-is-a-hidden-resource
 """
