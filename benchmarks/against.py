@@ -1,7 +1,7 @@
 """Compare the cost of operations, steps and tasks with that at an earlier commit.
 
     python -m benchmarks.against COMMIT [--only operations|submits|worker]
-    python -m benchmarks.against COMMIT --rates
+    python -m benchmarks.against COMMIT --rates [--scenes HTTP]
 
 The first form counts instructions and bytes written, and requires valgrind. An operation's counts do not
 depend on machine load, so a change of 1% is visible. A worker's vary by a few percent with the size of its
@@ -101,11 +101,11 @@ def _timer(source: Path, directory: str) -> Iterator[Callable[[str], list[float]
         yield measure
 
 
-def compare_rates(commit: str, sources: list[Path], rounds: int, directory: str) -> None:
+def compare_rates(commit: str, sources: list[Path], rounds: int, directory: str, scenes: str) -> None:
     """Print the medians of this checkout's rates and CPU times, and of each round's ratios to `commit`."""
     print(f"{'':36}{'per second':>14}{f'vs {commit}':>14}{'CPU (µs)':>16}{f'vs {commit}':>14}")
     with _timer(sources[0], directory) as before, _timer(sources[1], directory) as now:
-        for name in worker_scenes.SCENES:
+        for name in (name for name in worker_scenes.SCENES if scenes in name):
             rows = []
             for number in range(rounds):
                 order = (now, before) if number % 2 else (before, now)
@@ -129,6 +129,7 @@ def main() -> None:
     mode.add_argument("--only", choices=counted_scenes.GROUPS, help="count only these scenarios")
     mode.add_argument("--rates", action="store_true", help="time the worker instead of counting")
     parser.add_argument("--rounds", type=int, default=9, help="for --rates (default: %(default)s)")
+    parser.add_argument("--scenes", default="", help="for --rates: only the scenes with this in their name")
     parser.add_argument("--directory", default="/var/tmp", help="on the disk to time (default: %(default)s)")
     arguments = parser.parse_args()
     if arguments.rounds < 1:
@@ -136,7 +137,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="tessera-against-") as directory:
         sources = [source_of(arguments.commit, Path(directory)), ROOT / "src"]
         if arguments.rates:
-            compare_rates(arguments.commit, sources, arguments.rounds, arguments.directory)
+            compare_rates(arguments.commit, sources, arguments.rounds, arguments.directory, arguments.scenes)
         else:
             groups = [arguments.only] if arguments.only else list(counted_scenes.GROUPS)
             compare_counts(arguments.commit, sources, groups)

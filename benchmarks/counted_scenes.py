@@ -151,8 +151,8 @@ def worker(directory: str) -> None:
     watchdog.TICK_SECONDS = batches.SLOW_SECONDS = 60
     shared_timer.TICK_SECONDS_MIN = 5
     for name, scene in worker_scenes.SCENES.items():
-        if scene.unit == "typed task" and scene.concurrency > 8:
-            continue  # it takes minutes, and runs the same code
+        if scene.over_http or (scene.unit == "typed task" and scene.concurrency > 8):
+            continue  # the service is not counted; the other takes minutes, and runs the same code
         counted = Count(name, WORKER_CALLS)
         worker_scenes.run(scene, WORKER_CALLS, directory, counted.start, counted.end)
 

@@ -1,4 +1,4 @@
-"""Empty steps and tasks through a worker on a SQLite file, for `benchmarks.against`.
+"""Empty steps and tasks through a worker on a SQLite file or its service, for `benchmarks.against`.
 
     python -m benchmarks.worker_scenes DIRECTORY
 
@@ -11,6 +11,7 @@ from __future__ import annotations
 import gc
 import itertools
 import json
+import subprocess
 import sys
 import tempfile
 import time
@@ -38,6 +39,7 @@ class Scene:
     unit: str
     is_async: bool
     concurrency: int = 1
+    over_http: bool = False
 
 
 SCENES = {
@@ -48,6 +50,9 @@ SCENES = {
     "sync typed task, 64 at once": Scene("typed task", False, 64),
     "async typed task, 64 at once": Scene("typed task", True, 64),
     "plain task, 64 at once": Scene("plain task", True, 64),
+    "task over HTTP, 1 at once": Scene("plain task", True, 1, over_http=True),
+    "task over HTTP, 8 at once": Scene("plain task", True, 8, over_http=True),
+    "task over HTTP, 64 at once": Scene("plain task", True, 64, over_http=True),
 }
 
 
@@ -117,7 +122,21 @@ def _run_plain(scene: Scene, docs: list[Doc], path: str) -> None:
         for first in range(0, len(docs), 1_000):
             batch = docs[first : first + 1_000]
             store.enqueue_batch({"queue": "q", "kind": "empty", "brief": vars(doc)} for doc in batch)
-    worker = tessera.Worker("q", path, parallel=scene.concurrency, listener=Quiet())
+        key = store.issue_key(scopes=["admin"]).key if scene.over_http else None
+    if key is None:
+        _drain(scene, path)
+        return
+    command = [sys.executable, "-m", "tessera.cli.main", "serve", "--store", path, "--port", "0"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as service:
+        try:
+            with tessera.Client(service.stdout.readline().strip(), key) as client:
+                _drain(scene, client)
+        finally:
+            service.kill()
+
+
+def _drain(scene: Scene, store: str | tessera.Client) -> None:
+    worker = tessera.Worker("q", store, parallel=scene.concurrency, listener=Quiet())
 
     @worker.handles("empty")
     async def empty(lease: tessera.Lease, context: tessera.Context) -> None:
@@ -134,9 +153,11 @@ def time_scene(name: str, directory: str) -> None:
         times.append((time.perf_counter(), time.process_time()))
 
     gc.collect()
-    run(SCENES[name], TIMED_CALLS, directory, mark, mark)
+    scene = SCENES[name]
+    calls = TIMED_CALLS * (max(1, scene.concurrency // 8) if scene.over_http else 1)
+    run(scene, calls, directory, mark, mark)
     (start, start_cpu), (end, end_cpu) = times
-    print(json.dumps([TIMED_CALLS / (end - start), (end_cpu - start_cpu) / TIMED_CALLS]), flush=True)
+    print(json.dumps([calls / (end - start), (end_cpu - start_cpu) / calls]), flush=True)
 
 
 if __name__ == "__main__":

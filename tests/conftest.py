@@ -18,7 +18,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 import tessera
 from tessera.agent_programs import marker_in
-from tessera.service.servers import open_files
+from tessera.service import open_files
 from tessera.testing import World, temporary_store
 from tessera.testing_postgres import Server, database
 from tests.support import (

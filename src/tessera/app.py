@@ -182,7 +182,7 @@ def asgi_app(
         The application. Run it on an ASGI server, or mount it and run its `lifespan`.
 
     Raises:
-        InvalidRequest: A setting is invalid, unknown, or applies only to the built-in server.
+        InvalidRequest: A setting is invalid, unknown, or applies only to `tessera serve`.
 
     Example:
         service = tessera.asgi_app("tessera.db")

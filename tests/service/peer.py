@@ -1,4 +1,4 @@
-"""A connection of the built-in server without a socket, on a simulated clock."""
+"""A connection of the service's server without a socket, on a simulated clock."""
 
 from __future__ import annotations
 
@@ -8,13 +8,11 @@ from contextlib import suppress
 from functools import wraps
 from typing import Any
 
-from tessera.core.errors import TesseraError
-from tessera.service.http.application import Application
+from uvicorn.server import ServerState
+
+from tessera.service.http import responses
 from tessera.service.http.exchange import ClientDisconnected, Exchange
-from tessera.service.http.request import Request
-from tessera.service.servers.connection import Connection
-from tessera.service.servers.server import Server
-from tessera.testing import World
+from tessera.service.server import configure
 
 
 async def echo(exchange: Exchange) -> None:
@@ -22,42 +20,40 @@ async def echo(exchange: Exchange) -> None:
     with suppress(ClientDisconnected):
         while piece := await exchange.read():
             body += piece
-        exchange.reply(200, [], body)
+        responses.Response(200, [], body).reply([], exchange)
 
 
-class Peer(asyncio.Transport, Application):
-    """The transport of one connection, and the application that serves it with `handler`."""
+class Peer(asyncio.Transport):
+    """The transport of one connection, whose requests go to `handler`."""
 
     def __init__(self, handler: Callable[[Exchange], Awaitable[Any]] = echo) -> None:
         super().__init__()
-        self.handler = handler
-        self.world = World()
         self.output = b""
         self.closed = False
         self.paused = False
-        self.server = Server(self, self.world.runtime())
-        self.connection = Connection(self.server)
+        self.now = 0.0
+        self.loop = asyncio.get_running_loop()
+        self.loop.time = lambda: self.now
+        config = configure(lambda request: handler(request.exchange), responses.from_error, lambda: None)
+        self.connection = config.http_protocol_class(config=config, server_state=ServerState(), app_state={})
         self.connection.connection_made(self)
-
-    async def handle(self, request: Request) -> None:
-        await self.handler(request.exchange)
-
-    def reject_malformed(self, request: Request, error: TesseraError) -> None:
-        request.exchange.reply(400, [], b"")
 
     async def send(self, data: bytes = b"") -> bytes:
         """Deliver `data`, let the handlers run, and return the new output."""
-        self.connection.data_received(data)
-        for _ in range(10):
-            await asyncio.sleep(0)
+        if data and not self.closed:
+            self.connection.data_received(data)
+        await self._run()
         output, self.output = self.output, b""
         return output
 
     async def is_closed_after(self, seconds: float) -> bool:
-        await self.server.sweep()
-        self.world.pass_seconds(seconds)
-        await self.server.sweep()
+        self.now += seconds
+        await self._run()
         return self.closed
+
+    async def _run(self) -> None:
+        for _ in range(15):
+            await asyncio.sleep(0)
 
     def write(self, data: bytes) -> None:
         self.output += data
@@ -65,7 +61,7 @@ class Peer(asyncio.Transport, Application):
     def close(self) -> None:
         if not self.closed:
             self.closed = True
-            self.server.loop.call_soon(self.connection.connection_lost, None)
+            self.loop.call_soon(self.connection.connection_lost, None)
 
     abort = close
 
@@ -74,9 +70,6 @@ class Peer(asyncio.Transport, Application):
 
     def set_write_buffer_limits(self, high: int) -> None:
         pass
-
-    def can_write_eof(self) -> bool:
-        return False
 
     def pause_reading(self) -> None:
         self.paused = True

@@ -6,7 +6,7 @@ from tests.service.running import RunningService
 
 
 def request(service: RunningService, path: str, body: bytes, *headers: str, chunked: bool = False) -> bytes:
-    """Encode a POST. A chunked one never takes the fast path."""
+    """Encode a POST."""
     head = [f"POST {path} HTTP/1.1", "host: h", f"authorization: Bearer {service.admin}", *headers]
     if chunked:
         head.append("transfer-encoding: chunked")

@@ -8,8 +8,8 @@ import pytest
 
 import tessera
 from tessera.core.errors import InvalidRequest, Unavailable
-from tessera.service.servers import asgi_exchange
-from tessera.service.servers.asgi_scope import request_of
+from tessera.service.http import exchange
+from tessera.service.http.request import Request
 from tessera.service.service import Service
 from tests.service.asgi_host import Host
 from tests.service.peer import in_loop
@@ -42,7 +42,7 @@ def test_the_path_below_the_mount_point(path, raw_path, roots, expected):
     scope = dict(method="GET", path=path, raw_path=raw_path, query_string=b"", headers=[])
     scope["root_path"], scope["app_root_path"] = roots
 
-    assert request_of(scope, None).path == expected
+    assert Request(scope, None).path == expected
 
 
 @pytest.mark.parametrize("name", ["alert", "port"])
@@ -135,7 +135,7 @@ async def test_middleware_may_replay_or_reject_the_body(host):
 
 @in_loop
 async def test_a_stream_ends_if_its_client_stops_reading(host, monkeypatch):
-    monkeypatch.setattr(asgi_exchange, "WRITE_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(exchange, "WRITE_SECONDS_MAX", 0.01)
     unread = asyncio.Queue(maxsize=1)
     async with host.app.lifespan():
         await host.call("/v1/events?follow=true", send=unread.put)

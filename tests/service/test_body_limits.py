@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera.core.errors import InvalidRequest
-from tessera.service.fast_path import FAST_PATH_BODY_BYTES_MAX
 from tessera.service.http import body_limits
 from tessera.service.http.body_limits import PARTS_PER_BODY_MAX, check_container_count
 from tests.service.running import RunningService
@@ -46,11 +45,6 @@ def test_the_container_limit_is_exact(body: bytes) -> None:
     with pytest.raises(InvalidRequest) as raised:
         check_container_count(b",".join([body] * (PARTS_PER_BODY_MAX + 1)))
     assert raised.value.detail == TOO_MANY
-
-
-def test_a_fast_path_body_cannot_exceed_the_limit() -> None:
-    """Fast-path bodies are too short to exceed the limit."""
-    assert FAST_PATH_BODY_BYTES_MAX <= PARTS_PER_BODY_MAX
 
 
 def test_the_limit_is_checked_before_parsing(service: RunningService) -> None:

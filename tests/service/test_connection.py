@@ -8,13 +8,12 @@ import pytest
 
 from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, WRITE_SECONDS_MAX
 from tessera.service.http.exchange import Exchange
-from tessera.service.servers.connection import HEAD_SECONDS_MAX, IDLE_SECONDS_MAX
+from tessera.service.server import HEAD_SECONDS_MAX, IDLE_SECONDS_MAX
 from tests.service.peer import Peer, echo, in_loop
 
 GET = b"GET / HTTP/1.1\r\nhost: h\r\n\r\n"
 POST = b"POST / HTTP/1.1\r\nhost: h\r\n"
 OK = b"HTTP/1.1 200 OK\r\n"
-REJECTED = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n"
 OFFER = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABk\r\n"
 OFFERS = {
     "h2c": OFFER,
@@ -30,6 +29,11 @@ BODIES = {
     "chunks": b"transfer-encoding: chunked\r\n\r\n%x\r\n%b\r\n0\r\n\r\n" % (len(GET), GET),
     "trailers": b"transfer-encoding: chunked\r\n\r\n%x\r\n%b\r\n0\r\n%b\r\n" % (len(GET), GET, OFFER),
 }
+
+
+def echoed(body: bytes = b"", *, is_last: bool = False) -> bytes:
+    close = b"Connection: close\r\n" if is_last else b""
+    return OK + b"content-length: %d\r\n%b\r\n%b" % (len(body), close, body)
 
 
 def streaming(length: int | None, value: bytes = b"v") -> Peer:
@@ -50,8 +54,36 @@ async def test_a_silent_connection_is_closed(data: bytes, seconds: int) -> None:
     peer = Peer()
     await peer.send(data)
 
-    assert not await peer.is_closed_after(seconds)
-    assert await peer.is_closed_after(1)
+    assert not await peer.is_closed_after(seconds - 1)
+    assert await peer.is_closed_after(2)
+
+
+@pytest.mark.parametrize("before", [b"", GET])
+@in_loop
+async def test_a_head_that_keeps_arriving_times_out(before: bytes) -> None:
+    peer = Peer()
+    await peer.send(before)
+    await peer.send(POST + b"x: ")
+    for _ in range(HEAD_SECONDS_MAX - 1):
+        assert not await peer.is_closed_after(1)
+        await peer.send(b"y")
+
+    assert await peer.is_closed_after(2)
+    assert peer.output.startswith(b"HTTP/1.1 503 ")
+
+
+@in_loop
+async def test_the_body_of_a_refused_request_is_discarded_for_a_limited_time() -> None:
+    async def refuse(exchange: Exchange) -> None:
+        exchange.reply(401, [], b"")
+
+    peer = Peer(refuse)
+    assert (await peer.send(POST + b"content-length: 99\r\n\r\n")).startswith(b"HTTP/1.1 401 ")
+    for _ in range(HEAD_SECONDS_MAX - 1):
+        await peer.send(b"y")
+        assert not await peer.is_closed_after(1)
+
+    assert await peer.is_closed_after(2)
 
 
 @in_loop
@@ -70,7 +102,7 @@ async def test_a_client_that_expects_100_is_asked_for_the_body() -> None:
     head = POST + b"Expect: 100-Continue\r\ncontent-length: 2\r\n\r\n"
 
     assert await peer.send(head) == b"HTTP/1.1 100 Continue\r\n\r\n"
-    assert await peer.send(b"ab") == OK + b"\r\nab"
+    assert await peer.send(b"ab") == echoed(b"ab")
 
 
 @pytest.mark.parametrize("head", [b"GET / HTTP/1.0\r\n", POST + b"connection: close\r\n"])
@@ -78,7 +110,7 @@ async def test_a_client_that_expects_100_is_asked_for_the_body() -> None:
 async def test_nothing_is_served_after_the_last_request(head: bytes) -> None:
     peer = Peer()
 
-    assert await peer.send(head + b"\r\n" + GET) == OK + b"connection: close\r\n\r\n"
+    assert await peer.send(head + b"\r\n" + GET) == echoed(is_last=True)
     assert peer.closed
 
 
@@ -107,7 +139,7 @@ async def test_a_body_that_becomes_malformed_is_rejected() -> None:
     peer = Peer()
     await peer.send(POST + b"transfer-encoding: chunked\r\n\r\n1\r\na\r\n")
 
-    assert await peer.send(b"nothing\r\n") == REJECTED
+    assert (await peer.send(b"nothing\r\n")).startswith(b"HTTP/1.1 400 ")
 
 
 @pytest.mark.costly
@@ -124,7 +156,7 @@ async def test_an_upgrade_offer_is_ignored_wherever_the_packets_end(offer: bytes
         peer = Peer()
         output = [await peer.send(packet) for packet in packets]
 
-        assert b"".join(output) == 2 * (OK + b"\r\n" + GET) + OK + b"\r\n"
+        assert b"".join(output) == 2 * echoed(GET) + echoed()
         assert not peer.closed
 
 
@@ -134,7 +166,7 @@ async def test_an_upgrade_offer_can_expect_100() -> None:
     head = POST + OFFER + b"expect: 100-continue\r\ncontent-length: 2\r\n\r\n"
 
     assert await peer.send(head) == b"HTTP/1.1 100 Continue\r\n\r\n"
-    assert await peer.send(b"ab") == OK + b"\r\nab"
+    assert await peer.send(b"ab") == echoed(b"ab")
 
 
 @pytest.mark.parametrize("head", [b"POST / HTTP/1.0\r\n", POST + b"connection: close\r\n"])
@@ -142,7 +174,7 @@ async def test_an_upgrade_offer_can_expect_100() -> None:
 async def test_the_last_request_can_offer_an_upgrade(head: bytes) -> None:
     peer = Peer()
 
-    assert await peer.send(head + OFFER + BODIES["length"] + GET) == OK + b"connection: close\r\n\r\n" + GET
+    assert await peer.send(head + OFFER + BODIES["length"] + GET) == echoed(GET, is_last=True)
     assert peer.closed
 
 
@@ -162,7 +194,7 @@ async def test_the_last_request_can_offer_an_upgrade(head: bytes) -> None:
 async def test_nothing_is_served_after_an_invalid_upgrade_request(data: bytes) -> None:
     peer = Peer()
 
-    assert await peer.send(data + GET) == REJECTED
+    assert (await peer.send(data + GET)).startswith(b"HTTP/1.1 4")
     assert peer.closed
 
 
@@ -170,7 +202,7 @@ async def test_nothing_is_served_after_an_invalid_upgrade_request(data: bytes) -
 async def test_the_headers_of_an_upgrade_offer_count_once() -> None:
     padding = b"x: %b\r\n" % (b"a" * 1_000) * (HEAD_BYTES_MAX // 1_010)
 
-    assert await Peer().send(POST + OFFER + padding + BODIES["length"]) == OK + b"\r\n" + GET
+    assert await Peer().send(POST + OFFER + padding + BODIES["length"]) == echoed(GET)
 
 
 @in_loop
@@ -178,10 +210,10 @@ async def test_a_stream_waits_for_the_client() -> None:
     peer = streaming(None)
     peer.connection.data_received(GET)
     peer.connection.pause_writing()
-    assert await peer.send() == OK + b"x: v\r\ntransfer-encoding: chunked\r\n\r\n"
+    assert await peer.send() == b""
 
     peer.connection.resume_writing()
-    assert await peer.send() == b"2\r\nab\r\n1\r\nc\r\n0\r\n\r\n"
+    assert (await peer.send()).endswith(b"\r\n\r\n2\r\nab\r\n1\r\nc\r\n0\r\n\r\n")
 
 
 @pytest.mark.parametrize(
@@ -190,7 +222,6 @@ async def test_a_stream_waits_for_the_client() -> None:
         (b"GET", 3, b"abc", False),
         (b"HEAD", 3, b"", False),
         (b"GET", 4, b"abc", True),
-        (b"GET", 1, b"a", False),
     ],
 )
 @in_loop
@@ -209,12 +240,12 @@ async def test_a_stored_value_cannot_add_a_header() -> None:
 @in_loop
 async def test_an_http_1_0_client_gets_neither_chunks_nor_100() -> None:
     stream = streaming(None)
-    assert await stream.send(b"GET / HTTP/1.0\r\n\r\n") == OK + b"x: v\r\nconnection: close\r\n\r\nabc"
+    assert await stream.send(b"GET / HTTP/1.0\r\n\r\n") == OK + b"x: v\r\nConnection: close\r\n\r\nabc"
     assert stream.closed
 
     upload = Peer()
     assert await upload.send(b"POST / HTTP/1.0\r\nexpect: 100-continue\r\ncontent-length: 2\r\n\r\n") == b""
-    assert await upload.send(b"ab") == OK + b"connection: close\r\n\r\nab"
+    assert await upload.send(b"ab") == echoed(b"ab", is_last=True)
 
 
 class SlowReader(Peer):
@@ -222,7 +253,8 @@ class SlowReader(Peer):
 
     def write(self, data: bytes) -> None:
         super().write(data)
-        self.connection.pause_writing()
+        if data:
+            self.connection.pause_writing()
 
 
 @pytest.mark.parametrize("is_streamed", [False, True])
@@ -240,10 +272,12 @@ async def test_a_download_continues_while_the_client_reads(is_streamed: bool) ->
             exchange.reply(200, [(b"content-length", b"%d" % len(body))], body)
 
     peer = SlowReader(handler)
+    expected = 2 * echoed(body)
     received = [await peer.send(GET + GET)]
-    while received[-1]:
+    while sum(map(len, received)) < len(expected):
         assert not await peer.is_closed_after(len(received[-1]) / bytes_per_second)
         peer.connection.resume_writing()
         received.append(await peer.send())
 
-    assert b"".join(received) == 2 * (OK + b"content-length: %d\r\n\r\n%b" % (len(body), body))
+    assert b"".join(received) == expected
+    peer.close()

@@ -10,33 +10,37 @@ from pathlib import Path
 import pytest
 
 from tessera.service.lifecycle import ACCEPTS_PER_TURN, YOUNG_OBJECTS_MAX
+from tests.service.raw_requests import request
 from tests.service.running import RunningService, read_reply, serving
 
 BUSY_AFTERWARDS = """
-import pathlib, sys, time
+import asyncio, pathlib, sys, time
 from tessera.cli.main import main
-from tessera.service.servers.connection import Connection
+from tessera.service import server
 from tessera.storage.sqlite import loop_engine as loop
 
 loop.SPOT_SYNC_US_MAX = 10**9  # however slow the disk is
-arrived, heard = Connection.on_message_complete, pathlib.Path(sys.argv.pop(1))
+serve_request, heard = server.serve_request, pathlib.Path(sys.argv.pop(1))
 
-def stay_busy(connection):
-    path = connection.url
-    arrived(connection)
-    for _ in range(12_000 * path.endswith(b"heartbeat")):
+def stay_busy():
+    for _ in range(12_000):
         if heard.exists():
             print("the client has it", file=sys.stderr)
             return
         time.sleep(0.01)
 
-Connection.on_message_complete = stay_busy
+async def serve_before_other_work(handler, scope, receive, send):
+    if scope["path"].endswith("heartbeat"):
+        asyncio.get_running_loop().call_soon(stay_busy)
+    await serve_request(handler, scope, receive, send)
+
+server.serve_request = serve_before_other_work
 main()
 """
 
 
 def test_a_heartbeat_response_is_sent_in_the_same_loop_iteration(tmp_path: Path) -> None:
-    """A heartbeat's response is sent while the same loop iteration still has other work."""
+    """A heartbeat's response is sent in the iteration that starts its handler, before any later work."""
     marker = tmp_path / "heard"
     program = [sys.executable, "-c", BUSY_AFTERWARDS, str(marker), "serve"]
     with serving(tmp_path, program=program) as service:
@@ -44,7 +48,8 @@ def test_a_heartbeat_response_is_sent_in_the_same_loop_iteration(tmp_path: Path)
         task_id = service.enqueue("q")
         service.claim("q")
         beat = {"task_id": task_id, "fencing_token": 1}
-        assert service.post("/v1/tasks/heartbeat", beat).status == 200
+        with service.raw(request(service, "/v1/tasks/heartbeat", json.dumps(beat).encode())) as sock:
+            assert read_reply(sock).status == 200
         marker.touch()
         service.get("/healthz")
         assert "the client has it" in service.log.read_text()
@@ -69,7 +74,7 @@ def test_the_service_lowers_the_gc_threshold(tmp_path: Path) -> None:
 SLOW_TURNS = """
 import asyncio, sys, time
 from tessera.cli.main import main
-from tessera.service.servers.connection import Connection
+from tessera.service.server import _Connection as Connection
 from tessera.service.lifecycle import _ServiceRunner
 
 turns, made, run = 0, Connection.connection_made, _ServiceRunner.run

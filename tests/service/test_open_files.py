@@ -8,13 +8,12 @@ import os
 import resource
 from contextlib import ExitStack
 from pathlib import Path
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import pytest
 
-from tessera.service.servers import open_files
-from tessera.service.servers.open_files import WANTED_FILES, WARNING_INTERVAL_SECONDS, OpenFilesMonitor
-from tessera.service.servers.server import Server
+from tessera.service import open_files
+from tessera.service.open_files import WANTED_FILES, WARNING_INTERVAL_SECONDS, OpenFilesMonitor
 from tessera.testing import World
 from tests.service.running import SERVE, read_reply, serving
 from tests.support.waiting import until
@@ -81,14 +80,14 @@ def test_the_limit_is_raised_as_far_as_allowed(soft: int, hard: int, system_max:
 
 
 @pytest.mark.parametrize(("number", "remedy"), [(errno.EMFILE, "ulimit -n"), (errno.ENFILE, "fs.file-max")])
-def test_sweeps_repeat_the_warning_once_a_minute(
+def test_the_warning_is_repeated_once_a_minute(
     world: World, caplog: pytest.LogCaptureFixture, number: int, remedy: str
 ) -> None:
     async def sweep_for_two_minutes() -> None:
-        server = Server(Mock(), world.runtime(), open_files=OpenFilesMonitor(world.runtime()))
+        monitor = OpenFilesMonitor(world.runtime())
         with patch.object(os, "open", side_effect=OSError(number, os.strerror(number))):
             for _ in range(2 * WARNING_INTERVAL_SECONDS):
-                await server.sweep()
+                await monitor.poll()
                 world.pass_seconds(1)
 
     asyncio.run(sweep_for_two_minutes())

@@ -28,7 +28,6 @@ async def upload(size, pause_seconds):
         )
 
     peer = Peer(handler)
-    asyncio.get_running_loop().time = lambda: peer.server.runtime.elapsed_us() / 1e6
     await peer.send(b"POST / HTTP/1.1\r\nhost: h\r\ncontent-length: %d\r\n\r\n" % size)
     while not outcomes:
         assert not await peer.is_closed_after(pause_seconds)
@@ -90,7 +89,11 @@ def test_a_released_client_retries_a_stalled_upload(service, release):
         with subprocess.Popen([sys.executable, "-c", program, url, service.admin], env=env) as client:
             try:
                 with link.accept()[0] as first, service.raw(first.recv(1_000)) as stalled:
-                    first.sendall(stalled.recv(10_000))
+                    response = b""
+                    while not response.endswith(b"}"):
+                        response += stalled.recv(10_000)
+                    first.sendall(response)
+                    first.shutdown(socket.SHUT_WR)
                     with link.accept()[0] as second:
                         assert second.recv(1_000).startswith(b"POST /v1/tasks ")
             finally:

@@ -63,7 +63,6 @@ _MOVES: Final = (
     (".service", ".service.http", "body_limits builtin_routes cors duplicate_fields exchange request"),
     (".service", ".service.http", "request_parsing responses routes"),
     (".service", ".service.mcp_endpoint", "mcp mcp_calls"),
-    (".service", ".service.servers", "connection request_head server"),
     (".service", ".service.telemetry", "metrics otel_spans request_log request_tracker tracing"),
     (".service.pages", ".service.pages.access", "local_peers sessions sign_in"),
     (".service.pages", ".service.pages.drawing", "chart_data charts palette time_axis timeline"),

@@ -6,22 +6,24 @@ Why: docs/decisions/service.md#the-asgi-application-is-a-guest
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import STOP_SECONDS_MAX
 from tessera.core.loggers import get_logger
+from tessera.core.names import API_KEY_PATTERN
 from tessera.core.network.asgi_servers import EXIT_POLL_SECONDS, is_server_exiting
 from tessera.service.http import responses
+from tessera.service.http.exchange import Exchange, Receive, Scope, Send
 from tessera.service.http.request import Request
 from tessera.service.running import ServiceParts, in_background, open_store, running_service
-from tessera.service.servers.asgi_exchange import AsgiExchange, Receive, Scope, Send
-from tessera.service.servers.asgi_scope import redact_url, request_of
 from tessera.service.service import Service
 from tessera.service.telemetry.tracing import create_spans
 
 log = get_logger("tessera.service")
+Handler = Callable[[Request], Awaitable[None]]
 
 
 class AsgiApp:
@@ -102,7 +104,7 @@ class AsgiApp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle a request, or the server's startup and shutdown. WebSocket connections are refused."""
         if scope["type"] == "http":
-            await self._serve_http(scope, receive, send)
+            await serve_request(self._handle, scope, receive, send)
         elif scope["type"] == "lifespan":
             await self._serve_lifespan(receive, send)
         else:
@@ -119,29 +121,19 @@ class AsgiApp:
             raise
         await send({"type": "lifespan.shutdown.complete"})
 
-    async def _serve_http(self, scope: Scope, receive: Receive, send: Send) -> None:
-        exchange = AsgiExchange(scope, receive, send)
-        request = request_of(scope, exchange)
-        redact_url(scope)
-        task = asyncio.create_task(self._handle(request))
+    async def _handle(self, request: Request) -> None:
+        if self._service is None:
+            detail = (
+                "the service is not running; the application that mounts it must run its lifespan, "
+                "as in FastAPI(lifespan=service.lifespan)"
+            )
+            responses.from_error(Unavailable(detail, definite=True)).reply([], request.exchange)
+            return
+        task = asyncio.create_task(self._service.handle(request))
         self._requests.add(task)
         task.add_done_callback(self._requests.discard)
-        try:
-            # If middleware cancels this call, the handler sees a disconnect, and releases what it claimed.
-            await asyncio.shield(task)
-            await exchange.flush()
-        finally:
-            exchange.close()
-
-    async def _handle(self, request: Request) -> None:
-        if self._service is not None:
-            await self._service.handle(request)
-            return
-        detail = (
-            "the service is not running; the application that mounts it must run its lifespan, "
-            "as in FastAPI(lifespan=service.lifespan)"
-        )
-        responses.from_error(Unavailable(detail, definite=True)).reply([], request.exchange)
+        # If middleware cancels this call, the handler sees a disconnect, and releases what it claimed.
+        await asyncio.shield(task)
 
     async def _finish_requests(self) -> None:
         if not self._requests:
@@ -150,6 +142,26 @@ class AsgiApp:
         for task in unfinished:
             log.error("cancelling a request that did not finish within %d s", STOP_SECONDS_MAX)
             task.cancel()
+
+
+async def serve_request(handler: Handler, scope: Scope, receive: Receive, send: Send) -> None:
+    """Pass an ASGI server's HTTP request to `handler`, and send its response."""
+    exchange = Exchange(scope, receive, send)
+    request = Request(scope, exchange)
+    _redact_url(scope)
+    try:
+        await handler(request)
+        await exchange.flush()
+    finally:
+        exchange.close()
+
+
+def _redact_url(scope: Scope) -> None:
+    """Remove any API key from the URL in `scope`, from which the server will write its access log."""
+    scope["path"] = re.sub(API_KEY_PATTERN, "REDACTED", scope["path"])
+    for name in ("raw_path", "query_string"):
+        if scope.get(name):
+            scope[name] = re.sub(API_KEY_PATTERN.encode(), b"REDACTED", scope[name])
 
 
 async def _watch_server(on_exit: Callable[[], None]) -> None:

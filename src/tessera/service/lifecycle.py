@@ -1,4 +1,4 @@
-"""Run the service on the built-in server: its sockets, signals, startup and shutdown."""
+"""Run the service in its own process: its sockets, signals, startup and shutdown."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import socket
 import sys
 import threading
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Any, Final
 
@@ -26,19 +26,18 @@ from tessera.core.network.proxies import is_loopback
 from tessera.core.settings import Settings
 from tessera.features.access import sign_in_links
 from tessera.features.access.grants import OWNER
+from tessera.service import open_files
 from tessera.service.endpoints.prometheus import LocalMetricsApp
 from tessera.service.running import ServiceParts, every, in_background, open_store, running_service
-from tessera.service.servers import open_files
-from tessera.service.servers.server import BACKLOG, Server
-from tessera.service.servers.tls import Certificate
-from tessera.service.service import Service
+from tessera.service.server import BACKLOG, configure, serving
 from tessera.service.telemetry.request_log import set_up
 from tessera.service.telemetry.tracing import create_spans
+from tessera.service.tls import Certificate
 from tessera.storage.port import AsyncEngine
 
 log = get_logger("tessera.service")
 LOOPBACK_ADDRESS: Final = "127.0.0.1"
-SWEEP_SECONDS: Final = 1.0
+OPEN_FILES_POLL_SECONDS: Final = 1.0
 CERTIFICATE_POLL_SECONDS: Final = 2.0
 # The event loop accepts one connection per listener per iteration, which is slow when many clients reconnect
 # after a restart. So the listening socket is duplicated this many times.
@@ -118,19 +117,28 @@ class _ServiceRunner(Struct, frozen=True):
         engine = await open_store(self.parts, self.stop)
         if engine is None:
             return
-        async with running_service(self.parts, engine, self.spans) as service:
-            server = Server(service, self.parts.runtime, open_files.OpenFilesMonitor(self.parts.runtime))
-            timers = [every(SWEEP_SECONDS, server.sweep)]
-            if metrics_listener is not None:
-                timers.append(self._serve_metrics(service, metrics_listener))
+        async with running_service(self.parts, engine, self.spans) as service, AsyncExitStack() as stack:
+            monitor = open_files.OpenFilesMonitor(self.parts.runtime)
+            timers = [every(OPEN_FILES_POLL_SECONDS, monitor.poll)]
+            tls = None
             if self.certificate is not None:
+                tls = self.certificate.context
                 timers.append(
                     every(CERTIFICATE_POLL_SECONDS, partial(asyncio.to_thread, self.certificate.reload))
                 )
-            async with in_background(*timers):
-                await self._serve_until_stopped(server, listener, engine)
+            await stack.enter_async_context(in_background(*timers))
+            if metrics_listener is not None:  # a loopback port that needs no API key
+                log.info("serving metrics at http://%s:%d/metrics", *metrics_listener.getsockname()[:2])
+                metrics = configure(
+                    LocalMetricsApp(service.exporter).handle, service.reject_malformed, monitor.check
+                )
+                await stack.enter_async_context(serving(metrics, [metrics_listener]))
+            sockets = [_listen(listener), *(listener.dup() for _ in range(ACCEPTS_PER_TURN - 1))]
+            async with serving(
+                configure(service.handle, service.reject_malformed, monitor.check, tls), sockets
+            ):
+                await self._announce_until_stopped(self._url(listener), engine)
                 service.stop()
-                await server.stop()
 
     def _handle_signals(self) -> None:
         if threading.current_thread() is not threading.main_thread():
@@ -141,15 +149,9 @@ class _ServiceRunner(Struct, frozen=True):
         if self.certificate is not None:
             loop.add_signal_handler(signal.SIGHUP, self.certificate.reload)
 
-    async def _serve_until_stopped(
-        self, server: Server, listener: socket.socket, engine: AsyncEngine
-    ) -> None:
-        _listen(listener)
-        sockets = [listener, *(listener.dup() for _ in range(ACCEPTS_PER_TURN - 1))]
-        await server.listen(sockets, self.certificate.context if self.certificate else None)
+    async def _announce_until_stopped(self, url: str, engine: AsyncEngine) -> None:
         gc.freeze()  # scanning all loaded objects for garbage would pause every request
         gc.set_threshold(YOUNG_OBJECTS_MAX)
-        url = self._url(listener)
         local_url = url.replace("//0.0.0.0:", "//localhost:").replace("//[::]:", "//localhost:")
         with service_address.published(self.parts.settings.store, local_url):
             self.started(url)
@@ -173,14 +175,6 @@ class _ServiceRunner(Struct, frozen=True):
         host, port = listener.getsockname()[:2]
         scheme = "http" if self.certificate is None else "https"
         return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
-
-    async def _serve_metrics(self, service: Service, listener: socket.socket) -> None:
-        """Serve metrics on a loopback port that needs no API key."""
-        log.info("serving metrics at http://%s:%d/metrics", *listener.getsockname()[:2])
-        server = Server(LocalMetricsApp(service.exporter), self.parts.runtime)
-        with listener:
-            await server.listen([listener])
-            await every(SWEEP_SECONDS, server.sweep)
 
 
 def _listener_or_free(host: str, port: int) -> socket.socket:

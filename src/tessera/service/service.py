@@ -10,10 +10,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
-from tessera.core.errors import MethodNotAllowed, NotFound, TesseraError
+from tessera.core.errors import MethodNotAllowed, NotFound
 from tessera.core.runtime import Runtime
 from tessera.core.settings import Settings
 from tessera.features.access.grants import Caller, require_admin
@@ -32,13 +32,11 @@ from tessera.service.endpoints.event_stream import Followed
 from tessera.service.endpoints.prometheus import GaugeSource, PrometheusExporter
 from tessera.service.endpoints.public_documents import DOCUMENT_PATHS, check_read_method, serve_document
 from tessera.service.endpoints.readiness import Readiness
-from tessera.service.fast_path import FastPath
 from tessera.service.http import responses
-from tessera.service.http.application import Application, FastHandler
 from tessera.service.http.body_limits import check_container_count
 from tessera.service.http.builtin_routes import METRICS, OPEN_PATHS, READYZ
 from tessera.service.http.cors import Cors
-from tessera.service.http.exchange import ClientDisconnected, Exchange, Pairs, WaitForDisconnect
+from tessera.service.http.exchange import ClientDisconnected, WaitForDisconnect
 from tessera.service.http.preferences import as_preferred
 from tessera.service.http.request import Request
 from tessera.service.http.request_bodies import BodyReader
@@ -69,7 +67,7 @@ if TYPE_CHECKING:
 CONCURRENT_BATCHES: Final = 2  # concurrent batch operations, limited to keep the event loop responsive
 
 
-class Service(Application):
+class Service:
     """The HTTP application that serves one store. Use it only from the event loop's thread."""
 
     def __init__(
@@ -122,15 +120,12 @@ class Service(Application):
         calls = Calls(self._routes, self._run_operation, self._metrics.record_outcome, spans)
         self._mcp = Mcp(calls, settings, self._authenticate, self._body)
         self._batches = asyncio.Semaphore(CONCURRENT_BATCHES)
-        self._fast_path = FastPath(
-            engine, self._routes, self._keys, self._edge, self._polling, self._tracker, self._metrics, runtime
-        )
+        self.reject_malformed = self._tracker.reject_malformed
         self.sample = self._pages.sample  # samples queue activity for the status board
         engine.watch(self._on_commit)
 
     def stop(self) -> None:
         """Reject new claims and end all long polls and streams. Other requests are still served."""
-        self._tracker.stopping = True
         self._polling.stop()
         self._followers.stop()
         self._pages.live.stop()
@@ -150,16 +145,6 @@ class Service(Application):
         else:
             with self._spans.request(tracing.traceparent_of(request.headers)):
                 await self._serve(request)
-
-    def reject_malformed(self, request: Request, error: TesseraError) -> None:
-        """Respond to a request that could not be parsed."""
-        self._tracker.reject_malformed(request, error)
-
-    def fast_handler(self, target: bytes, headers: Pairs, exchange: Exchange) -> FastHandler | None:
-        """Return a handler that needs no asyncio task, if a POST request is simple enough."""
-        if self._spans is not None:  # a trace's context belongs to a task
-            return None
-        return self._fast_path.try_request(target, headers, exchange)
 
     async def _serve(self, request: Request) -> None:
         self._tracker.begin(request)
@@ -303,7 +288,7 @@ class Service(Application):
             if target.row.reads:
                 return await self._polling.read(target, caller, params, wait_for_disconnect)
             if isinstance(params, SubmitAndClaim):
-                async with self._batches:
+                async with self._batches if self._polling.chained.is_busy else nullcontext():
                     return await self._polling.submit_and_claim(target, caller, params, is_disconnected)
             if isinstance(params, BATCHES):
                 async with self._batches:

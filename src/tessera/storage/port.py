@@ -285,13 +285,6 @@ class AsyncEngine(Protocol):
     def submit(self, verb: Verb, *args: Any) -> Awaitable[Any]:
         """Run `verb(tx, runtime, *args)` in a transaction."""
 
-    def call(self, then: Callable[[Any], None], verb: Verb, *args: Any) -> None:
-        """Run an operation and call `then` on the loop with its result or error.
-
-        This is cheaper than `submit`, because it needs no future. If the store is closed, `then` is called
-        immediately with an error. `then` must not raise.
-        """
-
     def read(self, query: Verb, *args: Any) -> Awaitable[Any]:
         """Run a read-only operation concurrently with the writer."""
 

@@ -44,10 +44,9 @@ class KeyCache:
 
     async def caller(self, secret: str, address: str) -> Caller:
         """Return the caller for an API key. Raise `Unauthorized`, or `RateLimited` after many failures."""
-        known = self.known(secret)
-        if known is not None:
-            return known
         sha256 = digest(secret)
+        if known := self._callers.get(sha256):
+            return known
         try:
             caller: Caller = await self._engine.submit(caller_for, sha256)
         except Unauthorized:
@@ -57,10 +56,6 @@ class KeyCache:
             self._callers.clear()
         self._callers[sha256] = caller
         return caller
-
-    def known(self, secret: str) -> Caller | None:
-        """Return the cached caller for an API key, or None."""
-        return self._callers.get(digest(secret))
 
     def forget(self) -> None:
         """Empty the cache. Call this after a key is revoked or another process writes to the store."""

@@ -19,8 +19,8 @@ from tessera.features.queue.claiming.submit_and_claim import BehindWaitingClaims
 from tessera.features.queue.models import SubmitAndClaim, SubmittedAndClaimed
 from tessera.service.claims.admission import AdmissionQueue, Permit
 
-# Further requests leave the fast path and run a few at a time, so that they cannot stall the event loop.
-FAST_SUBMITS_MAX: Final = 256
+# Further requests run a few at a time, so that they cannot stall the event loop.
+CONCURRENT_SUBMITS_MAX: Final = 256
 
 
 class Chained(Struct, frozen=True):
@@ -49,12 +49,8 @@ class ChainedClaims:
 
     @property
     def is_busy(self) -> bool:
-        """True if so many results are being submitted that more could stall the event loop.
-
-        The fast path then leaves new `submit_and_claim` requests to the regular handler, which runs a
-        few at a time.
-        """
-        return self._submits >= FAST_SUBMITS_MAX
+        """True if so many results are being submitted that more could stall the event loop."""
+        return self._submits >= CONCURRENT_SUBMITS_MAX
 
     def begin(self, caller: Caller, params: SubmitAndClaim, *, disconnected: bool) -> Chained:
         """Decide whether a `submit_and_claim` request may claim new tasks, or only submit.

@@ -71,8 +71,3 @@ class OpenClaims:
             await earlier.withdraw()
             self._by_key.pop(key, None)
         return OpenClaim()
-
-
-def is_wait_or_withdrawal(params: object) -> bool:
-    """Return True if `params` is a long-polling claim, or a request to cancel an earlier claim."""
-    return isinstance(params, Claim) and (params.wait_seconds > 0 or params.kinds == [])

@@ -31,7 +31,6 @@ from tessera.models import ExpiringKey, FileFigures, Health, Nothing, QueueConfi
 from tessera.service.callers.key_cache import ANONYMOUS
 from tessera.service.claims.admission import AdmissionQueue
 from tessera.service.http import responses
-from tessera.service.http.application import Application
 from tessera.service.http.builtin_routes import METRICS
 from tessera.service.http.request import Request
 from tessera.service.telemetry.metrics import Gauge, Metrics
@@ -133,7 +132,7 @@ class PrometheusExporter:
         ]
 
 
-class LocalMetricsApp(Application):
+class LocalMetricsApp:
     """An application that serves only metrics, for a loopback port.
 
     It needs no API key, so it shows only public data. To prevent DNS rebinding, it responds only to loopback
@@ -157,10 +156,6 @@ class LocalMetricsApp(Application):
             except TesseraError as error:
                 response = responses.from_error(error)
         response.reply([], request.exchange)
-
-    def reject_malformed(self, request: Request, error: TesseraError) -> None:
-        """Respond to a request that could not be parsed."""
-        responses.from_error(error).reply([], request.exchange)
 
 
 class _StaticCollector:

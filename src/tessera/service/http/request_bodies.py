@@ -62,12 +62,11 @@ class BodyReader:
         Raises `ClientDisconnected` if the client disconnects, or a `TesseraError` if a limit is exceeded.
         """
         check_body_headers(headers, JSON_BODY_BYTES_MAX)
-        if not exchange.has_unread_body:  # a connection buffers far less than the size limit
-            return await exchange.read()
         upload = Upload(exchange, seconds_max)
         body = bytearray()
         try:
-            while piece := await upload.read():
+            while exchange.has_unread_body:
+                piece = await upload.read()
                 body += piece
                 self._held += len(piece)
                 if len(body) > JSON_BODY_BYTES_MAX:

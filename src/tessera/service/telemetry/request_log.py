@@ -54,6 +54,7 @@ def set_up(stream: TextIO, runtime: Runtime, as_json: bool) -> None:
     logging.basicConfig(handlers=[handler], level=logging.INFO, force=True)
     for quiet in ("asyncio", "mcp"):
         logging.getLogger(quiet).setLevel(logging.WARNING)
+    logging.getLogger("uvicorn.error").setLevel(logging.ERROR)  # any client could fill the log with warnings
 
 
 class RequestLog:

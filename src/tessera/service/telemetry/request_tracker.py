@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from email.utils import formatdate
 from http import HTTPStatus
 from itertools import count
 from typing import Any, Final
 
 from tessera.core.errors import TesseraError
-from tessera.core.limits import SECOND_US
 from tessera.core.loggers import get_logger
 from tessera.core.runtime import Runtime
 from tessera.service.http import responses
 from tessera.service.http.cors import Cors
-from tessera.service.http.exchange import CLOSE, Pairs
+from tessera.service.http.exchange import Pairs
 from tessera.service.http.request import Request
 from tessera.service.telemetry import tracing
 from tessera.service.telemetry.metrics import EMPTY, OK, Metrics
@@ -32,14 +30,11 @@ class RequestTracker:
         self, runtime: Runtime, cors: Cors, metrics: Metrics, requests: RequestLog, spans: Any
     ) -> None:
         self._elapsed_us = runtime.elapsed_us
-        self._now_us = runtime.now_us
-        self._date = (0, b"")
         self._cors = cors
         self._metrics = metrics
         self._log = requests
         self._spans = spans
         self._ids: Iterator[str] = map(f"{runtime.new_id('q_')[-12:]}-%x".__mod__, count(1))
-        self.stopping = False  # if True, every response closes its connection
 
     def begin(self, request: Request) -> None:
         """Assign the request an id and record its start time."""
@@ -53,27 +48,18 @@ class RequestTracker:
         log.error("request %s failed", request.id, exc_info=error)
         return responses.from_error(TesseraError())
 
-    def reject_malformed(self, request: Request, error: TesseraError) -> None:
-        """Send an error response for a request that could not be parsed, and log the request."""
-        self.begin(request)
-        response = self.failed(request, error)
-        response.reply(self.headers(request), request.exchange)
-        self.record(request, response)
+    def reject_malformed(self, error: TesseraError) -> responses.Response:
+        """Count and log a request that the server has refused, and return its response."""
+        request_id = next(self._ids)
+        response = responses.from_error(error)
+        response.headers.append((b"x-request-id", request_id.encode()))
+        self._metrics.record_status(response.status)
+        self._log.record(request_id, "-", "-", response.status, 0, None, response.code)
+        return response
 
     def headers(self, request: Request) -> Pairs:
         """Return the headers that are added to every response."""
-        extra_headers = [(b"x-request-id", request.id.encode()), (b"date", self._http_date())]
-        extra_headers += self._cors.headers(request.headers)
-        if self.stopping:
-            extra_headers.append(CLOSE)
-        return extra_headers
-
-    def _http_date(self) -> bytes:
-        """Return the value of the `Date` header, cached for each second."""
-        second = self._now_us() // SECOND_US
-        if second != self._date[0]:
-            self._date = second, formatdate(second, usegmt=True).encode()
-        return self._date[1]
+        return [(b"x-request-id", request.id.encode()), *self._cors.headers(request.headers)]
 
     def record(self, request: Request, response: responses.Response | None, outcome: str = OK) -> None:
         """Record a finished request in the metrics, the trace and the access log.

@@ -1,4 +1,4 @@
-"""The built-in server's TLS certificate, which can be renewed without a restart."""
+"""The service's TLS certificate, which can be renewed without a restart."""
 
 from __future__ import annotations
 

@@ -45,6 +45,10 @@ class OpenFilesMonitor:
         self._runtime = runtime
         self._quiet_until_us = runtime.elapsed_us()
 
+    async def poll(self) -> None:
+        """Call `check` from a timer."""
+        self.check()
+
     def check(self) -> None:
         """Try to open a file, and warn if no descriptor is free."""
         now_us = self._runtime.elapsed_us()

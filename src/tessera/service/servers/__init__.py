@@ -1,1 +1,0 @@
-"""The built-in HTTP server, and the adapter for ASGI servers."""
