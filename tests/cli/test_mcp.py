@@ -186,6 +186,17 @@ def test_removal_deletes_an_otherwise_empty_config(cli: Cli, tmp_path: Path, cli
     assert not (tmp_path / "file").exists()
 
 
+def test_codex_keeps_the_comment_on_the_next_table(cli, tmp_path):
+    path = tmp_path / "file"
+    rest = "# Only for work\n[profiles.work]\nmodel = 'x'\n"
+    path.write_text(f"[mcp_servers.tessera]\ncommand = 'old'\n\n{rest}")
+    words = ("mcp", "install", "codex", "--settings", str(path), "--yes", "--store", "🎄.db")
+    cli(*words)
+    assert tomllib.loads(path.read_text())["mcp_servers"]["tessera"]["args"][-1].endswith("🎄.db")
+    cli(*words, "--remove")
+    assert path.read_text() == rest
+
+
 def test_blank_config_is_treated_as_empty(cli: Cli, tmp_path: Path) -> None:
     """A file that contains only a newline is treated as empty."""
     path = tmp_path / "file"

@@ -19,12 +19,31 @@ TEXT = '{"grün": "日本 🎄"}\r\n'
     "saved",
     [
         TEXT.encode(), TEXT.encode("utf-8-sig"), TEXT.encode("utf-16"), TEXT.encode("utf-32"),
-        codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"), TEXT.encode("utf-16-le"), TEXT.encode("utf-16-be"),
+        codecs.BOM_UTF16_BE + TEXT.encode("utf-16-be"),
     ],
 )  # fmt: skip
 def test_a_text_is_the_same_however_it_was_saved(saved: bytes) -> None:
-    """UTF-8, UTF-16 and UTF-32, with and without a byte order mark, give one text."""
-    assert decoded(saved) == TEXT
+    assert decoded(saved) == read(io.BytesIO(saved), 100) == TextReader(io.BytesIO(saved)).read() == TEXT
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_utf_16_without_a_mark_needs_its_encoding(encoding):
+    saved = "name,city\n".encode(encoding)
+    with pytest.raises(NotText, match="UTF-16 without a byte order mark"):
+        TextReader(io.BytesIO(saved))
+    with pytest.raises(NotText, match="save the text as UTF-8"):
+        read(io.BytesIO(saved), 100)
+    assert TextReader(io.BytesIO(saved), encoding).read() == "name,city\n"
+
+
+@pytest.mark.parametrize("named", ["utf-8", "cp1252"])
+def test_a_mark_overrides_the_named_encoding(named):
+    assert TextReader(io.BytesIO(TEXT.encode("utf-8-sig")), named).read() == TEXT
+
+
+def test_an_error_late_in_a_file_names_its_line():
+    with pytest.raises(NotText, match="not UTF-8 in line 100001"):
+        list(TextReader(io.BytesIO("grün\n".encode() * 100_000 + b"gr\xfcn\n")).lines())
 
 
 @pytest.mark.parametrize("text", ["", "a", "\0", "a\0", "\0 \x1b[1m", "\0\0\0\0"])

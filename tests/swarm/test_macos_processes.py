@@ -48,18 +48,14 @@ def test_an_identity_is_the_same_in_another_time_zone() -> None:
     assert subprocess.check_output([sys.executable, "-c", code], env=env, text=True) == started(os.getpid())
 
 
-def test_current_and_earlier_identities_end_with_the_process(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    date = "Mon Mar  2 09:15:00 2026"
-    monkeypatch.setattr(processes, "ps", lambda *_: date)  # on Linux, the real one can vary by a second
+def test_an_identity_ends_with_the_process(tmp_path: Path) -> None:
     with sleeping(tmp_path) as process:
-        identities = (strays.identity_of(process.pid), f"{process.pid}:{date}")
-        assert all(map(strays.is_alive, identities))
-        assert not strays.is_alive(f"{process.pid}:{date.replace('15', '14')}")
+        identity = strays.identity_of(process.pid)
+        assert strays.is_alive(identity)
+        assert not strays.is_alive(f"{process.pid}:0x1")
         process.kill()
         os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT)  # leaves a zombie
-        assert not any(map(strays.is_alive, identities))
+        assert not strays.is_alive(identity)
 
 
 @pytest.mark.costly

@@ -6,7 +6,6 @@ API keys are never written. An entry only names the variable or file that holds 
 from __future__ import annotations
 
 import copy
-import json
 import re
 import tomllib
 from collections.abc import Mapping
@@ -201,8 +200,11 @@ def _joins(settings: dict[str, Any]) -> bool:
 def _codex(path: Path, name: str, entry: Entry | None) -> str:
     """Return the text of Codex's TOML configuration with the MCP server `name` set to `entry`.
 
-    The TOML is edited as text to preserve comments, and then parsed to verify the edit.
+    The table is placed as text, and then the file is parsed to verify the edit. See
+    docs/decisions/libraries.md for why tomlkit only formats it.
     """
+    import tomlkit  # imported lazily: most commands only read these files
+
     text = text_of(path)
     after = _with(_toml(text, path), _TABLE, name, entry, path)
     if after == _toml(text, path):
@@ -210,7 +212,7 @@ def _codex(path: Path, name: str, entry: Entry | None) -> str:
     written = _without_table(text, name)
     if entry is not None:
         line = "\r\n" if "\r\n" in text else "\n"
-        written += (line if written else "") + _table(name, entry).replace("\n", line)
+        written += (line if written else "") + tomlkit.dumps({_TABLE: {name: entry}}).replace("\n", line)
     try:
         is_right = tomllib.loads(written) == after
     except tomllib.TOMLDecodeError:
@@ -259,17 +261,7 @@ def _without_table(text: str, name: str) -> str:
     for line in text.splitlines(keepends=True):
         if line.lstrip().startswith("["):
             cutting = bool(ours.match(line))
-
-        if not cutting:
+        if not cutting or line.lstrip().startswith("#"):  # a comment may belong to the next table
             kept.append(line)
     text = "".join(kept)
     return re.sub(r"\r?\n\Z", "", text) if cutting else text
-
-
-def _table(name: str, entry: Entry) -> str:
-    """Format a server entry as a TOML table.
-
-    Values are encoded as JSON, because JSON strings and lists are also valid TOML.
-    """
-    lines = (f"{key} = {json.dumps(value)}" for key, value in entry.items())
-    return "\n".join([f"[{_TABLE}.{name}]", *lines]) + "\n"

@@ -66,7 +66,7 @@ source_options = options.combined(
         "--encoding",
         metavar="NAME",
         callback=_known_encoding,
-        help="The file's encoding, such as cp1252. Default: UTF-8 or UTF-16.",
+        help="The file's encoding, such as cp1252. Default: UTF-8, or that of its byte order mark.",
     ),
     click.option("--worksheet", metavar="NAME", help="The worksheet to read, if an .xlsx file has several."),
 )

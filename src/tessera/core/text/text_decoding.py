@@ -1,4 +1,4 @@
-"""Decode user-supplied text files, detecting their encoding and dropping the byte order mark.
+"""Decode user-supplied text files, which are UTF-8 unless a byte order mark or the user says otherwise.
 
 The `setting()` function also strips whitespace and quotes from an environment variable's value.
 """
@@ -8,6 +8,8 @@ from __future__ import annotations
 import codecs
 import io
 from collections.abc import Iterator
+from functools import partial
+from itertools import chain
 from typing import BinaryIO, Final
 
 _MARKS: Final = (  # UTF-32 comes first, because its little-endian mark starts with UTF-16's
@@ -38,27 +40,14 @@ class TooLong(NotText):
     """The text exceeds a size limit."""
 
 
-def encoding_of(beginning: bytes) -> str:
-    """Detect a text's encoding from its first four bytes, and return the codec's name.
-
-    If there is a byte order mark, it determines the encoding, and the codec drops the mark when decoding.
-    Without a mark, the text is UTF-16 if every other byte is zero, and UTF-8 otherwise.
-    """
-    for mark, name in _MARKS:
-        if beginning.startswith(mark):
-            return name
-    is_zero = [byte == 0 for byte in beginning[:4]]
-    if is_zero == [False, True, False, True]:
-        return "utf-16-le"
-    return "utf-16-be" if is_zero == [True, False, True, False] else "utf-8"
+def encoding_of(beginning: bytes, default: str | None = None) -> str:
+    """Return the codec that reads and drops the byte order mark. Without one, return `default` or UTF-8."""
+    return next((name for mark, name in _MARKS if beginning.startswith(mark)), default or "utf-8")
 
 
-def decoded(data: bytes) -> str:
-    """Decode bytes as Unicode text and drop the byte order mark. Raises `NotText` if they are invalid.
-
-    Legacy code pages are never guessed, because they cannot be told apart.
-    """
-    encoding = encoding_of(data)
+def decoded(data: bytes, encoding: str | None = None) -> str:
+    """Decode bytes and drop the byte order mark. Raises `NotText` if they are invalid."""
+    encoding = encoding_of(data, encoding)
     try:
         return data.decode(encoding)
     except UnicodeDecodeError as error:
@@ -68,9 +57,9 @@ def decoded(data: bytes) -> str:
         ) from error
 
 
-def encoded_like(text: str, before: bytes) -> bytes:
-    """Encode text with the same encoding and byte order mark as `before`."""
-    encoding = encoding_of(before)
+def encoded_like(text: str, before: bytes, encoding: str | None = None) -> bytes:
+    """Encode text with the byte order mark and the encoding with which `decoded` reads `before`."""
+    encoding = encoding_of(before, encoding)
     mark = next((mark for mark, _ in _MARKS if before.startswith(mark)), b"")
     if encoding in ("utf-16", "utf-32"):
         encoding += "-le" if mark.startswith(codecs.BOM_UTF16_LE) else "-be"
@@ -79,6 +68,13 @@ def encoded_like(text: str, before: bytes) -> bytes:
 
 def _display_name(encoding: str) -> str:
     return encoding.upper().removesuffix("-SIG")
+
+
+def _without_nul(text: str) -> str:
+    """Refuse text that starts with NUL characters, which would otherwise be stored between its letters."""
+    if text[:4].count("\0") == 2:
+        raise NotText("the text has NUL characters, as UTF-16 without a byte order mark does", _ADVICE)
+    return text
 
 
 def strip_bom(data: bytes) -> bytes:
@@ -96,13 +92,13 @@ def read(file: BinaryIO, bytes_max: int) -> str:
         data += piece
         if len(data) > bytes_max:
             raise TooLong(f"the text is too long: more than {bytes_max:,} bytes")
-    return decoded(bytes(data))
+    return _without_nul(decoded(bytes(data)))
 
 
 class TextReader:
     """An incremental reader for large text files.
 
-    The encoding is detected unless one is given. Invalid bytes raise `NotText` with their line number.
+    A byte order mark overrides `encoding`. Invalid bytes raise `NotText` with their line number.
     """
 
     def __init__(self, file: BinaryIO, encoding: str | None = None) -> None:
@@ -111,24 +107,16 @@ class TextReader:
             raise ValueError(
                 "this is a workbook or an archive, not text: save the sheet as an .xlsx or CSV file"
             )
-        self._file = file
-        self._encoding = encoding or encoding_of(beginning)
-        self._decoder = codecs.getincrementaldecoder(self._encoding)()
         self._line = 1
         self.bytes_read = 0
-        self.beginning = self._decoded(beginning)  # the first `read` also returns this text
-        self._started = False
+        chunks = chain([beginning], iter(partial(file.read, _PIECE_BYTES), b""))
+        pieces = self._decoded(chunks, encoding_of(beginning, encoding))
+        self.beginning = _without_nul(next(pieces, ""))  # the first `read` also returns this text
+        self._pieces = chain([self.beginning], pieces)
 
     def read(self) -> str:
         """Return the next chunk of text, or an empty string at the end of the file."""
-        if not self._started:
-            self._started = True
-            if self.beginning:
-                return self.beginning
-        while data := self._file.read(_PIECE_BYTES):
-            if piece := self._decoded(data):
-                return piece
-        return self._decoded(b"")
+        return next(self._pieces, "")
 
     def lines(self) -> Iterator[str]:
         """Yield each line with its original line ending."""
@@ -151,16 +139,18 @@ class TextReader:
         if last := "".join([*partial, rest]):
             yield last
 
-    def _decoded(self, data: bytes) -> str:
-        self.bytes_read += len(data)
+    def _decoded(self, chunks: Iterator[bytes], encoding: str) -> Iterator[str]:
         try:
-            piece = self._decoder.decode(data, final=not data)
+            for piece in codecs.iterdecode(map(self._counted, chunks), encoding):
+                self._line += piece.count("\n")
+                yield piece
         except UnicodeDecodeError as error:
-            valid = error.object[: error.start].decode(self._encoding, errors="ignore")
-            line = self._line + valid.count("\n")
-            raise NotText(f"not {_display_name(self._encoding)} in line {line}", _ADVICE) from error
-        self._line += piece.count("\n")
-        return piece
+            line = self._line + error.object[: error.start].decode(encoding, errors="ignore").count("\n")
+            raise NotText(f"not {_display_name(encoding)} in line {line}", _ADVICE) from error
+
+    def _counted(self, chunk: bytes) -> bytes:
+        self.bytes_read += len(chunk)
+        return chunk
 
 
 def setting(value: str) -> str:

@@ -80,14 +80,9 @@ def tick_file(
 
 def _exact_text(content: bytes, source: identity.Source) -> tuple[str, Callable[[str], bytes]]:
     """Decode `content` without changing its line endings. Return the text and a matching encoder."""
-    encoding = source.encoding
+    encode = partial(encoded_like, before=content, encoding=source.encoding)
     with suppress(ValueError):
-        if encoding is None or encoding.lower().startswith("utf"):
-            text = decoded(content)
-            encode = partial(encoded_like, before=content)
-        else:
-            text = content.decode(encoding)
-            encode = partial(str.encode, encoding=encoding)
+        text = decoded(content, source.encoding)
         if encode(text) == content:
             return text, encode
     raise InvalidRequest(

@@ -25,10 +25,7 @@ def started(pid: int) -> str | None:
 
 def is_running(pid: int, start: str | None) -> bool:
     """Return True if the process for which `started` once returned `start` is still running."""
-    if start is None or (current := started(pid)) is None:
-        return False
-    # Up to version 0.3, systems without /proc stored the date that `ps` prints.
-    return start == (ps("-o", "lstart=", "-p", str(pid)) if " " in start and not HAS_PROC else current)
+    return start is not None and start == started(pid)
 
 
 def _from_psutil(pid: int) -> str | None:
