@@ -19,7 +19,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from importlib.util import find_spec
 from pathlib import Path
 from urllib.parse import quote
@@ -29,6 +29,7 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 
 from tessera.core.runtime import real_runtime
+from tessera.core.system.retrying import retried
 from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
 
 START_SECONDS_MAX = 60
@@ -195,15 +196,18 @@ class Server:
     def _wait_until_ready(self) -> None:
         runtime = real_runtime()
         until_us = runtime.elapsed_us() + START_SECONDS_MAX * 1_000_000
-        while True:
-            assert self.process is not None
-            with suppress(psycopg.OperationalError):
-                psycopg.connect(self.dsn).close()
-                return
-            if self.process.poll() is not None or runtime.elapsed_us() > until_us:
-                self.end(signal.SIGKILL)
-                raise RuntimeError(f"PostgreSQL did not start: {self.log.read_text()}")
-            runtime.sleep(_POLL_SECONDS)
+        process = self.process
+        assert process is not None
+        try:
+            retried(
+                lambda: psycopg.connect(self.dsn).close(),
+                psycopg.OperationalError,
+                gives_up=lambda _: process.poll() is not None or runtime.elapsed_us() > until_us,
+                pause=lambda: runtime.sleep(_POLL_SECONDS),
+            )
+        except psycopg.OperationalError:
+            self.end(signal.SIGKILL)
+            raise RuntimeError(f"PostgreSQL did not start: {self.log.read_text()}") from None
 
     def _reachable(self, directory: Path) -> Path:
         """Return a directory of PostgreSQL programs that the server's OS user can access.

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.usefixtures("new_interpreters")
 # Importing any of these takes about as long as a whole command.
 SLOW = {
     "asyncio", "concurrent", "cronsim", "email", "http", "httpx", "jinja2", "logging", "multiprocessing",
-    "rapidfuzz", "rich", "ssl", "subprocess", "urllib.request", "uvicorn", "zoneinfo",
+    "rapidfuzz", "rich", "ssl", "subprocess", "tenacity", "urllib.request", "uvicorn", "zoneinfo",
 }  # fmt: skip
 ALWAYS = {"cli", "core", "handover", "library", "queue"}  # includes the models that the library refers to
 ON_A_FILE = ALWAYS | {"access", "lite", "records", "schedules", "storage"}

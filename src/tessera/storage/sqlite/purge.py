@@ -19,6 +19,7 @@ import apsw
 from tessera.core.errors import Unavailable
 from tessera.core.limits import BUSY_SECONDS_MAX
 from tessera.core.system import disk_sync
+from tessera.core.system.retrying import retried
 from tessera.storage.sqlite.connection import HELD, connect, translate_error
 from tessera.storage.sqlite.lasting_locks import LastingLocks, block_checkpoints, hold, release_locks
 from tessera.storage.store_files import translate_os_errors
@@ -70,14 +71,17 @@ def _rewrite(connection: apsw.Connection, locks: LastingLocks) -> None:
 
 
 def _empty_wal(connection: apsw.Connection, locks: LastingLocks) -> None:
-    for _ in range(TRUNCATE_ATTEMPTS):
-        try:
-            _truncate_wal(connection, locks)
-        except apsw.BusyError:
-            apsw.sleep(_READER_WAIT_MS)
-        else:
-            return
-    raise Unavailable("a long read, such as a backup, is still using the write-ahead log", definite=True)
+    try:
+        retried(
+            lambda: _truncate_wal(connection, locks),
+            apsw.BusyError,
+            gives_up=lambda tries: tries >= TRUNCATE_ATTEMPTS,
+            pause=lambda: apsw.sleep(_READER_WAIT_MS),
+        )
+    except apsw.BusyError:
+        raise Unavailable(
+            "a long read, such as a backup, is still using the write-ahead log", definite=True
+        ) from None
 
 
 def _truncate_wal(connection: apsw.Connection, locks: LastingLocks) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
+from functools import cache
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -19,6 +20,7 @@ import psutil
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.system.process_errors import PROCESS_ERRORS
+from tessera.core.system.retrying import retried
 
 POLL_SECONDS: Final = 0.02
 BUSY_SECONDS: Final = 10.0
@@ -83,15 +85,13 @@ def has_writer(worktrees: Worktrees) -> bool:
 
 def patiently(attempt: Callable[[], T], runtime: Runtime) -> T:
     """Repeat `attempt` while it raises `Busy`, so that the user hears only of a command that takes long."""
-    deadline_us = None
-    while True:
-        try:
-            return attempt()
-        except Busy:
-            deadline_us = deadline_us or runtime.elapsed_us() + BUSY_SECONDS * SECOND_US
-            if runtime.elapsed_us() >= deadline_us:
-                raise
-        runtime.sleep(POLL_SECONDS)
+    deadline_us = cache(lambda: runtime.elapsed_us() + BUSY_SECONDS * SECOND_US)  # from the first failure
+    return retried(
+        attempt,
+        Busy,
+        gives_up=lambda _: deadline_us() <= runtime.elapsed_us(),
+        pause=lambda: runtime.sleep(POLL_SECONDS),
+    )
 
 
 def is_own(lock: Path) -> bool:

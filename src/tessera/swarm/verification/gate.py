@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.runtime import Runtime
 from tessera.core.system.file_lock import locked
+from tessera.core.system.retrying import retried
 from tessera.features.queue.models import Lease, Question
 from tessera.features.user_tasks.calls import Change, call_in
 from tessera.features.user_tasks.names import TEAM_QUEUE
@@ -50,13 +51,12 @@ _WAITING: Final = "no agent has started yet, because Tessera first verifies the 
 def turn(records: Records, runtime: Runtime, should_stop: Callable[[], bool]) -> Iterator[None]:
     """Context manager that waits until no other verification runs. Raise `Stopped` after `should_stop`."""
     with ExitStack() as stack:
-        while True:
-            with suppress(BlockingIOError):
-                stack.enter_context(locked(records.verification_lock, busy=BlockingIOError()))
-                break
-            if should_stop():
-                raise Stopped
-            runtime.sleep(LOCK_POLL_SECONDS)
+        retried(
+            lambda: stack.enter_context(locked(records.verification_lock, busy=Stopped())),
+            Stopped,
+            gives_up=lambda _: should_stop(),
+            pause=lambda: runtime.sleep(LOCK_POLL_SECONDS),
+        )
         yield
 
 
