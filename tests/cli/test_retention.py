@@ -47,3 +47,6 @@ def test_a_proof_leads_to_a_root_that_was_published_earlier(cli, store) -> None:
         Path("forged").write_text(Path("early").read_text().replace("\n299\n", f"\n{size}\n"))
         assert expected in cli("retention", "proof", "early-7", "--root", "forged", code=1).stderr
     cli("retention", "proof", "early-7", "--root", "verify.py", code=2)
+    for encoding in ("utf-8-sig", "utf-16"):
+        Path("saved").write_text(Path("early").read_text(), encoding, newline="\r\n")
+        cli("verify", "--root", "saved")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 import sys
 
 import pytest
@@ -60,3 +62,10 @@ def test_a_table_loses_text_only_with_a_note(monkeypatch) -> None:
         assert set(row[:2]) <= set(shown.split())
         assert ("Shortened" in shown) != all(cell in shown for cell in row)
         assert (shown == piped) == (width >= 150)
+
+
+@pytest.mark.costly
+def test_a_pipe_gets_utf_8_in_an_ascii_locale(cli, running) -> None:
+    ascii_only = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+    command = [sys.executable, "-m", "tessera.cli.main", "tasks", "list"]
+    assert TITLE.encode() in subprocess.check_output(command, env=os.environ | cli.env | ascii_only)

@@ -129,7 +129,7 @@ def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origi
         elsewhere.delitem(project.env, "TESSERA_STORE")
         output = cli.run("verify", "HEAD", code=1)
         assert f"signed by the untrusted key {key}" in output
-        (path / "keys.txt").write_text(f"# The team\n{key} laptop\n")
+        (path / "keys.txt").write_text(f"# The team\n{key} laptop\n", "utf-16")
         assert "anyone who can push can change it" in cli.run("verify", "HEAD", "--trust", "keys.txt")
         (advice,) = advice_in(output)
         git(*advice.split()[1:])

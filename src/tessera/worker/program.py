@@ -22,7 +22,7 @@ from tessera.core.system.atomic_write import atomic_write
 from tessera.core.system.child_process import ChildProcess, Stream
 from tessera.core.system.temporary_directories import TemporaryDirectory
 from tessera.core.text.safe_text import json_value, shortened
-from tessera.core.text.text_decoding import NotText, decoded, encoding_of
+from tessera.core.text.text_decoding import NotText, decoded, decoded_with_replacements
 from tessera.worker.agent_runs import AgentRun, parse_run
 
 SCRATCH_PREFIX: Final = "tessera-work."  # name prefix of the temporary directories
@@ -101,7 +101,11 @@ def judge(
             setup=_setup_problem(code, run),
             account_error=run.account_error
             if run is not None and run.error
-            else diagnose_output(_text(stdout), _text(stderr), _text(stdin)),
+            else diagnose_output(
+                decoded_with_replacements(stdout),
+                decoded_with_replacements(stderr),
+                decoded_with_replacements(stdin),
+            ),
         )
     is_whole = len(stdout) <= STDOUT_BYTES_MAX
     if is_whole and not text:
@@ -114,10 +118,6 @@ def judge(
         return replace(verdict, is_not_json=not text)
     rejected = redact(verdict.output[:REJECTED_BYTES_MAX])
     return Verdict(ok=False, error=TOO_LARGE, run=run, retry=False, rejected=rejected)
-
-
-def _text(printed: bytes) -> str:
-    return printed.decode(encoding_of(printed), errors="replace")
 
 
 def _setup_problem(code: int, run: AgentRun | None) -> str | None:
@@ -137,7 +137,7 @@ def _as_text(stdout: bytes) -> Verdict:
         return Verdict(ok=True, output=decoded(stdout).rstrip("\r\n"))
     except NotText as error:  # an encoding error is not worth discarding the work for
         warning = f"stdout is {error.where}: invalid bytes were replaced with \ufffd"
-        output = stdout.decode(encoding_of(stdout), errors="replace").rstrip("\r\n")
+        output = decoded_with_replacements(stdout).rstrip("\r\n")
         return Verdict(ok=True, output=output, warning=warning)
 
 
@@ -153,7 +153,7 @@ def _error_message(
         return run.error
     for printed in (stderr, stdout):
         if printed.strip():
-            return truncate_error(redact(_text(printed)), keep_end=True)
+            return truncate_error(redact(decoded_with_replacements(printed)), keep_end=True)
     if code > 0:
         return f"the command exited with code {code} and printed nothing"
     return f"the command was killed by {signal.Signals(-code).name} and printed nothing"
@@ -222,7 +222,9 @@ class Program:
 
     def last_output(self) -> str:
         """Return the end of the command's stdout and of its stderr."""
-        ends = (_text(_tail(file, LAST_OUTPUT_BYTES)).strip() for file in self.output_files)
+        ends = (
+            decoded_with_replacements(_tail(file, LAST_OUTPUT_BYTES)).strip() for file in self.output_files
+        )
         return "\n".join(filter(None, ends))
 
     def may_be_cut_off(self) -> bool:

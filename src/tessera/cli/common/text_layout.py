@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+import click
 import msgspec
 
 from tessera.core.states import state_word
@@ -194,8 +195,7 @@ def flowed(text: str) -> str:
 def write(content: Renderable) -> None:
     """Write content to standard output. Lines of text are not broken, so that commands can be copied."""
     if not sys.stdout.isatty() and not any(name in os.environ for name in _FORCE_TERMINAL):
-        sys.stdout.write(content.plain())
-        sys.stdout.flush()
+        click.echo(content.plain(), nl=False)  # it writes UTF-8 if the locale is ASCII
         return
     from rich.console import Console
 

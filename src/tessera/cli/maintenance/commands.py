@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 
@@ -17,6 +18,7 @@ from tessera.cli.common import new_stores, options
 from tessera.core.locations.store_paths import is_file
 from tessera.core.operations.progress import ignore_progress
 from tessera.core.text.safe_text import visible
+from tessera.core.text.text_decoding import decoded_with_replacements
 
 if TYPE_CHECKING:
     from tessera.core.operations.progress import ProgressCallback
@@ -68,7 +70,7 @@ def _existing(url: str) -> Iterator[Tessera]:
 @click.option(
     "--root",
     "roots",
-    type=click.File(encoding="utf-8", errors="replace"),
+    type=click.File("rb"),
     multiple=True,
     metavar="FILE",
     help="Also check the receipts of removed tasks against this saved signed root. May be repeated.",
@@ -82,7 +84,7 @@ def verify(
     commit: str | None,
     keys: tuple[str, ...],
     receipts: bool,
-    roots: tuple[TextIO, ...],
+    roots: tuple[BinaryIO, ...],
     repair_budgets: bool,
 ) -> None:
     """Check the store's integrity, or the signed origin of a commit.
@@ -120,7 +122,8 @@ def verify(
     with _existing(url) as store, progress() as on_progress:
         for budget in store.repair_budgets() if repair_budgets else ():
             click.echo(visible(f"Corrected the budget {budget}."), err=True)
-        verified = store.verify(tell=on_progress, roots=[file.read() for file in roots])
+        saved = [re.sub(r"\r\n?", "\n", decoded_with_replacements(file.read())) for file in roots]
+        verified = store.verify(tell=on_progress, roots=saved)
     emit(verified)
     if not verified.ok:
         raise click.exceptions.Exit(1)

@@ -57,6 +57,11 @@ def decoded(data: bytes, encoding: str | None = None) -> str:
         ) from error
 
 
+def decoded_with_replacements(data: bytes) -> str:
+    """Decode bytes as `decoded` does, but put U+FFFD in place of invalid ones."""
+    return data.decode(encoding_of(data), errors="replace")
+
+
 def encoded_like(text: str, before: bytes, encoding: str | None = None) -> bytes:
     """Encode text with the byte order mark and the encoding with which `decoded` reads `before`."""
     encoding = encoding_of(before, encoding)

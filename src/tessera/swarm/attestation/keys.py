@@ -13,6 +13,7 @@ from typing import Final
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.atomic_write import atomic_write, write_atomically
 from tessera.core.system.file_lock import locked
+from tessera.core.text.text_decoding import decoded_with_replacements
 from tessera.features.retention.signed_roots import new_secret
 from tessera.swarm.attestation import dsse
 from tessera.swarm.git.clone import content_of
@@ -73,7 +74,7 @@ def _given(git: Git, entry: str) -> dict[str, str]:
     if dsse.PUBLIC_KEY.fullmatch(entry):
         return {entry: "given with --trust"}
     try:
-        found = _first_words(Path(entry).read_text(encoding="utf-8-sig", errors="replace"))
+        found = _first_words(decoded_with_replacements(Path(entry).read_bytes()))
     except OSError:
         found = []
     if not found or not all(map(dsse.PUBLIC_KEY.fullmatch, found)):

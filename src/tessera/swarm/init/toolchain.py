@@ -13,7 +13,7 @@ from typing import Any, Final
 from msgspec import Struct
 
 from tessera.core.documents.toml_documents import parse_toml
-from tessera.core.text.text_decoding import strip_bom
+from tessera.core.text.text_decoding import decoded_with_replacements
 
 MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
 
@@ -100,7 +100,7 @@ class Directory:
     def text(self, name: str) -> str:
         """Return a file's text, or an empty string if it cannot be read."""
         try:
-            return strip_bom((self.path / name).read_bytes()).decode(errors="replace")
+            return decoded_with_replacements((self.path / name).read_bytes())
         except OSError:
             return ""
 

@@ -13,7 +13,7 @@ import msgspec
 from tessera.core.credentials.redaction import MARK, is_suspect, redact
 from tessera.core.documents import lenient
 from tessera.core.limits import NOUN_TEXT_BYTES_MAX
-from tessera.core.text.text_decoding import encoding_of
+from tessera.core.text.text_decoding import decoded_with_replacements
 from tessera.features.data.recall import file_ends, plain_text
 from tessera.features.data.recall.plain_text import ExtractedText
 from tessera.features.data.recall.rows import NounRow
@@ -49,5 +49,5 @@ def _json_of(tx: Transaction, row: NounRow) -> str:
         record = tx.one("record_bytes", store=row.place, key=row.key)
         return "" if record is None else record.bytes.decode(errors="replace")
     data = file_ends.of_blob(tx, row.sha256) if row.size <= NOUN_TEXT_BYTES_MAX else b""
-    text = data.decode(encoding_of(data), errors="replace")
+    text = decoded_with_replacements(data)
     return text if lenient.decode(text, object) else ""
