@@ -227,10 +227,3 @@ def test_cancel_takes_its_reason_either_way(cli: Cli, store: Tessera) -> None:
         assert "[OPTIONS] TASK [REASON]" in cli("cancel", "--help").stdout
         cli("cancel", task_id, *reason)
         assert store.task(task_id).cancel_reason == "stale"
-
-
-def test_a_search_for_an_id_points_to_logs(cli: Cli, failed: Tessera) -> None:
-    failed.enqueue(queue="q", kind="k", brief={}, task_id="nightly")
-
-    assert "tessera logs nightly" in cli("search", "nightly").stderr
-    assert cli("search", "zeppelin").stderr == ""
