@@ -183,7 +183,7 @@ class _Builder:
     def _pydantic(self, hint: Any) -> Shape:
         try:
             adapter = sys.modules["pydantic"].TypeAdapter(hint)
-            if hasattr(adapter, "rebuild") and not adapter.pydantic_complete:
+            if not adapter.pydantic_complete:
                 if hasattr(hint, "model_rebuild"):
                     hint.model_rebuild(_types_namespace=self._namespace or None)
                 adapter.rebuild()

@@ -7,10 +7,8 @@ It leaves scalars to msgspec and Pydantic's types to Pydantic.
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
 from types import GenericAlias
 from typing import Any, NamedTuple
 
@@ -91,7 +89,7 @@ class Pydantic(Shape):
     def decode(self, data: Any) -> Any:
         try:
             # JSON mode, because a strict model accepts dates and tuples as JSON only in that mode.
-            return self.adapter.validate_json(msgspec.json.encode(data), **_by_name(self.adapter.__class__))
+            return self.adapter.validate_json(msgspec.json.encode(data), by_alias=True, by_name=True)
         except Exception as error:  # a validator can raise anything
             if not hasattr(error, "error_count"):
                 raise InvalidValue(f"{type(error).__name__}: {error}") from None
@@ -271,16 +269,6 @@ def _shared_keys(first: Any, second: Any) -> int:
     if isinstance(first, list) and isinstance(second, list):
         return sum(map(_shared_keys, first, second))
     return 0
-
-
-@cache
-def _by_name(adapter_class: Any) -> dict[str, bool]:
-    """Return the `validate_json` keyword arguments that allow both field names and aliases.
-
-    The dict is empty before Pydantic 2.11, which added these arguments.
-    """
-    supported = "by_name" in inspect.signature(adapter_class.validate_json).parameters
-    return {"by_alias": True, "by_name": True} if supported else {}
 
 
 def _expect(data: object, kind: type) -> None:
