@@ -693,5 +693,5 @@ def _target(url: str, runtime: Runtime) -> Target:
 
 def _require_psycopg() -> None:
     find_spec("tessera.storage.postgres")  # raises on Windows, where installing psycopg would not help
-    if find_spec("psycopg") is None:
-        raise InvalidRequest(f"a PostgreSQL store requires psycopg: {HOW_TO_GET_POSTGRES}")
+    if not (find_spec("psycopg") and find_spec("psycopg_pool")):
+        raise InvalidRequest(f"a PostgreSQL store requires psycopg and psycopg-pool: {HOW_TO_GET_POSTGRES}")

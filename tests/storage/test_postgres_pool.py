@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -20,7 +21,7 @@ from tessera.storage.postgres.connection import ENGINE, SESSION, Prepared
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
-from tessera.storage.postgres.pool import IDLE_SECONDS, Busy, Pool, Use
+from tessera.storage.postgres.pool import Busy, Pool, Use
 from tessera.storage.postgres.readers import Readers
 from tessera.storage.postgres.workers import WriteQueue
 from tests.storage.verified_store import LOCK_LOG, verified_store
@@ -161,7 +162,7 @@ def test_a_heartbeat_interrupts_a_long_read_on_the_only_connection(dsn, role, th
 
 
 @pytest.mark.empty_database
-def test_urgent_borrowers_go_first_but_starve_no_other(role, threads):
+def test_a_heartbeat_overtakes_all_other_borrowers(role, threads):
     def borrow(use):
         with pool.borrow(use):
             served.append(use)
@@ -175,8 +176,7 @@ def test_urgent_borrowers_go_first_but_starve_no_other(role, threads):
                 threads.submit(borrow, use)
                 until(lambda count=count: len(pool._waiting) == count)
         until(lambda: len(served) == len(uses))
-    assert served[:2] == [Use.HEARTBEAT, Use.RESULT]
-    assert served[-1] is Use.RESULT
+    assert served[0] is Use.HEARTBEAT
 
 
 def test_operations_share_one_batch_after_a_slow_transaction(dsn, world, monkeypatch):
@@ -210,17 +210,17 @@ def test_a_read_that_waits_too_long_names_the_setting(dsn, monkeypatch):
 
 
 @pytest.mark.empty_database
-def test_idle_connections_close_but_the_process_stays_visible(role, world):
+def test_idle_connections_close_but_the_process_stays_visible(role, monkeypatch):
+    monkeypatch.setattr("tessera.storage.postgres.pool.IDLE_SECONDS", 0.2)
     tessera.open(role.url).close()
-    with pool_on(role.url, world.runtime()) as pool:
+    with pool_on(role.url) as pool:
         with closing(Listener(pool, lambda _: None)):
             with ExitStack() as loans:
                 for _ in range(3):
                     loans.enter_context(pool.borrow(Use.READ))
                 until(lambda: role.sessions() == 4)
-            until(lambda: world.pass_seconds(IDLE_SECONDS) or role.sessions() == 2)
+            until(lambda: role.sessions() == 2)
             until(lambda: is_listening(pool))
-        until(lambda: world.pass_seconds(IDLE_SECONDS) or pool._thread is None)
         until(lambda: role.sessions() == 1)
         with pytest.raises(Unavailable, match="is in use"):
             tessera.new_epoch(role.url)
@@ -269,3 +269,37 @@ def test_reads_and_writes_keep_their_own_settings_and_plans(dsn, route):
         for use, expected in [(Use.READ, "on"), (Use.WRITE, "off")] * 2:
             assert value(use, "setting", "select current_setting('enable_seqscan')") == expected
             assert value(use, "same_name", f"select '{use.name}'") == use.name
+
+
+def test_the_connection_with_the_warmest_caches_is_lent_again(dsn):
+    with pool_on(dsn) as pool:
+        with pool.borrow(Use.WRITE) as last, pool.borrow(Use.WRITE), pool.borrow(Use.WRITE):
+            pass
+        for _ in range(3):
+            with pool.borrow(Use.WRITE) as loan:
+                assert loan.writer is last.writer
+
+
+def test_an_interrupted_wait_loses_no_connection(dsn, monkeypatch):
+    def interrupt(*_, **__):
+        raise KeyboardInterrupt
+
+    with pool_on(f"{dsn}&pool_size=2") as pool:
+        with pool.borrow(Use.WRITE), monkeypatch.context() as patch:
+            patch.setattr("psycopg_pool.pool.WaitingClient.wait", interrupt)
+            with pytest.raises(KeyboardInterrupt), pool.borrow(Use.READ):
+                pass
+        with pool.borrow(Use.WRITE) as loan:
+            assert not loan.is_reserve
+
+
+@pytest.mark.empty_database
+def test_the_library_logs_nothing_about_lost_and_refused_connections(role, caplog):
+    with pool_on(f"{role.url}&password=hunter2") as pool:
+        role.allow(0)
+        with pool.borrow(Use.WRITE) as loan:
+            loan.pipeline.connection.close()
+        with pytest.raises(Unavailable, match="cannot be reached"), pool.borrow(Use.WRITE):
+            pass
+    logging.getLogger("psycopg.pool").warning("about %s", "the application's pool")
+    assert caplog.messages == ["about the application's pool"]

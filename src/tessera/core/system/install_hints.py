@@ -19,7 +19,7 @@ HOW_TO_GET_HEDERA: Final = how_to_install("hiero-sdk-python>=0.3")
 HOW_TO_GET_OTEL: Final = how_to_install(
     "opentelemetry-sdk>=1.30", "opentelemetry-exporter-otlp-proto-http>=1.30"
 )
-HOW_TO_GET_POSTGRES: Final = how_to_install("psycopg[binary]>=3.3")
+HOW_TO_GET_POSTGRES: Final = how_to_install("psycopg[binary]>=3.3", "psycopg-pool>=3.3")
 HOW_TO_GET_PYAVT: Final = how_to_install("pyavt>=0.1.2")
 HOW_TO_GET_PYDANTIC_AI: Final = how_to_install("pydantic-ai-slim>=2.82", "pydantic>=2.13")
 HOW_TO_GET_SOCKS: Final = how_to_install("httpx[socks]")

@@ -75,6 +75,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
     """
 
     session: Session
+    before_close: Callable[[], None] | None = None  # runs once, when the pool closes an idle connection
 
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
@@ -85,6 +86,12 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         self.is_silent = False  # the last long wait will get no response
         self._silent_seconds = 0.0
         self.add_notice_handler(self._note)
+
+    def close(self) -> None:
+        call, self.before_close = self.before_close, None
+        if call is not None:
+            call()
+        super().close()
 
     def read_session(self, dsn: Dsn) -> Session:
         """Read the server's version and settings, and find the store that `dsn` names."""
