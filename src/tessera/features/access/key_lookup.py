@@ -37,8 +37,8 @@ def require_valid_key(tx: Transaction, caller: Caller) -> None:
 def stored_form(secret: str, grant: ApprovalBody) -> tuple[str, ApprovalBody]:
     """Return the hash and the permissions to store for a new API key.
 
-    The `view` scope is stored as a suffix of the hash. Version 0.5, which may share the store and would let
-    the key write, therefore cannot find it. In the permissions, the scope would break its list of keys.
+    The `view` scope is stored as a suffix of the hash. A process that does not know the scope, and would let
+    the key write, therefore cannot find it.
     """
     if VIEW not in grant.scopes:
         return digest(secret), grant

@@ -1,6 +1,6 @@
 """The addresses that workers have announced.
 
-They are kept in `meta`, because version 0.7 could no longer open a store with a new table or column. A row's
+They are kept in `meta`, where every node that shares the store reads them. A row's
 name identifies a worker, a queue and an address, and its value is the time of the announcement. It counts
 only if that was the worker's latest, since a worker can restart under the same name without addresses.
 """
