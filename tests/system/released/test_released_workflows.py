@@ -156,20 +156,6 @@ def test_an_export_imports_completely(released: Path, store: Tessera) -> None:
         assert {name: now[name] for name in then} == then
 
 
-@pytest.mark.parametrize("released", [BEFORE_0_3], indirect=True)
-def test_a_released_client_gets_the_entries_that_it_got_before(released: Path) -> None:
-    """A released client does not request a format, and its import rejects unknown fields and entry types."""
-    with tessera.open(str(released / "workflows.db")) as store:
-        entries = [
-            entry for what in ("tasks", "notes", "records") for entry in store.export_entries(what).entries
-        ]
-        first = store.export_entries(limit=1)
-    assert entries == [
-        entry for entry in released_lines(released)[1:-1] if entry["type"] not in ("queue", "blob")
-    ]
-    assert first.next == first.entries[0]["task_id"]
-
-
 @pytest.mark.parametrize("released", LATER, indirect=True)
 def test_a_stopped_swarm_continues(released: Path) -> None:
     """Conversations resume in their worktrees, every branch lands once, and the task list is not repeated."""

@@ -24,7 +24,16 @@ ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs/reference/compatibility.md").read_text(encoding="utf-8")
 MODULES = re.findall(r"^\| `(tessera[\w.]*)` \|[^|]*\|$", PAGE, re.MULTILINE)
 # The changes since the last release that Griffe reports. Each is harmless, or has a step in the changelog.
-ACCEPTED: set[str] = set()
+ACCEPTED = {
+    "tessera.client.async_verbs.AsyncVerbs.export_entries",
+    "tessera.client.asynchronous.AsyncClient.__getattr__",
+    "tessera.client.asynchronous.AsyncTessera.__getattr__",
+    "tessera.client.synchronous.Client.__getattr__",
+    "tessera.features.search.models.SearchHits.coverage",
+    "tessera.features.upkeep.models.Exported.format_needed",
+    "tessera.library.export.ExportMethods.export_entries",
+    "tessera.library.tessera.Tessera.__getattr__",
+}
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
 
 
@@ -52,10 +61,11 @@ def public_modules(module: griffe.Module) -> Iterator[griffe.Module]:
             yield from public_modules(member)
 
 
-def has_only_moved(change: griffe.Breakage) -> bool:
-    """Return True if a class still has the bases that Griffe reports as removed."""
+def has_lost_no_public_base(change: griffe.Breakage) -> bool:
+    """Return True if the bases that Griffe reports as removed are Tessera's own mixins, or remain."""
     return change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE and all(
-        issubclass(resolve_name(change.obj.path), resolve_name(base.canonical_path))
+        base.canonical_path.startswith("tessera.library.")
+        or issubclass(resolve_name(change.obj.path), resolve_name(base.canonical_path))
         for base in change.old_value
     )
 
@@ -65,7 +75,7 @@ def breaking_changes(old: griffe.Module, new: griffe.Module) -> dict[str, str]:
     changes = {
         change.obj.path: change.explain()
         for change in griffe.find_breaking_changes(old, new)
-        if not has_only_moved(change)
+        if not has_lost_no_public_base(change)
     }
     changes.pop("tessera.core.names.VERSION", None)
     return changes

@@ -4,8 +4,9 @@ import json
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
+import httpx
 import psycopg
 import pytest
 
@@ -71,23 +72,42 @@ class Fleet:
         before = len(self.calls())
         self.until(lambda: set(workers) <= {worker for _, worker in self.calls()[before:]})
 
-    def enqueue_for_each_tenant(self, client):
+    def request(self, node, method, path, **options):
+        """Send a plain HTTP request, which works with either version. Repeat it while the node restarts."""
+        responses = []
+
+        def is_answered():
+            with suppress(httpx.TransportError):
+                url = self.url(node) + path
+                headers = {"Authorization": f"Bearer {self.key}"}
+                responses.append(httpx.request(method, url, headers=headers, trust_env=False, **options))
+                return responses[-1].status_code != 503
+            return False
+
+        until(is_answered)
+        return responses[-1].raise_for_status().json()
+
+    def enqueue_for_each_tenant(self, node):
         for tenant in TENANTS:
+            task = {"queue": "research", "kind": "research", "task_id": f"t{self.enqueued}"}
             brief = {"number": self.enqueued, "steps": STEPS}
-            client.enqueue(queue="research", kind="research", brief=brief, labels={"tenant": tenant})
+            self.request(
+                node, "POST", "/v1/tasks", json=task | {"brief": brief, "labels": {"tenant": tenant}}
+            )
             self.enqueued += 1
 
-    def await_results(self, client):
-        self.until(lambda: (counts := client.counts().queues["research"]).done + counts.dead == self.enqueued)
+    def has_all_results(self, node):
+        counts = self.request(node, "GET", "/v1/counts")["queues"]["research"]
+        return counts["done"] + counts["dead"] == self.enqueued
 
     @contextmanager
-    def under_load(self, client):
+    def under_load(self, node):
         is_over = threading.Event()
 
         def keep_backlog():
             while not is_over.wait(0.05):
                 if self.enqueued - len(self.calls()) // STEPS < BACKLOG:
-                    self.enqueue_for_each_tenant(client)
+                    self.enqueue_for_each_tenant(node)
 
         with ThreadPoolExecutor() as threads:
             load = threads.submit(keep_backlog)
@@ -96,7 +116,7 @@ class Fleet:
             finally:
                 is_over.set()
                 load.result()
-        self.await_results(client)
+        self.until(lambda: self.has_all_results(node))
 
     def assert_nothing_was_lost_or_repeated(self, node):
         expected = [f"{number}/{step}" for number in range(self.enqueued) for step in range(STEPS)]
@@ -119,12 +139,10 @@ def test_a_rolling_upgrade_loses_no_lease_and_repeats_no_step(dsn, installations
         fleet.start_node(node, "old")
     for worker, node in workers.items():
         fleet.start_worker(worker, "old", node)
-    client = tessera.Client(fleet.url("node-2"), fleet.key, retries=100)
-    with client, psycopg.connect(dsn, autocommit=True) as server, fleet.under_load(client):
+    with psycopg.connect(dsn, autocommit=True) as server, fleet.under_load("node-2"):
         fleet.await_calls_by(*workers)
         old_schema = version_of(server)
-        assert "research" in installations.run("new", dsn, "counts")
-        installations.run("new", dsn, "tasks", "list")  # reads the column that the store lacks
+        assert "upgrade-store" in installations.run("new", dsn, "counts", fails=True)
         assert version_of(server) == old_schema
 
         fleet.start_node("node-1", "new")
@@ -160,9 +178,10 @@ def outlive_an_upgrade(installations, store):
     fleet = Fleet(installations, store)
     fleet.start_node("node", "old")
     fleet.start_worker("direct", "old")
-    with tessera.Client(fleet.url("node"), fleet.key) as client, fleet.under_load(client):
+    with fleet.under_load("node"):
         fleet.await_calls_by("direct")
         installations.run("new", store, "upgrade-store")
         assert "newer Tessera" in installations.run("old", store, "counts", fails=True)
         fleet.await_calls_by("direct")
+    fleet.start_node("node", "new")
     fleet.assert_nothing_was_lost_or_repeated("node")
