@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 import psutil
 
-from benchmarks.teammate_pairs import Exchange, HcomPair, Pair, TesseraPair
+from benchmarks.teammate_pairs import Exchange, HcomPair, Pair, QueuePair, TesseraPair
 from tests.system.agents.scripts import Say
 from tests.system.agents.waiting import until
 
@@ -130,12 +130,14 @@ def main() -> None:
     """Measure each pair of programs."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("pairs", nargs="*", default=["claude:codex", "codex:claude"], metavar="LEAD:WORKER")
+    parser.add_argument("--queue", action="store_true", help="set up with `mcp install --queue`, not `team`")
     parser.add_argument("--hcom", metavar="PATH")
     parser.add_argument("--idle", type=int, default=60, metavar="SECONDS")
     parser.add_argument("--patience", type=float, default=60, metavar="SECONDS")
     options = parser.parse_args()
     for programs in options.pairs:
-        measure(TesseraPair(*programs.split(":")), "Tessera", options.idle, options.patience)
+        pair = (QueuePair if options.queue else TesseraPair)(*programs.split(":"))
+        measure(pair, "Tessera", options.idle, options.patience)
     if options.hcom:
         measure(HcomPair("claude", "claude", options.hcom), "hcom", options.idle, options.patience)
 

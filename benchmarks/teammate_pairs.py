@@ -163,8 +163,11 @@ class TesseraPair(Pair):
     def start(self) -> None:
         self.home.write(".gitconfig", "[user]\nname = User\nemail = user@example.org\n")
         self.home.run("git", "commit", "--allow-empty", "-m", "Start")
-        self.home.run("tessera", "team", "--yes")
+        self._install()
         super().start()
+
+    def _install(self) -> None:
+        self.home.run("tessera", "team", "--yes")
 
     def is_hand_over(self, step: Step) -> bool:
         if isinstance(step, Say):
@@ -195,6 +198,17 @@ class TesseraPair(Pair):
             ids = {name: lease[name] for name in ("task_id", "fencing_token")}
             text = yield Call("next_task", {**ids, "output": output})
         yield Say("Nothing is left.")
+
+
+class QueuePair(TesseraPair):
+    """Two agents in a repository that `tessera mcp install --queue` has set up."""
+
+    def _install(self) -> None:
+        for program in (self.lead, self.worker):
+            self.home.run("tessera", "mcp", "install", program, "--queue", "jobs", "--yes")
+
+    def _set_up(self, program: str, role: str) -> str:
+        return "claude --allowedTools mcp__tessera" if program == "claude" else program
 
 
 class HcomPair(Pair):

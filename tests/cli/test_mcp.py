@@ -74,7 +74,8 @@ def test_install_and_remove_for_codex(cli: Cli, tmp_path: Path, unreachable_url:
     path.write_text(USER_CONFIG)
     words = ("mcp", "install", "codex", "--settings", str(path), "--yes")
     cli(*words, "--store", unreachable_url)
-    assert path.read_text().startswith(USER_CONFIG)
+    assert USER_CONFIG in path.read_text()
+    assert tomllib.loads(path.read_text())["mcp_optional_startup_grace_ms"] == 10_000  # for the first turn
     entry = tomllib.loads(path.read_text())["mcp_servers"]
     assert (entry["tessera"]["args"][-1], entry["other"]) == (unreachable_url, {"command": "y"})
     assert entry["tessera"]["env_vars"] == ["TESSERA_KEY"]

@@ -65,6 +65,7 @@ def test_each_repository_gets_its_own_settings_store_and_name(run, home, monkeyp
         run("enqueue", "jobs", "k", "{}", "--id", "same")
         server = tomllib.loads(Path(".codex/config.toml").read_text())["mcp_servers"]["tessera"]
         assert server["args"][:4] == ["mcp", "stdio", "--queue", "jobs"]
+        assert server["omit_tools_from"] == ["deferred"]
         assert Path(STORE).exists()
 
     settings = json.loads((home / ".claude.json").read_text())

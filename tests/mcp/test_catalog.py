@@ -7,18 +7,16 @@ from typing import Any, get_args
 
 import jsonschema_rs
 import pytest
-from msgspec import defstruct, structs
 
 import tessera
 from tessera.core.errors import REGISTRY, InvalidRequest, StaleLease, TesseraError
-from tessera.features.queue.models import Empty, QueueConfig, Queues
+from tessera.features.queue.models import Empty
 from tessera.mcp import tool_server, tool_texts
 from tessera.mcp.short_tools import short_catalog
-from tessera.mcp.tool_catalog import catalog, problem, tool_of
+from tessera.mcp.tool_catalog import catalog, problem
 from tessera.surface import SURFACE
 from tessera.team.tools import tool_sets
 from tests.support import tool_rules
-from tests.support.last_release import released_source
 
 CORE_TOOLS = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]
 LEASE = {"task_id": "t_1", "fencing_token": 1}
@@ -150,38 +148,26 @@ def test_an_optional_schema_can_be_null() -> None:
     assert "null" in park["inputSchema"]["properties"]["input_schema"]["type"]
 
 
-def with_new_field(model):
-    """Return a model as a later release might define it."""
-    return defstruct(model.__name__, [("added", int, 1)], bases=(model,))
-
-
-@pytest.mark.parametrize("short", [False, True])
-@pytest.mark.parametrize("name", sorted(VALID_ARGUMENTS))
-def test_a_new_field_is_not_offered(name, short, monkeypatch):
-    row = SURFACE[name]
-    released = tool_of(row, short=short).listed()
-    for attribute, value in list(vars(row).items()):
-        if isinstance(value, type):  # the request and response models
-            monkeypatch.setitem(vars(row), attribute, with_new_field(value))
-
-    tool = tool_of(row, short=short)
-
-    assert "added" in tool.hidden
-    assert tool.listed() == released
-    with pytest.raises(InvalidRequest, match="Unknown field 'added'"):
-        tool.ask({**VALID_ARGUMENTS[name], "added": 2})
-
-
-def test_a_new_field_is_not_returned(tmp_path):
+def test_a_result_has_every_field_of_its_model(tmp_path):
     tool = catalog(False)["queues"]
     with tessera.open(tmp_path / "store.db") as store:
-        settings = structs.asdict(store.define_queue("q", max_crashes=3))
-    queue = with_new_field(QueueConfig)(**settings)
+        store.define_queue("q", max_crashes=3)
+        result = json.loads(tool.encode(store.queues_page()))
 
-    result = json.loads(tool.encode(with_new_field(Queues)([queue], None)))
-
-    assert result["queues"][0].keys() & {"max_attempts", "max_crashes", "added"} == {"max_attempts"}
+    assert result["queues"][0]["max_crashes"] == 3
     jsonschema_rs.validate(tool.gives, result)
+
+
+@pytest.mark.parametrize(
+    ("name", "field"),
+    [("claim", "addresses"), ("claim", "runner"), ("enqueue", "sender"), ("park", "purpose")],
+)
+def test_a_model_cannot_set_the_servers_fields(name, field):
+    tool = catalog(True)[name]
+
+    assert field not in tool.takes["properties"]
+    with pytest.raises(InvalidRequest, match=f"Unknown field '{field}'"):
+        tool.ask({**VALID_ARGUMENTS[name], field: "x"})
 
 
 def test_a_task_that_expires_matches_the_short_tools_schema(tmp_path):
@@ -193,9 +179,3 @@ def test_a_task_that_expires_matches_the_short_tools_schema(tmp_path):
 
     assert "cancel_at" in result
     jsonschema_rs.validate(tool.gives, result)
-
-
-@pytest.mark.costly
-def test_regular_tools_keep_their_released_output_schemas():
-    for tool in json.loads((released_source() / "tessera/mcp/all.json").read_bytes()):
-        assert catalog(True)[tool["name"]].gives == tool["outputSchema"]

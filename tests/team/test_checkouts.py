@@ -9,7 +9,6 @@ import pytest
 from tessera.core.locations.repository_store import repository_of
 from tessera.team import set_up_record
 from tessera.team.set_up_record import Installed, SetUp
-from tessera.team.started.starter import Starter
 from tests.team.joined_agents import coarse, delegate, ignores, machine, store  # noqa: F401
 
 # ruff: noqa: F811
@@ -155,10 +154,7 @@ def test_a_sender_on_another_machine_is_named(store, machine, main):
     assert (checkout["machine"], checkout.get("branch")) == ("another", None)
 
 
-def test_two_agents_in_one_checkout_are_told_once_and_so_is_the_lead(
-    cluster, machine, main, worktree, monkeypatch
-):
-    monkeypatch.setattr(Starter, "is_set_up", True)
+def test_two_agents_in_one_checkout_are_told_once_and_so_is_the_lead(cluster, machine, main, worktree):
     lead, first, second = (start(machine, main) for _ in range(3))
     apart = start(machine, worktree)
     cluster.sleep(3)

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from tessera.team.delegation import new_tasks, reporter
+from tessera.wake import states
 from tests.team.joined_agents import (  # noqa: F401
     HOUR,
     coarse,
@@ -188,11 +189,15 @@ def test_nothing_is_delegated_for_a_task_that_has_just_been_cancelled(cluster, s
 
 
 def test_reminders_for_a_sender_that_does_not_read_are_bounded(coarse, cluster, store, machine):
+    async def swallow(delivery, gate):
+        return states.Result(states.WRITTEN)
+
     lead = machine.start(ignores)
+    lead.write = swallow
     store.cancel(delegate(lead), "No.")
     cluster.sleep(20 * HOUR)
 
-    assert len(lead.prompts) == 1 + reporter.REMINDERS_MAX
+    assert len(machine.wakes()) == 1 + reporter.REMINDERS_MAX
     assert len(store.sent_tasks().tasks) == 1
 
 
@@ -341,7 +346,8 @@ def test_a_holder_that_blocks_its_own_part_is_told(coarse, cluster, store, machi
     agent.status = "idle"
     cluster.sleep(HOUR)
 
-    assert ["has not started" in prompt for prompt in agent.prompts] == [True]
+    (prompt,) = agent.prompts
+    assert "has not started" in prompt
 
 
 def test_a_part_has_the_effect_class_and_labels_of_the_task_that_it_is_for(store, machine):

@@ -38,7 +38,7 @@ def test_a_swarm_knows_its_own_workers(be):
     be("home")
     worker = other_clones.worker_name("claude-1", root)
     be("office")
-    assert other_clones.foreign([worker, "released@office:/api"], root) == set()
+    assert other_clones.foreign([worker], root) == set()
     be("server", machine=b"server")
 
     assert other_clones.foreign([worker], root) == {"home:/api"}

@@ -5,7 +5,6 @@ import re
 
 import pytest
 
-from tessera.team.started.starter import Starter
 from tests.team.joined_agents import delegate, enqueue, ignores, machine, outcome, store  # noqa: F401
 
 # ruff: noqa: F811
@@ -38,8 +37,7 @@ def say(cluster, agent, message):
 
 
 @pytest.mark.parametrize("program", ["claude", "codex"])
-def test_three_tasks_take_three_calls_and_a_message(cluster, store, machine, monkeypatch, program):
-    monkeypatch.setattr(Starter, "is_set_up", True)
+def test_three_tasks_take_three_calls_and_a_message(cluster, store, machine, program):
     lead = machine.start(ignores)
     task_ids = [delegate(lead, f"Check {name}.py") for name in "abc"]
 

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from tessera.team.started.starter import Starter
 from tessera.wake import states
 from tessera.wake.limits import BODY_BYTES_MAX
 from tessera.wake.storage.task_texts import STAND_IN, TaskTexts
@@ -13,11 +12,6 @@ from tests.team.joined_agents import HOUR, coarse, ignores, machine, store  # no
 # ruff: noqa: F811
 
 pytestmark = pytest.mark.costly
-
-
-@pytest.fixture(autouse=True)
-def set_up(monkeypatch):
-    monkeypatch.setattr(Starter, "is_set_up", True)
 
 
 def delegate(agent, text="Check tax.py"):

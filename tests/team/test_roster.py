@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from tessera.core.errors import InvalidRequest, NotFound, Unavailable
+from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.library import Tessera
 from tessera.wake.reporting.presence import Problem
 from tests.support.agent_homes import Home
@@ -68,7 +68,7 @@ def test_a_dead_agent_drops_out_immediately_on_its_own_machine(here, there, worl
     assert there.roster().absence("q", "codex", "lead")
 
 
-@pytest.mark.parametrize(("error", "writes"), [(None, 5), (NotFound(), 5), (Unavailable(definite=True), 20)])
+@pytest.mark.parametrize(("error", "writes"), [(None, 5), (Unavailable(definite=True), 20)])
 def test_only_changes_and_keep_alives_are_written(here, link, world, error, writes):
     link.error = error
     own = here.join("pc.api-codex-1")

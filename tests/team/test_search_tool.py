@@ -71,15 +71,6 @@ def test_a_dead_end_is_read_with_its_input_but_without_secrets(store):
     assert ("Deploy" in text, "rejected" in text, "s3cr3t" in text) == (True, True, False)
 
 
-def test_an_older_service_is_named_as_the_cause(store, monkeypatch):
-    def missing(*_, **__):
-        raise NotFound
-
-    monkeypatch.setattr(type(store), "search", missing)
-    with pytest.raises(NotFound, match="older version"):
-        call(store, query="needle")
-
-
 def test_wrong_refs_are_errors(store, lease):
     for ref in ("", "t", "result:t", "result:", "note:", "note:n", "feed_item:f/x", "feed_item:f/1", "s/a:b"):
         with pytest.raises((InvalidRequest, NotFound)):

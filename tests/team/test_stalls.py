@@ -3,7 +3,7 @@
 import pytest
 
 from tessera.core import text_tasks
-from tessera.team.started.starter import Starter
+from tessera.team import task_choice
 from tests.team.joined_agents import (  # noqa: F401
     HOUR,
     coarse,
@@ -169,8 +169,7 @@ def lead_or_planner(cluster, machine, role):
 
 
 @pytest.mark.parametrize("role", ["lead", "planner"])
-def test_workers_go_first_but_a_lead_gets_its_own_tasks(cluster, store, machine, monkeypatch, role):
-    monkeypatch.setattr(Starter, "is_set_up", True)
+def test_workers_go_first_but_a_lead_gets_its_own_tasks(cluster, store, machine, role):
     last = lead_or_planner(cluster, machine, role)
     worker = machine.start(works(20), program="claude")
     cluster.sleep(5)
@@ -185,7 +184,8 @@ def test_workers_go_first_but_a_lead_gets_its_own_tasks(cluster, store, machine,
 
 
 @pytest.mark.parametrize(("status", "seconds"), [("gone", 5), ("blocked", 5), ("busy", 40)])
-def test_a_lead_gets_a_task_that_no_worker_takes(cluster, store, machine, status, seconds):
+def test_a_lead_gets_a_task_that_no_worker_takes(cluster, store, machine, monkeypatch, status, seconds):
+    monkeypatch.setattr(task_choice, "YIELD_SECONDS", 30)
     lead_or_planner(cluster, machine, "lead")
     lead_or_planner(cluster, machine, "planner")
     worker = machine.start(ignores)

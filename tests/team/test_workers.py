@@ -44,5 +44,4 @@ def test_a_sender_is_warned_if_an_idle_worker_leaves_its_task(cluster, store, ma
     lead.call("delegate", text="Review")
     run_worker(cluster, store, 160)
 
-    assert "no agent takes one" in lead.prompts[0]
-    assert "may accept only other tasks" in lead.call("status")
+    assert "may accept only other tasks" in lead.prompts[0]

@@ -23,20 +23,12 @@ async def run(execute: Execute, tool: Tool, arguments: dict[str, Any]) -> Any:
     except (StaleLease, ScopeDenied) as stale:  # the second follows a rotation of the API key
         if isinstance(stale, ScopeDenied) and arguments.get("fencing_token") is None:
             raise
+        request = {name: arguments.get(name) for name in ("task_id", "fencing_token")}
+        after_deadline = tool.row.name in ENDS_LEASE or bool(arguments.get("renew"))
         try:
-            lease = await _reclaim(execute, tool, arguments)
+            lease = await execute(internal("reclaim"), {**request, "after_deadline": after_deadline})
         except Unavailable:  # a proxy's refusal of an upload is also an `InvalidRequest`
             raise
         except (Forbidden, InvalidRequest, NotFound, ScopeDenied):
-            raise stale from None  # a lite task, an older service, or another key's lease
+            raise stale from None  # a lite task, or another key's lease
     return await execute(tool, {**arguments, "fencing_token": lease.fencing_token})
-
-
-async def _reclaim(execute: Execute, tool: Tool, arguments: dict[str, Any]) -> Any:
-    request = {name: arguments.get(name) for name in ("task_id", "fencing_token")}
-    try:
-        return await execute(internal("reclaim"), request)  # first, as older services lack `after_deadline`
-    except StaleLease:
-        if tool.row.name not in ENDS_LEASE and not arguments.get("renew"):
-            raise
-    return await execute(internal("reclaim"), {**request, "after_deadline": True})

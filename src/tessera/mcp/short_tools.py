@@ -15,7 +15,6 @@ Why: docs/decisions/clients-and-workers.md#mcp-results-are-small
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 from functools import cache
 from typing import Any, Final
 
@@ -23,10 +22,10 @@ import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
 from tessera import models
-from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.errors import TesseraError
 from tessera.mcp import tool_results
 from tessera.mcp.declarations import Declaration, Result, by_name
-from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, catalog, internal, problem, tool_of
+from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, catalog, internal, problem
 from tessera.mcp.tool_schemas import input_schema, output_schema, shortened
 from tessera.surface import SURFACE
 
@@ -43,11 +42,6 @@ class Outcome(Struct, frozen=True, omit_defaults=True):
     kind: str
     state: str
     output: Raw = models.NULL
-
-
-class TitledOutcome(Outcome, frozen=True, omit_defaults=True):
-    """An outcome with its task's title. Only joined agents get it, because released tools gain no fields."""
-
     title: str = ""
 
 
@@ -327,7 +321,7 @@ async def with_updates(
     try:
         handover = await execute(internal("handover"), {"task_id": lease.task_id})
     except TesseraError:
-        return HeartbeatResult(lease.expires_at, token)  # an older service has no handover operation
+        return HeartbeatResult(lease.expires_at, token)  # the lease was extended all the same
     was_reclaimed = lease.fencing_token > arguments["fencing_token"] + bool(token)
     since = "" if was_reclaimed else lease.claimed_at  # the agent's own claim was earlier
     notes = [
@@ -372,8 +366,8 @@ def _format_progress(progress: models.Progress | None) -> str:
 
 
 def _outcome(outcome: models.Outcome, titles: Mapping[str, str] | None = None) -> Outcome:
-    fields = (outcome.task_id, outcome.kind, outcome.state, outcome.output)
-    return TitledOutcome(*fields, titles.get(outcome.task_id, "")) if titles else Outcome(*fields)
+    title = (titles or {}).get(outcome.task_id, "")
+    return Outcome(outcome.task_id, outcome.kind, outcome.state, outcome.output, title)
 
 
 def _claimed(response: Any) -> Claimed:
@@ -394,19 +388,15 @@ async def with_backlog(response: Any, arguments: dict[str, Any], execute: Execut
     try:
         found = [await _remaining(name, arguments.get("kinds"), execute) for name in _queues(arguments)]
     except TesseraError:
-        return empty  # an older service has no backlog operation
+        return empty  # the key may claim tasks, but not count them
     return Claimed(None, response.retry_after_seconds, *map(sum, zip(*found, strict=True)))
 
 
 async def _remaining(queue: str, kinds: list[str] | None, execute: Execute) -> tuple[int, int, int]:
     """Count a queue's tasks that are leased, that the agent can expect to claim, and that need a person."""
-    backlog = await execute(internal("backlog"), {"name": queue})
-    if backlog.ready or backlog.waiting:
-        with suppress(InvalidRequest):  # an older service has no outlook
-            backlog = await execute(internal("backlog"), {"name": queue, "outlook": True})
-            upcoming = sum(count for kind, count in backlog.upcoming.items() if not kinds or kind in kinds)
-            return backlog.leased, upcoming, backlog.needs_person
-    return backlog.leased, backlog.ready + backlog.waiting, backlog.parked
+    backlog = await execute(internal("backlog"), {"name": queue, "outlook": True})
+    upcoming = sum(count for kind, count in backlog.upcoming.items() if not kinds or kind in kinds)
+    return backlog.leased, upcoming, backlog.needs_person
 
 
 def _queues(arguments: dict[str, Any]) -> list[str]:
@@ -526,5 +516,5 @@ def short_catalog(wide: bool) -> dict[str, Tool]:
     With `wide`, also include the tools that exist only in a regular version, such as `enqueue` and
     `put_record`.
     """
-    more = (tool_of(SURFACE[name], short=True) for name in catalog(wide) if name not in TOOLS)
+    more = (tool for name, tool in catalog(wide).items() if name not in TOOLS)
     return TOOLS | {tool.name: structs.replace(tool, function=_run_without_text) for tool in more}

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import cache, partial
+from functools import cache
 from typing import Any, Final, get_args
 
 import msgspec
@@ -19,13 +19,13 @@ from tessera.features.queue.reading import waitable
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.declarations import Declaration, Result, hints
 from tessera.mcp.redacted_errors import redact_errors
-from tessera.mcp.released_fields import as_released, hidden_fields
 from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema
 from tessera.models import Claim, ClaimAnswer, Empty, Lease, Model, decode
 from tessera.surface import SURFACE, Row
 
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
 _DESTRUCTIVE: Final = frozenset({"cancel"})  # irreversible
+_SERVER_FIELDS: Final = frozenset({"addresses", "handover", "runner", "sender"})  # a model cannot set them
 _encode = msgspec.json.Encoder().encode
 
 
@@ -60,8 +60,8 @@ class Tool(Declaration, frozen=True, kw_only=True):
         """
         arguments = self.fill_in(arguments)
         reserved = () if self.is_internal else RESERVED_FIELDS.get(self.row.name, ())
-        if newer := self.hidden.union(reserved) & arguments.keys():
-            raise InvalidRequest(f"Unknown field '{min(newer)}'")
+        if unknown := self.hidden.union(reserved) & arguments.keys():
+            raise InvalidRequest(f"Unknown field '{min(unknown)}'")
         if issubclass(self.request, Claim):
             arguments = {**arguments, "runner": "program"}
         document = request_json(self.row.name, arguments)
@@ -75,14 +75,11 @@ class Tool(Declaration, frozen=True, kw_only=True):
         """Encode a response as the JSON that the HTTP API would return. If `short`, errors are redacted.
 
         The response to a claim is wrapped in `ClaimResult`, whose `lease` is null if no task was claimed.
-        Fields that are newer than the tool, in a regular or a `short` tool set, are omitted.
         """
         if issubclass(self.request, Claim):
             is_empty = isinstance(response, Empty)
             response = ClaimResult(None, response.retry_after_seconds) if is_empty else ClaimResult(response)
-        if short:
-            response = redact_errors(response)
-        return _encode(as_released(response, short=short))
+        return _encode(redact_errors(response) if short else response)
 
 
 async def _run(tool: Tool, arguments: dict[str, Any], execute: Execute) -> Result:
@@ -136,10 +133,10 @@ def internal(operation: str) -> Tool:
     )
 
 
-def tool_of(row: Row, *, short: bool = False) -> Tool:
-    """Build an operation's MCP tool, with the fields released in the regular or the `short` tool sets."""
-    hidden = partial(hidden_fields, short=short)
+def tool_of(row: Row) -> Tool:
+    """Build an operation's MCP tool."""
     name = row.name
+    hidden = _SERVER_FIELDS.union(RESERVED_FIELDS.get(name, ()))
     response = ClaimResult if issubclass(row.request, Claim) else row.response
     required = frozenset({row.header} if row.header is not None and row.needs_header else ())
     takes = input_schema(row.request, tool_texts.FIELDS.get(name, {}), required, hidden)
@@ -154,11 +151,11 @@ def tool_of(row: Row, *, short: bool = False) -> Tool:
         request=row.request,
         function=_run,
         takes=takes,
-        gives=tagged_output_schema(get_args(ClaimAnswer), hidden)
+        gives=tagged_output_schema(get_args(ClaimAnswer))
         if name == "claim_next"
-        else output_schema(response, hidden),
+        else output_schema(response),
         annotations=hints(
             reads=row.reads, destructive=name in _DESTRUCTIVE, repeatable=row.reads or name in _REPEATABLE
         ),
-        hidden=hidden(row.request),
+        hidden=hidden,
     )

@@ -6,7 +6,7 @@ do list `null` wherever it can occur.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, Final
 
 from msgspec import NODEFAULT, Struct, inspect
@@ -14,7 +14,6 @@ from msgspec import NODEFAULT, Struct, inspect
 from tessera.core.models import Model
 
 Schema = dict[str, Any]
-HiddenFields = Callable[[type[Struct]], Collection[str]]
 
 _LOOK_AHEAD: Final = r"(?!\n)"  # needed for Python's `$`, but unsupported by some schema validators
 # Some clients send an argument without a type as a string. Some model APIs require `items` for any array.
@@ -25,26 +24,26 @@ def input_schema(
     model: type[Model],
     texts: Mapping[str, str],
     required: frozenset[str],
-    hidden: HiddenFields = lambda _: (),
+    hidden: Collection[str] = (),
 ) -> Schema:
     """Return a tool's input schema, built from the request `model`.
 
     `texts` holds descriptions, keyed by field name. `required` names fields that the tool requires although
-    the model does not. `hidden` returns the fields of a model that the tool does not offer.
+    the model does not. `hidden` names the fields that the tool does not offer.
     """
     return _Writer(texts, required, hidden, is_input=True).object(model)
 
 
-def output_schema(model: type[Struct], hidden: HiddenFields = lambda _: ()) -> Schema:
-    """Return a tool's output schema, without the `hidden` fields."""
-    return _Writer({}, frozenset(), hidden, is_input=False).object(model)
+def output_schema(model: type[Struct]) -> Schema:
+    """Return a tool's output schema. A lease has no `handover`, for which a model cannot ask."""
+    return _Writer({}, frozenset(), ("handover",), is_input=False).object(model)
 
 
-def tagged_output_schema(models: Collection[type[Struct]], hidden: HiddenFields) -> Schema:
+def tagged_output_schema(models: Collection[type[Struct]]) -> Schema:
     """Return one object schema for responses that differ in `status`, because MCP allows no union there."""
     properties = {"status": {"enum": [model.__struct_config__.tag for model in models]}}
     for model in models:
-        properties |= output_schema(model, hidden)["properties"]
+        properties |= output_schema(model)["properties"]
     return {"type": "object", "properties": properties, "required": ["status"], "additionalProperties": False}
 
 
@@ -80,7 +79,7 @@ class _Writer(Struct, frozen=True):
 
     texts: Mapping[str, str]
     required: frozenset[str]
-    hidden: HiddenFields
+    hidden: Collection[str]
     is_input: bool
 
     def object(self, model: type[Any], where: str = "") -> Schema:
@@ -91,7 +90,7 @@ class _Writer(Struct, frozen=True):
         info = inspect.type_info(model)
         assert isinstance(info, inspect.StructType)
         properties = {}
-        fields = [field for field in info.fields if field.name not in self.hidden(model)]
+        fields = [field for field in info.fields if field.name not in self.hidden]
         for field in fields:
             path = where + field.encode_name
             properties[field.encode_name] = schema = self._of(field.type, f"{path}.")

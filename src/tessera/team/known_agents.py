@@ -61,4 +61,4 @@ def view_of(member: Member, presence: Presence, machine: str) -> AgentView:
 def _problem(member: Member) -> str | None:
     if member.problem is not None:
         return member.problem.reason
-    return None if member.terminal else "cannot be woken: it has no terminal"  # version 0.6 gives no reason
+    return None if member.terminal else "cannot be woken: it has no terminal"

@@ -87,7 +87,7 @@ def reaches_model(tool: str, result: Result) -> bool:
 
 
 def attach(tool: str, result: Result, texts: Sequence[str]) -> Result:
-    """Add texts to a tool's result without adding a field, which released clients would reject."""
+    """Add texts to a tool's result without adding a field, which its output schema would lack."""
     if not texts:
         return result
     if not _has_notes(tool, result):

@@ -54,7 +54,7 @@ class Roster:
         return reason and f"The task waits, because {reason}."
 
     def peers(self, own: Member, offer: str = "") -> Result:
-        """List the other agents. The columns are released, so a second block has details and workers.
+        """List the other agents. A second block has details and workers.
 
         `offer` says which agents can be started.
         """

@@ -32,7 +32,7 @@ class Installed(msgspec.Struct, frozen=True):
     queues: list[str]
     files: list[str]
     settings: bool = False  # the user has chosen the file
-    allows_tools: bool = False  # the client needs no permission and no look-up for the tools
+    allows_tools: bool = False  # the client needs no permission for the tools
     before_permission: Before | None = None  # set if the set-up has added a rule to Claude Code's settings
 
     @property

@@ -23,8 +23,7 @@ from tessera.team.sessions.holder import Turn
 from tessera.wake.reporting.presence import Member, Problem
 
 TASKS_CONSIDERED_MAX: Final = 20  # by a session that may pass over some
-YIELD_SECONDS: Final = 30  # for which a lead leaves a task to the workers
-TEAM_YIELD_SECONDS: Final = 600  # after `tessera team`. It is finite, because a worker may wait for that task
+YIELD_SECONDS: Final = 600  # a lead leaves a task to workers; finite, because one may wait for that task
 _INTERRUPTED: Final = Problem("was interrupted, and leaves the queued tasks until the user prompts it")
 Find = Callable[[int, list[str] | None], list[ClaimableTask]]  # given a limit, and any kinds
 
@@ -35,7 +34,6 @@ class Situation(NamedTuple):
     own: Member
     turn: Turn
     members: list[Member]
-    is_team: bool  # the user has run `tessera team`
 
     @property
     def is_selective(self) -> bool:
@@ -86,8 +84,7 @@ class TaskChoice:
         if turn.stop == "interrupted" and claimable_us <= turn.interrupted_us:
             self.problem = _INTERRUPTED
             return True
-        seconds = TEAM_YIELD_SECONDS if situation.is_team else YIELD_SECONDS
-        is_recent = now_us - found_us < seconds * SECOND_US
+        is_recent = now_us - found_us < YIELD_SECONDS * SECOND_US
         return situation.own.goes_last and is_recent and _has_worker(task, situation, agents())
 
 

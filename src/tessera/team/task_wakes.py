@@ -21,7 +21,7 @@ from tessera.team.task_choice import Situation, TaskChoice
 from tessera.wake.reporting.presence import Member, Problem
 
 JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit
-_TEAM_TEXT: Final = (
+_TEXT: Final = (
     "The Tessera queue {queue} has work for you, such as task {task_id}. Call the tool next_task, and do "
     "what it says. If you lack that tool, claim and submit tasks until none is ready."
 )
@@ -47,7 +47,6 @@ class _SessionWork(ReadyWork):
         if not (is_idle or has_open_wake):
             self.choice.problem = None
             return
-        self._wakes.rule = replace(self._rule, text=_TEAM_TEXT) if self.situation.is_team else self._rule
         self._find_tasks(len(present))
         if not (self._tasks or has_open_wake):
             return
@@ -128,7 +127,7 @@ class TaskWakes:
 
     def _ready_work(self, queue: str, repo: str) -> _SessionWork:
         if queue not in self._work:
-            rule = queue_rule(queue, repo)
+            rule = replace(queue_rule(queue, repo), text=_TEXT)
             host = self._host
             self._work[queue] = _SessionWork(self._store(), self._source, host.wakes, rule, host.runtime)
             self._work[queue].choice = TaskChoice(self._store(), self._agents, host.runtime)

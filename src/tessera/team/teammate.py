@@ -235,7 +235,7 @@ async def _repeat(
         due.clear()
         try:
             await step()
-        except NotFound:  # the service is too old, or the store is missing
+        except NotFound:  # the store is missing
             await asyncio.sleep(joining.SEARCH_SECONDS)
         except TesseraError:
             pass  # the session reports an unreachable store

@@ -184,9 +184,6 @@ def test_a_single_run_with_the_plain_tools_outlasts_the_hard_cap(home, model, st
     model.script = script
     model.script_for = None
     home.run("tessera", "mcp", "install", command.split()[0], "--yes")
-    with (home.path / ".codex/config.toml").open("a") as config:
-        # On a busy machine, `codex exec` would start its turn before any MCP server has responded.
-        config.write("required = true\n" * command.startswith("codex"))
     home.run(*command.split(), "Work on the queue.", seconds=400)
 
     assert (store.task(task_id).state, was_renewed()) == ("done", True)

@@ -1,4 +1,4 @@
-"""A real lead and worker in two terminals, after `tessera team`: what a task costs, and why one stops."""
+"""A real lead and worker in two terminals: what a task costs, and why one stops."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from contextlib import closing
 
 import pytest
 
+import tessera
 from tessera.core.times.timestamps import instant_us
 from tests.system.agents import tool_calls
 from tests.system.agents.leads import WAKE, Team
@@ -26,9 +27,16 @@ LUNCH = "When is lunch?"
 class Pair(Team):
     """`work` is the script for the worker's wakes."""
 
-    def open(self, lead: str, worker: str) -> None:
+    def open(self, lead: str, worker: str, set_up: str = "team") -> None:
         self.worker = worker
-        self.start(lead, sandbox=False)
+        if set_up == "team":
+            self.start(lead, sandbox=False)
+        else:
+            for program in (lead, worker):
+                self.home.run("tessera", "mcp", "install", program, "--queue", "jobs", "--yes")
+            self.home.configure(".claude/settings.json", permissions={"allow": ["mcp__tessera"]})
+            self.store = self.enter_context(tessera.open(self.home.project / ".git/tessera/tessera.db"))
+            self.open_terminal(lead)
         self.worker_terminal = self.enter_context(closing(Terminal(self.home, plain=True)))
         self.worker_terminal.start(worker)
         self.terminal.wait(
@@ -76,10 +84,11 @@ def does_tasks(program: str) -> Steps:
         text = yield Call("next_task", {**ids, "output": output})
 
 
+@pytest.mark.parametrize("set_up", ["team", "install"])
 @pytest.mark.parametrize(("lead", "worker"), PAIRS)
-def test_a_task_costs_its_work_and_one_request(pair: Pair, lead: str, worker: str) -> None:
+def test_a_task_costs_its_work_and_one_request(pair: Pair, lead: str, worker: str, set_up: str) -> None:
     pair.work = lambda: does_tasks(worker)
-    pair.open(lead, worker)
+    pair.open(lead, worker, set_up)
 
     pair.call("delegate", text="Compute the number")
     assert "> It is 42." in pair.news("done by")

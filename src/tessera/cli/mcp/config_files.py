@@ -82,26 +82,8 @@ def joining_entry(
     It names no store, so it finds the repository's store as commands do, even after the repository has moved.
     """
     joins = [word for queue in queues for word in ("--queue", queue)]
-    return _entry(client, [*joins, "--name", name, *_tool_set(wide)], url, key_file)
-
-
-def ready_entry(client: str, server: Entry, *, wide: bool) -> Entry:
-    """Return a server's entry with the options that let a client call its tools without a dialog or look-up.
-
-    Only Codex has such options. It asks only about destructive tools, which only the wide set has.
-    """
-    approval = {"default_tools_approval_mode": "approve"} if wide else {}
-    return server | LOADED_TOOLS | approval if client == "codex" else server
-
-
-def with_startup_wait(text: str, path: Path) -> str:
-    """Make Codex's configuration wait for MCP servers before the first turn, unless the user set a time."""
-    return text if _WAIT_KEY in _toml(text, path) else f"{_WAIT_LINE}\n{text}"
-
-
-def without_startup_wait(text: str) -> str:
-    """Undo `with_startup_wait`."""
-    return re.sub(rf"(?m)^{_WAIT_LINE}\r?\n?", "", text)
+    server = _entry(client, [*joins, "--name", name, *_tool_set(wide)], url, key_file)
+    return server | LOADED_TOOLS if client == "codex" else server  # which saves a request for a look-up
 
 
 def servers_in(client: str, path: Path, project: Path | None = None) -> Mapping[str, Any]:
@@ -152,7 +134,7 @@ def text_with(client: str, path: Path, name: str, entry: Entry | None, project: 
     if not _NAME.fullmatch(name):
         raise InvalidRequest("the server name must be 1 to 64 letters, digits, _ or -")
     if client == "codex":
-        return _codex(path, name, entry)
+        return _with_startup_wait(_codex(path, name, entry), path)
     if client == "opencode":
         return _opencode(path, name, entry)
     typed = None if entry is None else {"type": "stdio", **entry}
@@ -195,6 +177,15 @@ def _opencode(path: Path, name: str, entry: Entry | None) -> str:
 def _joins(settings: dict[str, Any]) -> bool:
     """Return True if opencode's settings have a server that joins a queue."""
     return any("--queue" in table(each).get("command", ()) for each in table(settings, "mcp").values())
+
+
+def _with_startup_wait(text: str, path: Path) -> str:
+    """Make Codex wait for MCP servers while it has one of Tessera's, unless the user has set a time."""
+    settings = _toml(text, path)
+    arguments = [table(server).get("args") for server in table(settings, _TABLE).values()]
+    if not any(isinstance(each, list) and each[:2] == ["mcp", "stdio"] for each in arguments):
+        return re.sub(rf"(?m)^{_WAIT_LINE}\r?\n?", "", text)
+    return text if _WAIT_KEY in settings else _WAIT_LINE + ("\r\n" if "\r\n" in text else "\n") + text
 
 
 def _codex(path: Path, name: str, entry: Entry | None) -> str:

@@ -65,8 +65,8 @@ def installation(
 ) -> Plan:
     """Plan to make `clients` join `queues`. `url` comes from the running command's `options.takes_url`.
 
-    With `allows_tools`, they call the tools without a permission dialog, and delegate without a look-up.
-    They ask before they run a command that decides for the user. That stays so until the set-up is removed.
+    With `allows_tools`, they call the tools without a permission dialog, and ask before they run a command
+    that decides for the user. That stays so until the set-up is removed.
     """
     url = _store_to_record(repository, url)
     key = key_file and options.read_key(key_file)
@@ -86,8 +86,8 @@ def installation(
         installed = replace(earlier, queues=queues, files=files, settings=settings is not None)
         installed = replace(installed, allows_tools=allows_tools or earlier.allows_tools)
         entry = config_files.joining_entry(client, url, key_file, name, queues, wide=wide)
-        if installed.allows_tools:
-            entry = config_files.ready_entry(client, entry, wide=wide)
+        if wide and _is_ready(installed, "codex"):  # it asks only about the wide set's destructive tools
+            entry["default_tools_approval_mode"] = "approve"
         for path in paths:
             changes += _edit(path, partial(_text_with, installed, path, repository, entry))
         own_file = None if settings else set_up_record.CHECKOUT_FILES.get(client)
@@ -166,9 +166,7 @@ def _text_with(
     entry: config_files.Entry,
 ) -> str:
     text = project_files.text_with(installed.client, path, repository, installed.name, entry)
-    if _is_ready(installed, "opencode"):
-        return user_commands.opencode_text_with(text)
-    return config_files.with_startup_wait(text, path) if _is_ready(installed, "codex") else text
+    return user_commands.opencode_text_with(text) if _is_ready(installed, "opencode") else text
 
 
 def _text_without(
@@ -178,11 +176,9 @@ def _text_without(
     others: list[set_up_record.Installed],
 ) -> str:
     text = project_files.text_with(installed.client, path, repository, installed.name, None)
-    if any(_is_ready(each, installed.client) for each in others):
+    if installed.client != "opencode" or any(_is_ready(each, "opencode") for each in others):
         return text
-    if installed.client == "opencode":
-        return user_commands.opencode_text_without(text)
-    return config_files.without_startup_wait(text)
+    return user_commands.opencode_text_without(text)
 
 
 def _is_ready(installed: set_up_record.Installed, client: str) -> bool:

@@ -33,8 +33,7 @@ class Neighbours:
         own = self._session.member
         working = [each for each in self._session.members() if each.holds_task] if own.holds_task else []
         names = [each.name for each in working if each.name != own.name and _root(each) == _root(own)]
-        when = IN_TURN if names and self._session.starter.is_set_up else ()
-        found = (Notice(f"shared with {name}", _WARNING.format(name=name), when) for name in names)
+        found = (Notice(f"shared with {name}", _WARNING.format(name=name), IN_TURN) for name in names)
         return [each for each in found if each.key not in self._mentioned and _root(own)]
 
     def note_read(self, notices: Iterable[Notice]) -> None:

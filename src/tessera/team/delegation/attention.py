@@ -13,6 +13,7 @@ from tessera.core.times.timestamps import instant_us
 from tessera.features.user_tasks.names import TEAM_QUEUES
 from tessera.models import SentTask
 
+NOT_STARTED: Final = "has not started, while you hold the task that needs it"
 STALLED_SECONDS: Final = 600
 RESTART_SECONDS: Final = 120  # for which a missing recipient may just be restarting
 
@@ -78,7 +79,7 @@ def _reasons(
         elif task.question_id:
             yield task.question_id, "one has a question"
         elif waiter and is_stalled and task.state == "ready":  # it may need the held task's place in a limit
-            yield stall_of(task.task_id), "one has not started, while you hold the task that needs it"
+            yield stall_of(task.task_id), NOT_STARTED
 
 
 def _is_stalled(group: list[SentTask], now_us: int) -> bool:

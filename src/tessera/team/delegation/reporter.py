@@ -36,21 +36,20 @@ class Reporter:
         self._stalls = Stalls(session)
         self._contests = Contests(session.store)
         self._wakes = ResultWakes(session)
-        self._has_result_wakes = False  # set-ups without `tessera team` keep their short wakes
         self._woken: dict[str, SentTask] = {}  # ended tasks that a wake has shown, and `status` has not
         self._seen: set[str] = set()  # the questions and stalls that the agent has been shown
 
     def notice(self, held: Held) -> Notice | None:
         """Return why the agent is needed, as of the last `refresh`."""
         notice = self._short_notice(held)
-        if notice is None or not self._has_result_wakes:
+        if notice is None:
             return notice
         return self._wakes.prepared(notice) or notice._replace(prompts_when=())
 
     def poll(self, held: Held) -> None:
         """Refresh the list, and prepare a wake with the results."""
         self.refresh()
-        notice = self._short_notice(held) if self._has_result_wakes else None
+        notice = self._short_notice(held)
         if notice and self._wakes.prepared(notice):
             return
         self._wakes.discard()
@@ -64,7 +63,6 @@ class Reporter:
 
     def refresh(self) -> None:
         """Read the agent's list from the store, and drop what a wake has brought to the agent."""
-        self._has_result_wakes = self._session.starter.is_set_up
         self._list.refresh()
         if any(task.question_id for task in self._list.tasks.values()) and self._stalls.withdraw_advice():
             self._list.refresh()
@@ -135,6 +133,8 @@ class Reporter:
             if is_wake and not any(urgency(task)):
                 break
             text = self._describe(task, is_listed=True)
+            if reasons.get(attention.stall_of(task.task_id)) == attention.NOT_STARTED:
+                text += f"\nIt {attention.NOT_STARTED}."
             room -= len(text.encode())
             if room < 0 and shown:
                 break

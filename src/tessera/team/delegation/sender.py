@@ -32,7 +32,6 @@ from tessera.team.sessions.joined_session import JoinedSession
 from tessera.team.set_up_record import missing_tools
 from tessera.team.tools.delegation_tools import Cancel, Delegate, Request, Tell
 
-_UPGRADE: Final = "Do not retry. Tell the user, who may need to upgrade the Tessera service."
 _CANCELLED: Final = (
     "Cancelled. Any task that was to run after it still runs, without its result. One that needs it waits"
     " for your decision."
@@ -62,10 +61,7 @@ class Sender:
     def run(self, tool: Declaration, request: Request, held: Held) -> str:
         """Carry out a tool call, and return text for the model."""
         self.reporter.forget()
-        try:
-            self.reporter.refresh()
-        except NotFound as error:
-            raise NotFound(f"cannot delegate: {error.detail}", next=_UPGRADE) from None
+        self.reporter.refresh()
         return tool.function(self, request, held)
 
     def take_over(self, task_id: str) -> bool:

@@ -165,7 +165,7 @@ class Heartbeats:
         except TesseraError as error:
             if is_passing(error):
                 raise
-            return None  # the service is too old to have notes
+            return None  # the task is gone, or the key may not read it
         self._question = self.news.open_question(handover)
         self.interruptions.read(handover.questions)
         unseen = self.news.unseen(handover)

@@ -49,8 +49,7 @@ def _set_mail_only(name: str, endpoint: dict[str, Any] | None, *, is_mail_only: 
 
 
 def _member(presence: Presence, name: str, endpoint: dict[str, Any] | None) -> Member | None:
-    # The servers of version 0.6 report no conversation, and would ignore the setting.
-    members = [each for each in presence.running(Member) if each.conversation is not None]
+    members = presence.running(Member)
     found = [each for each in members if each.name == name]
     if endpoint is not None and endpoint["kind"] == states.FOUND_KIND:
         found += [each for each in members if each.endpoint_id == endpoint["endpoint_id"]]

@@ -30,7 +30,7 @@ from tessera.team.task_choice import Situation
 from tessera.team.task_wakes import TaskWakes
 from tessera.wake import delay_reasons
 from tessera.wake.errors import NoService, WakeError
-from tessera.wake.protocol import INTERRUPT, INTERRUPT_METADATA, JOINED
+from tessera.wake.protocol import INTERRUPT, INTERRUPT_METADATA
 from tessera.wake.reporting.presence import Member, Problem, Process, Registration, Stake
 from tessera.wake.sessions import claude
 from tessera.wake.sessions.session import Session
@@ -185,8 +185,7 @@ class JoinedSession(Conversation):
         if not (self.is_present and self.has_name) or self._is_limited(self.last_turn(self.conversation())):
             return False
         # A wake that has other agents' results must not come "from operator".
-        sender = {"sender_repo": "coordination-engine"} if self.starter.is_set_up else {}
-        return self._send(key, text, **sender) is not None
+        return self._send(key, text, sender_repo="coordination-engine") is not None
 
     def interrupt(self, key: str, text: str) -> bool:
         session = self._session
@@ -312,7 +311,7 @@ class JoinedSession(Conversation):
             version = f" It is version {session.version}." if session.version else ""
             reason = (delay_reasons.explained(trouble) + version).removesuffix(".")
         elif own is None:
-            reason = self._why_not_found()
+            reason = "the wake service does not find it"
         elif own["repo"] is None:
             reason = "its repository is not in gita's list, so run `tessera team` or your set-up again"
         else:
@@ -320,19 +319,11 @@ class JoinedSession(Conversation):
             return
         self._wake_problem = _cannot_be_woken(reason)
 
-    def _why_not_found(self) -> str:
-        service = self._host.wakes.call("ping")
-        if JOINED in service["capabilities"]:
-            return "the wake service does not find it"
-        return (
-            f"the wake service is an older version. Stop its process, {service['pid']}, and a new one starts"
-        )
-
     def _wake_if_needed(self, activity: str, turn: Turn) -> Problem | None:
         if self._endpoint is None or self.member.is_mail_only or not self.has_name:
             return None
         is_free = activity in ("idle", "unknown") and not self.unfinished and not self._is_limited(turn)
-        situation = Situation(self.member, turn, self.members(), self.starter.is_set_up)
+        situation = Situation(self.member, turn, self.members())
         self._task_wakes.step(situation, self._endpoint, is_free=is_free)
         if activity == "busy":
             return None

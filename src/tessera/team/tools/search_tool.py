@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.errors import InvalidRequest
 from tessera.core.models import After, Model
 from tessera.mcp.declarations import Result
 from tessera.mcp.short_tools import own_tool
@@ -51,13 +51,7 @@ def run(store: Tessera, request: Search) -> str:
 
 
 def _search(store: Tessera, query: str) -> str:
-    try:
-        found = store.search(query, limit=HITS_MAX)
-    except NotFound:
-        raise NotFound(
-            "nothing was searched, because the Tessera service is an older version",
-            next="Continue without it, and tell the user that search needs an upgrade of the service.",
-        ) from None
+    found = store.search(query, limit=HITS_MAX)
     lines = [_UNTRUSTED, *map(_line, found.hits)] if found.hits else ["No matches."]
     if not found.store_searched:
         lines.append("[Only results and notes were searched: your key lacks the store scope.]")
