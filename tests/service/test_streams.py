@@ -67,7 +67,8 @@ def test_a_task_stream_resumes_resets_and_ends(service: RunningService) -> None:
             emit("second", None, '["c"]')
             client.submit(**held, output=None, idempotency_key=task_id)
             assert (follower.event()["type"], follower.event()["data"]) == ("reset", "c")
-            assert follower.fields() == {"event": "end", "data": '{"state":"done"}'}
+            end = follower.fields()
+            assert (end["event"], end["data"]) == ("end", '{"state":"done"}')
             assert follower.fields() is None
 
     with closing(StreamClient(service, path=path, accept="text/event-stream")) as browser:

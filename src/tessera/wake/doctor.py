@@ -16,7 +16,7 @@ from tessera.core.runtime import Runtime
 from tessera.storage import file_systems
 from tessera.wake import delay_reasons, on_demand, states
 from tessera.wake.client import Client
-from tessera.wake.errors import NoService, UnknownOp, WakeError
+from tessera.wake.errors import NoService, WakeError
 from tessera.wake.gita import gita_registry
 from tessera.wake.limits import SECOND_MS
 from tessera.wake.paths import state_directory
@@ -95,8 +95,6 @@ def _sessions(client: Client, runtime: Runtime) -> Iterator[Finding]:
     try:
         for session in client.call("sessions")["sessions"]:
             yield _session(client, session, runtime.now_us() // 1_000)
-    except UnknownOp:
-        yield Finding("sessions", False, "the wake service is an older version: restart it")
     except WakeError:
         return  # The service check has already reported this.
 

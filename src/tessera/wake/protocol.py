@@ -27,13 +27,12 @@ from tessera.wake.errors import (
 PROTOCOL: Final = "0.1"
 REQUIRED: Final = ("bounded_delivery_ack_v1", "idempotent_send_v1")
 DRY_RUN: Final = "send_dry_run_v1"
-JOINED: Final = "joined_sessions_v1"
 INTERRUPT: Final = "interrupt_v1"
 INTERRUPT_METADATA: Final = {"tessera": INTERRUPT}  # marks a prompt that does not wait for the end of a turn
 MCP_CLIENT_ID: Final = "tessera-mcp"  # its prompts quote tasks, so their bodies are not stored
 CAPABILITIES: Final = (
     *REQUIRED, "endpoint_rebind_v1", "history_paging_v1", "subscribe_v1", "activity_v1", "sessions_v1",
-    DRY_RUN, "withdraw_v1", "alias_v1", INTERRUPT, JOINED,
+    DRY_RUN, "withdraw_v1", "alias_v1", INTERRUPT, "joined_sessions_v1",
 )  # fmt: skip
 
 Name = Annotated[str, Meta(min_length=1, max_length=limits.NAME_CHARS_MAX)]
@@ -148,8 +147,8 @@ class Sessions(Request, frozen=True):
 class Send(Request, frozen=True):
     """A request to send a wake-up prompt to the agent that is working in `target_repo`.
 
-    With `dry_run`, the service responds as usual but stores nothing. An older service would ignore `dry_run`
-    and send the prompt. To prevent that, the client must also list `send_dry_run_v1` in `require`.
+    With `dry_run`, the service responds as usual but stores nothing. A service without that feature would
+    ignore the field and send the prompt, so the client also lists `send_dry_run_v1` in `require`.
     """
 
     client_id: Key

@@ -9,13 +9,15 @@ import os
 import stat
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import IO, Any
+from typing import IO, Final
 
 from tessera.core.text.text_decoding import strip_bom
 from tessera.wake.client import Client
 from tessera.wake.errors import MissingCapability, NoService, WakeError
 from tessera.wake.protocol import DRY_RUN, parse
 from tessera.wake.storage.capture_log import replay_of
+
+_AS_DRY_RUN: Final = {"dry_run": True, "require": [DRY_RUN]}
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +59,7 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
             continue
         try:
             fields = replay_of(parse(line.rstrip(b"\r\n")), originals)
-            response = _dry_run(client, fields) if dry_run else client.call("send", **fields)
+            response = client.call("send", **fields, **(_AS_DRY_RUN if dry_run else {}))
         except (NoService, MissingCapability):
             raise
         except (KeyError, TypeError) as error:
@@ -73,17 +75,3 @@ def replay(client: Client, lines: Iterable[bytes], *, dry_run: bool = False) -> 
                 yield Replayed(number, "would_send", key)
             else:
                 yield Replayed(number, "sent", str(response["message_id"]))
-
-
-def _dry_run(client: Client, fields: dict[str, Any]) -> dict[str, Any]:
-    """Ask the service what would happen if a wake-up prompt were sent. Nothing is stored.
-
-    Raises `MissingCapability` if the running service is too old to support dry runs.
-    """
-    try:
-        # An older service would ignore `dry_run` and really send the prompt. `require` lists the features
-        # that a request depends on, and a service that lacks one rejects the request.
-        return client.call("send", **fields, dry_run=True, require=[DRY_RUN])
-    except MissingCapability as error:
-        detail = "the running wake service is too old to support --dry-run: restart it"
-        raise MissingCapability(detail, **error.extra) from error

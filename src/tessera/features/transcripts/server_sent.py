@@ -16,12 +16,11 @@ HEADERS: Final = {
 KEEPALIVE: Final = b": still here\n\n"
 
 
-def encode(page: StreamPage, *, with_end_id: bool = True) -> bytes:
+def encode(page: StreamPage) -> bytes:
     """Encode a page's events, or the `end` event if the stream has ended."""
     if not page.ended:
         return b"".join(event.server_sent() for event in page.events)
-    end_id = f"id: {END_PREFIX}{page.cursor}\n" if with_end_id else ""
-    return f'event: end\ndata: {{"state":"{page.ended}"}}\n{end_id}\n'.encode()
+    return f'event: end\ndata: {{"state":"{page.ended}"}}\nid: {END_PREFIX}{page.cursor}\n\n'.encode()
 
 
 def is_exhausted(after: str | None, first: StreamPage) -> bool:

@@ -49,10 +49,6 @@ class Stream:
         self, request: Request, read_page: ReadPage, params: Followed, stopping: Callable[[], bool]
     ) -> None:
         self._exchange = request.exchange
-        # Earlier releases sent `end` without an id, which a client with its own parser may rely on.
-        self._with_end_id = b"text/event-stream" in (request.headers.get(b"accept") or b"") or (
-            isinstance(params, ReadStream) and (params.children or params.compact)
-        )
         self._read_page = read_page
         self._params = (
             structs.replace(params, limit=STREAM_PAGE) if isinstance(params, ListEvents) else params
@@ -97,7 +93,7 @@ class Stream:
     async def _send_page(self, page: Events | StreamPage) -> None:
         if isinstance(page, StreamPage):
             if page.events or page.ended:
-                await self._exchange.write(server_sent.encode(page, with_end_id=self._with_end_id))
+                await self._exchange.write(server_sent.encode(page))
             self._params = structs.replace(self._params, after=page.cursor)
             self._has_ended = bool(page.ended)
         elif page.events:
