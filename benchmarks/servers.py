@@ -1,4 +1,4 @@
-"""Compare the cost per request of the built-in server with that of the ASGI application on uvicorn.
+"""Compare the cost per request of `tessera serve` with that of the application for mounting.
 
     python -m benchmarks.servers [ROUNDS]        # the server's CPU time; median of alternating runs
     python -m benchmarks.servers instructions    # the server's user-space instructions; needs valgrind
@@ -31,7 +31,7 @@ print(f"http://127.0.0.1:{listener.getsockname()[1]}", flush=True)
 service = tessera.asgi_app(sys.argv[sys.argv.index("--store") + 1])
 uvicorn.Server(uvicorn.Config(service, access_log=False)).run([listener])
 """
-PROGRAMS = {"built-in": SERVE, "uvicorn": UVICORN}
+PROGRAMS = {"serve": SERVE, "mounted": UVICORN}
 LOADS = ("claim + submit", "heartbeat")
 CONNECTIONS = 16
 
@@ -127,10 +127,10 @@ def main(argument: str = "7") -> None:
                 runs[name].append(measure(program, Path(directory), count_instructions))
     unit = "instructions" if count_instructions else "us of CPU"
     for load in LOADS:
-        built_in, uvicorn = (median(run[load] for run in runs[name]) for name in PROGRAMS)
+        served, mounted = (median(run[load] for run in runs[name]) for name in PROGRAMS)
         sys.stdout.write(
-            f"{load:15} {built_in:9,.0f} {unit} per request, {uvicorn:9,.0f} on uvicorn: "
-            f"{1 - built_in / uvicorn:.0%} less\n"
+            f"{load:15} {served:9,.0f} {unit} per request, {mounted:9,.0f} mounted: "
+            f"{1 - served / mounted:.0%} less\n"
         )
 
 

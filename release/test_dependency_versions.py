@@ -19,7 +19,7 @@ TESTS = {
     "postgres,otel,alerts": (
         "features/alerts/test_people_channels.py",  # apprise
         "cli/test_completion.py",  # click
-        "client/test_proxies.py",  # httpx
+        "client/test_connections.py",  # pycurl and httpx
         "durable/test_budgets.py",  # genai-prices
         "durable/test_self_check.py",
         "durable/test_unwinding.py",  # Python's bytecode
@@ -28,7 +28,7 @@ TESTS = {
         "service/pages/test_headers.py",  # jinja2
         "service/test_blob_routes.py",  # uvloop
         "service/test_metrics.py",  # prometheus-client
-        "service/test_request_head.py",  # httptools
+        "service/test_request_head.py",  # uvicorn
         "service/test_tls.py",
         "service/test_traces.py",  # OpenTelemetry
         "storage/test_postgres_pipeline.py",  # psycopg

@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 import base64
 import queue
+import signal
 import socket
 import ssl
+import subprocess
+import sys
 import threading
+import time
 import traceback
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -18,7 +22,6 @@ import trustme
 import uvloop
 
 import tessera
-from tessera.client.async_direct_http import _first_connected
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.testing import World
 
@@ -152,22 +155,20 @@ def _error_of(call: Callable[[], object], message: str) -> Unavailable:
 
 
 @pytest.mark.costly
-def test_connections_are_reused_while_they_are_fresh(server: Server, connect, world: World) -> None:
-    """An expired or closed connection is replaced before anything is sent. A lost request is not resent."""
+def test_connections_are_reused_while_they_are_open(server: Server, connect) -> None:
+    """A closed connection is replaced before anything is sent. A lost request is not resent."""
     enqueue = connect(server.url)
     assert [enqueue(), enqueue()] == ["t_1", "t_1"]
     assert len(server.connections) == 1
 
-    world.pass_seconds(5)
-    enqueue()
-    server.closed.get(timeout=WAIT_SECONDS)
     server.disconnect()
+    server.closed.get(timeout=WAIT_SECONDS)
     enqueue()
-    assert len(server.connections) == 3
+    assert len(server.connections) == 2
 
     server.behaviour = "drop"
     assert not _error_of(enqueue, "may or may not have been applied").definite
-    assert len(server.requests) == 5
+    assert len(server.requests) == 4
 
     if "localhost" not in server.url:
         assert REMOTE_HOST in server.heads[0].partition("\r")[0]
@@ -175,6 +176,19 @@ def test_connections_are_reused_while_they_are_fresh(server: Server, connect, wo
     assert not any(KEY in head for head in server.heads if head.startswith("CONNECT"))
     server.close()
     assert _error_of(enqueue, r"\(ConnectError\)").definite
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("server", ["http"], indirect=True)
+def test_an_idle_connection_expires(server: Server, connect, monkeypatch) -> None:
+    """It would otherwise race with a proxy's keep-alive timeout."""
+    monkeypatch.setattr("tessera.client.curl_http.IDLE_SECONDS", 1)
+    enqueue = connect(server.url)
+    enqueue()
+    time.sleep(2.1)
+    enqueue()
+
+    assert len(server.connections) == 2
 
 
 @pytest.mark.parametrize("server", ["http", "https"], indirect=True)
@@ -213,7 +227,7 @@ def test_a_refused_tunnel_is_definite(server: Server, connect) -> None:
     server.behaviour = "refuse tunnels"
     assert _error_of(connect(server.url), "check the proxy settings").definite
     with pytest.raises(InvalidRequest, match="URL is not valid"):
-        connect("https://☃.example")()
+        connect("https://a b.example")()
     assert len(server.heads) == 1
 
 
@@ -258,23 +272,47 @@ def test_concurrent_requests_can_be_interrupted(server: Server, run, world: Worl
     assert len(server.requests) == 10
 
 
-def test_unresponsive_addresses_are_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The async client connects to a host's working address, and times out if there is none."""
-    monkeypatch.setattr("tessera.client.async_direct_http._NEXT_ADDRESS_SECONDS", 0.01)
-    with (
-        socket.socket() as refusing,
-        socket.create_server(("127.0.0.1", 0), backlog=0) as silent,
-        socket.create_connection(silent.getsockname()),  # fills the listen queue
-        socket.create_server(("127.0.0.1", 0)) as working,
-    ):
-        refusing.bind(("127.0.0.1", 0))
-        addresses = [(s.family, s.type, 0, "", s.getsockname()) for s in (refusing, silent, working)]
-        with asyncio.run(_first_connected(addresses.copy())) as connection:
-            assert connection.getpeername() == working.getsockname()
+@pytest.mark.parametrize("server", ["http"], indirect=True)
+def test_a_signal_handler_can_interrupt_a_call(server: Server) -> None:
+    """Task runners enforce their time limits with an exception from a signal handler."""
 
-        monkeypatch.setattr("tessera.client.async_direct_http.CONNECT_SECONDS", 0.01)
-        with pytest.raises(TimeoutError):
-            asyncio.run(_first_connected(addresses[:2]))
+    def interrupt(*_: object) -> None:
+        raise LookupError
+
+    def signal_when_held() -> None:
+        server.held.get(timeout=WAIT_SECONDS)
+        time.sleep(0.2)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    server.behaviour = "hold"
+    previous = signal.signal(signal.SIGUSR1, interrupt)
+    try:
+        threading.Thread(target=signal_when_held).start()
+        with tessera.Client(server.url, KEY) as client, pytest.raises(LookupError):
+            client.enqueue(TASK)
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+    server.closed.get(timeout=WAIT_SECONDS)
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("server", ["https"], indirect=True)
+def test_a_forked_child_leaves_the_connection_open(server: Server) -> None:
+    program = f"""
+import gc, os, sys, tessera
+client = tessera.Client(sys.argv[1], "key", retries=0)
+client.enqueue({TASK})
+if os.fork() == 0:
+    del client
+    gc.collect()
+    sys.exit()
+os.wait()
+client.enqueue({TASK})
+"""
+    lasting = "import tessera.client.connections as pools; pools.IDLE_SECONDS = 3_600"
+    subprocess.run([sys.executable, "-c", lasting + program, server.url], check=True, timeout=120)
+
+    assert (len(server.requests), len(server.connections)) == (2, 1)
 
 
 @pytest.mark.costly
@@ -299,11 +337,13 @@ def test_a_gateway_gets_a_client_certificate_and_headers(
 
 
 @pytest.mark.parametrize("server", ["https"], indirect=True)
-def test_a_foreign_certificate_is_an_outage_after_contact(server: Server, connect, world: World) -> None:
+def test_a_foreign_certificate_is_an_outage_after_contact(server: Server, connect) -> None:
+    server.tls.num_tickets = 0  # another server could not resume the session
     enqueue = connect(server.url)
     enqueue()
     trustme.CA().issue_cert("localhost").configure_cert(server.tls)
-    world.pass_seconds(5)
+    server.disconnect()
+    server.closed.get(timeout=WAIT_SECONDS)
 
     assert not _error_of(enqueue, "not trusted").permanent
     assert len(server.requests) == 1

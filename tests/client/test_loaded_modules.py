@@ -43,7 +43,8 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
     modules = done.stdout.splitlines()[-1].split()
     paths = (re.sub(r"\.features(\.data)?", "", name).split(".") for name in modules)
     features = {path[1] for path in paths if len(path) > 2 and path[0] == "tessera"}
-    unwanted = SLOW | {"json"} if command[0] == "claim" else SLOW  # a claim has no JSON argument to parse
+    unwanted = SLOW | {"pycurl"}
+    unwanted |= {"json"} if command[0] == "claim" else set()  # a claim has no JSON argument to parse
     return unwanted.intersection(modules), features
 
 
@@ -74,7 +75,7 @@ def test_command_imports_only_the_modules_it_needs(
             assert lease is not None
             words[1:3] = [lease.task_id, str(lease.fencing_token)]
         slow, found = loaded(store, *words, TESSERA_KEY=key)
-        assert slow == set()
+        assert slow == ({"pycurl"} if store == service.url else set())
         assert found <= features, found - features
 
 

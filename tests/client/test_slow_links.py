@@ -10,7 +10,7 @@ from itertools import count
 import pytest
 
 import tessera
-from tessera.client.async_direct_http import AsyncDirectHttp
+from tessera.client.curl_http import AsyncCurlHttp
 from tessera.client.http_messages import Received
 from tessera.client.timeouts import Timeouts
 from tessera.core.limits import SECOND_US
@@ -64,7 +64,7 @@ def test_an_erasure_may_work_for_minutes_before_it_responds(monkeypatch, world):
         async with tessera.AsyncClient("http://127.0.0.1:1") as client:
             return await client.erase_tasks(["t"])
 
-    monkeypatch.setattr(AsyncDirectHttp, "exchange", exchange)
+    monkeypatch.setattr(AsyncCurlHttp, "exchange", exchange)
     assert asyncio.run(erase()).erased == 1
 
 
@@ -85,8 +85,7 @@ def test_a_transfer_has_an_overall_limit(call, service, owner, world, method):
 
 
 def test_uploads_that_time_out_together_are_repeated_in_turn(monkeypatch):
-    """The link carries only one upload within the time that version 0.5.0 of the service allows."""
-    slow = b'{"code":"invalid_request","definite":true,"detail":"the body did not arrive within 10 seconds"}'
+    """The link carries only one upload within the time that a proxy allows."""
     uploads = []
 
     async def exchange(http, sent):
@@ -95,7 +94,7 @@ def test_uploads_that_time_out_together_are_repeated_in_turn(monkeypatch):
         is_alone = len(uploads) == 1
         await asyncio.sleep(0.03)
         uploads.pop()
-        return Received(201, {}, b'{"task_id": "t"}') if is_alone else Received(400, {}, slow)
+        return Received(201, {}, b'{"task_id": "t"}') if is_alone else Received(408, {}, b"")
 
     async def enqueue_all():
         async with tessera.AsyncClient("http://127.0.0.1:1") as client:
@@ -103,7 +102,7 @@ def test_uploads_that_time_out_together_are_repeated_in_turn(monkeypatch):
                 *(client.enqueue(queue="q", kind="k", brief="x" * 50_000) for _ in range(6))
             )
 
-    monkeypatch.setattr(AsyncDirectHttp, "exchange", exchange)
+    monkeypatch.setattr(AsyncCurlHttp, "exchange", exchange)
     assert asyncio.run(enqueue_all()) == ["t"] * 6
 
 
@@ -122,7 +121,7 @@ def test_a_worker_shares_a_slow_link_between_its_results(service, owner, key):
 def test_a_worker_downloads_an_input_only_once(service, owner, key, monkeypatch):
     owner.define_queue("large")
     task_id = owner.enqueue(queue="large", kind="k", brief={"text": "x" * 100_000})
-    exchange = AsyncDirectHttp.exchange
+    exchange = AsyncCurlHttp.exchange
     heartbeat_sizes = []
 
     async def measure(self, sent):
@@ -137,7 +136,7 @@ def test_a_worker_downloads_an_input_only_once(service, owner, key, monkeypatch)
             await asyncio.sleep(0.01)
         return len(context.lease.brief["text"])
 
-    monkeypatch.setattr(AsyncDirectHttp, "exchange", measure)
+    monkeypatch.setattr(AsyncCurlHttp, "exchange", measure)
     worker = tessera.Worker("large", service.url, key=key)
     worker.handles()(handler)
     worker.run(drain=True)

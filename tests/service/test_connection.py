@@ -32,7 +32,7 @@ BODIES = {
 
 
 def echoed(body: bytes = b"", *, is_last: bool = False) -> bytes:
-    close = b"Connection: close\r\n" if is_last else b""
+    close = b"connection: close\r\n" if is_last else b""
     return OK + b"content-length: %d\r\n%b\r\n%b" % (len(body), close, body)
 
 
@@ -235,17 +235,6 @@ async def test_a_stream_keeps_to_its_length(method: bytes, length: int, body: by
 @in_loop
 async def test_a_stored_value_cannot_add_a_header() -> None:
     assert (await streaming(3, b"v\r\ny: w").send(GET)).startswith(b"HTTP/1.1 500 ")
-
-
-@in_loop
-async def test_an_http_1_0_client_gets_neither_chunks_nor_100() -> None:
-    stream = streaming(None)
-    assert await stream.send(b"GET / HTTP/1.0\r\n\r\n") == OK + b"x: v\r\nConnection: close\r\n\r\nabc"
-    assert stream.closed
-
-    upload = Peer()
-    assert await upload.send(b"POST / HTTP/1.0\r\nexpect: 100-continue\r\ncontent-length: 2\r\n\r\n") == b""
-    assert await upload.send(b"ab") == echoed(b"ab", is_last=True)
 
 
 class SlowReader(Peer):

@@ -26,6 +26,9 @@ MALFORMED = {
     "HTTP/0.9": b"GET /healthz\r\n\r\n",
     "HTTP/2": b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
     "a newer version": b"GET /healthz HTTP/3.0\r\nhost: h\r\n\r\n",
+    "bare line feeds": b"GET /healthz HTTP/1.1\nhost: h\n\n",
+    "a folded header": b"GET /healthz HTTP/1.1\r\nhost: h\r\nx: SECRET-WORD\r\n more\r\n\r\n",
+    "a target that is none": b"GET healthz HTTP/1.1\r\nhost: h\r\n\r\n",
     "white space before the colon": b"GET /healthz HTTP/1.1\r\nhost : h\r\n\r\n",
     "NUL in a header": b"GET /healthz HTTP/1.1\r\nhost: h\r\nx: SECRET-WORD\x00\r\n\r\n",
     "no host": b"GET /healthz HTTP/1.1\r\nx: SECRET-WORD\r\n\r\n",
@@ -175,13 +178,9 @@ def test_a_request_can_arrive_one_byte_at_a_time(service: RunningService) -> Non
 
 @pytest.mark.parametrize("target", ["http://h/healthz", "HTTP://h:80/healthz", "https://h/healthz?x"])
 def test_an_absolute_url_is_accepted_as_the_target(service: RunningService, target: str) -> None:
-    """An absolute URL is treated as its path, or as `/` if it has none."""
+    """An absolute URL is treated as its path."""
     with service.raw(f"GET {target} HTTP/1.1\r\nhost: h\r\n\r\n".encode()) as sock:
         assert read_reply(sock).status == 200
-    for bare_url in ("http://h", "http://h?x=1"):
-        with service.raw(f"GET {bare_url} HTTP/1.1\r\nhost: h\r\n\r\n".encode()) as sock:
-            reply = read_reply(sock)
-        assert (reply.status, reply.headers["location"]) == (303, "/board")
 
 
 def test_upgrade_requests_are_ignored(service: RunningService) -> None:
@@ -288,8 +287,8 @@ def test_a_client_that_never_reads_cannot_exhaust_memory(service: RunningService
             assert len(responses.next().body) > 1 << 19
 
 
-def test_a_disconnect_is_detected(service: RunningService) -> None:
-    """A stream or waiting claim ends on disconnect or half-close."""
+def test_a_disconnect_is_detected_behind_a_pipelined_request(service: RunningService) -> None:
+    """A stream or waiting claim ends on disconnect or half-close, even with a request pipelined behind it."""
     service.queue("left")
     key = f"authorization: Bearer {service.admin}\r\n".encode()
     body = json.dumps({"queue": "left", "worker": "w", "wait_seconds": 30}).encode()
@@ -301,7 +300,7 @@ def test_a_disconnect_is_detected(service: RunningService) -> None:
     )
     for request, metric in ((follow, "tessera_streams"), (claim, "tessera_waiting")):
         for leave in (socket.socket.close, lambda sock: sock.shutdown(socket.SHUT_WR)):
-            with service.raw(request) as sock:
+            with service.raw(request + GET) as sock:
                 _until(service, metric, 1)
                 leave(sock)
                 _until(service, metric, 0)

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable, Mapping
 from ssl import SSLContext
 from typing import Any, BinaryIO, Final, Protocol, Self
 
-from tessera.client.async_direct_http import AsyncDirectHttp
 from tessera.client.async_verbs import AsyncVerbs
 from tessera.client.connections import Connections, Pool
-from tessera.client.direct_http import supports
 from tessera.client.endpoint import Endpoint
 from tessera.client.error_responses import LARGE_BODY_BYTES
 from tessera.client.http_messages import Received, Sent, Wire, closed_error, connect_error, key_or_none
@@ -108,7 +105,7 @@ class LimitedHttp:
                 async with asyncio.timeout(SILENCE_SECONDS + sent.waits_seconds):
                     await self._free.acquire()
             except TimeoutError as error:
-                raise connect_error(self._endpoint, "PoolTimeout", error) from error
+                raise connect_error(self._endpoint, "PoolTimeout", "") from error
         else:
             await self._free.acquire()
         try:
@@ -255,14 +252,12 @@ def async_transport(wire: Wire, retry_policy: RetryPolicy, runtime: Runtime) -> 
 
 
 def _http_for(endpoint: Endpoint, runtime: Runtime) -> Callable[[], AsyncHttp]:
-    """Return a function that creates a pool of connections to the service.
-
-    The pool uses plain sockets, or httpx if there is a proxy or the URL needs encoding. It also uses httpx
-    on Windows, whose default event loop cannot watch plain sockets.
-    """
+    """Return a function that creates a pool of connections to the service. Import only its library."""
     proxy = proxy_for(endpoint.url)
-    if proxy is None and supports(endpoint.url) and not endpoint.use_httpx and sys.platform != "win32":
-        return lambda: AsyncDirectHttp(endpoint, runtime)
-    from tessera.client.httpx_http import AsyncHttpxHttp  # imported lazily: httpx is slow to load
+    if endpoint.needs_httpx:
+        from tessera.client.httpx_http import AsyncHttpxHttp
 
-    return lambda: AsyncHttpxHttp(endpoint, proxy, runtime)
+        return lambda: AsyncHttpxHttp(endpoint, proxy, runtime)
+    from tessera.client.curl_http import AsyncCurlHttp
+
+    return lambda: AsyncCurlHttp(endpoint, proxy, runtime)

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
+from weakref import WeakSet
 
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 
-if TYPE_CHECKING:
-    from ssl import SSLContext
-
-IDLE_US: Final = 4 * SECOND_US  # shorter than servers' keep-alive timeouts
+IDLE_SECONDS: Final = 4  # shorter than servers' keep-alive timeouts
 
 
 class Pool(Protocol):
@@ -39,8 +38,7 @@ class Connections(Generic[AnyPool]):
         self._make = make
         self._pool = make()
         self._process = os.getpid()
-        # inherited pools; closing them would disturb the parent's connections
-        self._inherited: list[AnyPool] = []
+        _holders.add(self)
 
     def current(self) -> AnyPool:
         """Return this process's connection pool.
@@ -48,10 +46,26 @@ class Connections(Generic[AnyPool]):
         A forked child gets a new pool on its first call, unless the parent's pool was already closed.
         """
         if os.getpid() != self._process and not self._pool.is_closed:
-            self._inherited.append(self._pool)
+            self.abandon()
             self._pool = self._make()
             self._process = os.getpid()
         return self._pool
+
+    def abandon(self) -> None:
+        """Keep an inherited pool from ever being freed, which would end the parent's TLS sessions."""
+        import ctypes  # imported lazily: most processes never fork
+
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._pool))
+
+
+def _abandon_all() -> None:
+    for holder in _holders:
+        holder.abandon()
+
+
+_holders: WeakSet[Connections[Any]] = WeakSet()
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_abandon_all)
 
 
 class IdleConnections(Generic[Connection]):
@@ -63,7 +77,7 @@ class IdleConnections(Generic[Connection]):
 
     def push(self, connection: Connection) -> None:
         """Add a connection that has just become idle."""
-        self._stack.append((connection, self._elapsed_us() + IDLE_US))
+        self._stack.append((connection, self._elapsed_us() + IDLE_SECONDS * SECOND_US))
 
     def pop(self) -> Connection | None:
         """Remove and return the most recently used connection, or return None if there is none."""
@@ -81,20 +95,12 @@ class IdleConnections(Generic[Connection]):
         return None
 
 
-def tls_context() -> SSLContext:
-    """Create a TLS context that trusts `SSL_CERT_FILE`, or else `SSL_CERT_DIR`, or else certifi's bundle.
-
-    Call this only for HTTPS, because loading the certificates takes about 0.1 seconds.
-    """
-    import ssl
-
+def trusted_authorities() -> tuple[str | None, str | None]:
+    """Return a file or a directory of certificates: `SSL_CERT_FILE`, `SSL_CERT_DIR`, or certifi's bundle."""
     if file := os.environ.get("SSL_CERT_FILE"):
-        context = ssl.create_default_context(cafile=file)
-    elif directory := os.environ.get("SSL_CERT_DIR"):
-        context = ssl.create_default_context(capath=directory)
-    else:
-        import certifi
+        return file, None
+    if directory := os.environ.get("SSL_CERT_DIR"):
+        return None, directory
+    import certifi
 
-        context = ssl.create_default_context(cafile=certifi.where())
-    context.set_alpn_protocols(["http/1.1"])
-    return context
+    return certifi.where(), None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
@@ -59,6 +60,11 @@ class Endpoint:
         self.ssl_context = ssl_context
         self.use_httpx = use_httpx
         self.has_contact = False
+
+    @property
+    def needs_httpx(self) -> bool:
+        """True if requests must go through httpx instead of libcurl."""
+        return self.use_httpx or self.ssl_context is not None or sys.platform == "win32"
 
     @property
     def is_tls(self) -> bool:

@@ -5,27 +5,35 @@ Why: docs/decisions/clients-and-workers.md#only-the-store-can-reject-a-result
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
 from tessera.core.documents import lenient
 from tessera.core.errors import REGISTRY, InvalidRequest, RateLimited, TesseraError, Unavailable, from_problem
+from tessera.core.names import API_VERSION, VERSION
 
 LARGE_BODY_BYTES: Final = 32 << 10  # the size of a smaller request does not explain its failure
 # Statuses of a proxy that could not reach the service. 520 to 530 are Cloudflare's; 530 means that a tunnel
 # is down.
 _GATEWAY_STATUSES: Final = frozenset({502, 503, 504, *range(520, 531)})
-# Services up to 0.5.0 report a slow request as `invalid_request`, with exactly these messages.
-_TOO_SLOW: Final = frozenset(
-    {
-        "the headers did not arrive within 10 seconds",
-        "the body did not arrive within 10 seconds",
-        "the body did not arrive in time",
-        "the request body did not arrive in time",
-        "no byte of the body came for 10 seconds",
-        "the upload timed out: no data arrived for 10 seconds; try again",
-    }
+# Services before API version 2 refuse a request with `api_version` before they run it, in these words.
+_FROM_OLD_SERVICE: Final = re.compile(
+    "this operation does not accept a query string|this path takes no query string|Unknown field .api_version"
+    "|this path does not exist;|there is nothing at this path"
 )
+
+
+class ServiceTooOld(Unavailable):
+    """The service lacks the version of the API that this client needs, so it has refused the request."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the service is too old: it has API version 1 (Tessera 0.8 or earlier), and this client "
+            f"(Tessera {VERSION}) needs API version {API_VERSION}. Upgrade the service first",
+            definite=True,
+            permanent=True,
+        )
 
 
 class Intercepted(Unavailable):
@@ -33,7 +41,7 @@ class Intercepted(Unavailable):
 
 
 class UploadRefused(InvalidRequest, Intercepted):
-    """A request was too large or too slow to reach the store.
+    """A request was too large to reach the store.
 
     This is an outage. It is also an `InvalidRequest`, which programs catch in order to send less.
 
@@ -46,16 +54,14 @@ class UploadRefused(InvalidRequest, Intercepted):
         self.is_large = body_bytes >= LARGE_BODY_BYTES
 
 
-def service_error(status: int, content: bytes, body_bytes: int) -> TesseraError | None:
+def service_error(status: int, content: bytes) -> TesseraError | None:
     """Return the error in one of Tessera's problem documents, or None if `content` is anything else."""
     problem = lenient.decode(content, dict[str, Any]) or {}
     # A code is not enough, because other servers also use `not_found` or `unauthorized`.
     if str(problem.get("code")) not in REGISTRY or not isinstance(problem.get("definite"), bool):
         return None
     error = from_problem(problem | {"status": status})
-    if isinstance(error, InvalidRequest) and error.detail in _TOO_SLOW:
-        return UploadRefused(f"{error.detail}; upgrade the service to allow slow uploads", body_bytes)
-    return error
+    return ServiceTooOld() if status in (400, 404) and _FROM_OLD_SERVICE.match(error.detail) else error
 
 
 def foreign_error(

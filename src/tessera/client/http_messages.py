@@ -29,7 +29,7 @@ from tessera.core.credentials import key_files
 from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX, SECOND_US
 from tessera.core.models import NULL, Model
-from tessera.core.names import OTHER_BRIEFS
+from tessera.core.names import API_VERSION, OTHER_BRIEFS
 from tessera.core.network import retry_after, trace_context
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_decoding import NotText, setting
@@ -44,6 +44,7 @@ _NO_RESPONSE: Final = "no response from the service; the request may or may not 
 _KEY: Final = re.compile(r"[\x21-\x7e]{1,512}")
 _VISIBLE: Final = re.compile(r"[\x21-\x7e]+")
 _PLAIN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.:-]*")
+_OTHER_NAME: Final = re.compile("certificate is not valid for|subject name")  # in Python's or libcurl's error
 _PATH_FIELD: Final = re.compile(r"\{(\w+)\}")
 _decode_members: Final = msgspec.json.Decoder(dict[str, Raw]).decode
 _ANSWERS: Final = {"answer": "answer", "resume": "input"}  # the field with the answer, by operation
@@ -191,7 +192,7 @@ class Wire:
         elif row.method != "GET":
             headers["Content-Type"] = "application/json"
             content = msgspec.json.encode(fields)
-        target = f"{path}?{urlencode(query)}" if query else path
+        target = f"{path}?api_version={API_VERSION}" + (f"&{urlencode(query)}" if query else "")
         return Sent(row, row.method, target, named, headers, content, waits, document)
 
     def decode(self, sent: Sent, received: Received) -> Any:
@@ -217,7 +218,7 @@ class Wire:
         return response
 
     def _error(self, sent: Sent, received: Received) -> TesseraError:
-        error = error_responses.service_error(received.status, received.content, sent.body_bytes)
+        error = error_responses.service_error(received.status, received.content)
         if error is None:
             error = error_responses.foreign_error(
                 received.status, received.headers, sent.body_bytes, has_contact=self.endpoint.has_contact
@@ -249,18 +250,18 @@ class Wire:
         return headers
 
 
-def connect_error(endpoint: Endpoint, name: str, cause: Exception) -> Unavailable:
+def connect_error(endpoint: Endpoint, name: str, cause: str) -> Unavailable:
     """Return the error for a failed connection. `name` is the kind of failure, such as "ConnectTimeout"."""
     url = endpoint.url
     is_misconfigured = not endpoint.has_contact  # later, a wrong certificate is that of a proxy or a portal
-    if "mismatch, certificate is not valid for" in str(cause):
+    if _OTHER_NAME.search(cause):
         advice = "use a host name that the certificate lists"
         return Unavailable(
             f"the service's certificate is for another name than {url}; {advice}",
             definite=True,
             permanent=is_misconfigured,
         )
-    if "CERTIFICATE_VERIFY_FAILED" in str(cause):
+    if "CERTIFICATE_VERIFY_FAILED" in cause:
         remedy = "set SSL_CERT_FILE to" if endpoint.ssl_context is None else "give `ssl_context`"
         return Unavailable(
             f"the service's certificate is not trusted; {remedy} a CA certificate that signed it",
@@ -276,9 +277,9 @@ def closed_error() -> Unavailable:
     return Unavailable("the client is closed", definite=True, permanent=True)
 
 
-def no_response_error(name: str, cause: Exception | None = None) -> Unavailable:
+def no_response_error(name: str, cause: str = "") -> Unavailable:
     """Return the error for a request that received no response."""
-    if "ALERT_CERTIFICATE_REQUIRED" in str(cause):
+    if "alert certificate required" in cause:
         return Unavailable(
             "the server requires a client certificate; pass one in `ssl_context`", definite=True
         )
@@ -343,7 +344,7 @@ def _bytes_of(body: bytes | BinaryIO) -> bytes:
 
 def _content(sent: Sent, headers: Mapping[str, str], content: bytes, *, partial: bool) -> models.Content:
     """Build `Content` from a download. Unless the download is partial, check the bytes against their hash."""
-    # A proxy may weaken or remove the ETag. Older services send nothing else.
+    # A proxy may remove either header, or weaken the ETag.
     sha256 = headers.get("x-sha256") or headers["etag"].removeprefix("W/").strip('"')
     first = 0
     size = len(content)

@@ -1,10 +1,10 @@
-"""HTTP through httpx, which is used for proxies, for URLs that need encoding, and with `use_httpx`.
+"""HTTP through httpx, for what libcurl cannot do: `ssl_context`, `use_httpx`, and the event loop of Windows.
 
 httpx's own connection pool is slow under load: its work per request is quadratic in the number of
 connections, and waiting requests all compete for the same idle connection. This module therefore keeps its
 own pool of httpx transports, with one connection each.
 
-Why: docs/decisions/clients-and-workers.md#http-without-a-library
+Why: docs/decisions/libraries.md#http
 """
 
 from __future__ import annotations
@@ -14,11 +14,10 @@ from typing import Any, Final, Generic, TypeVar
 
 import httpx
 
-from tessera.client.connections import IdleConnections, tls_context
-from tessera.client.direct_http import CHUNK_BYTES
+from tessera.client.connections import IdleConnections
 from tessera.client.endpoint import Endpoint
 from tessera.client.http_messages import Received, Sent, connect_error, no_response_error
-from tessera.client.timeouts import CONNECT_SECONDS, Timeouts
+from tessera.client.timeouts import CHUNK_BYTES, CONNECT_SECONDS, Timeouts
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.runtime import Runtime
 
@@ -65,10 +64,7 @@ class _TransportPool(Generic[Transport]):
         self._endpoint = endpoint
         self._runtime = runtime
         self._proxy = proxy
-        if endpoint.is_tls:
-            self._tls = endpoint.ssl_context or tls_context()
-        else:
-            self._tls = httpx.create_ssl_context(verify=False)
+        self._tls = endpoint.ssl_context or httpx.create_ssl_context(verify=endpoint.is_tls)
         self._idle: IdleConnections[Transport] = IdleConnections(runtime)
         self.is_closed = False
 
@@ -78,7 +74,7 @@ class _TransportPool(Generic[Transport]):
         request = httpx.Request(
             sent.method,
             self._endpoint.url + sent.target,
-            headers={"Accept": "*/*", "Connection": "keep-alive", **sent.headers},
+            headers={"Accept": "*/*", **sent.headers},
             content=sent.content,
             extensions={"timeout": timeout.as_dict()},
         )
@@ -90,8 +86,8 @@ class _TransportPool(Generic[Transport]):
         if isinstance(error, httpx.InvalidURL | httpx.UnsupportedProtocol | UnicodeError):
             return InvalidRequest("the service URL is not valid")
         if isinstance(error, _BEFORE_SENDING):
-            return connect_error(self._endpoint, type(error).__name__, error)
-        return no_response_error(type(error).__name__, error)
+            return connect_error(self._endpoint, type(error).__name__, str(error))
+        return no_response_error(type(error).__name__, str(error))
 
 
 class HttpxHttp(_TransportPool[httpx.HTTPTransport]):

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 from msgspec import Raw, Struct
 
-from tessera.client.error_responses import UploadRefused
+from tessera.client.error_responses import ServiceTooOld, UploadRefused
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
 from tessera.surface import Row
@@ -31,7 +31,7 @@ class RetryPolicy(Struct, frozen=True):
         Only temporary errors are retried, and only if the request certainly had no effect or is `repeatable`
         (safe to send twice). A `Retry-After` of more than 30 seconds also ends the retries.
         """
-        is_temporary = isinstance(error, Unavailable | RateLimited)
+        is_temporary = isinstance(error, Unavailable | RateLimited) and not isinstance(error, ServiceTooOld)
         if tried > self.retries or not is_temporary or not (error.definite or repeatable):
             return None
         if tried > 1 and isinstance(error, UploadRefused):  # the caller may be able to send less

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, BinaryIO, Protocol
 
 from tessera.client.connections import Connections, Pool
-from tessera.client.direct_http import DirectHttp, supports
 from tessera.client.endpoint import Endpoint
 from tessera.client.http_messages import Received, Sent, Wire, closed_error, key_or_none
 from tessera.client.retries import RETRIES, RetryPolicy
@@ -148,13 +147,12 @@ def is_tessera(url: str, runtime: Runtime) -> bool:
 
 
 def _http_for(endpoint: Endpoint, runtime: Runtime) -> Callable[[], Http]:
-    """Return a function that creates a pool of connections to the service.
-
-    The pool uses plain sockets, or httpx if there is a proxy or the URL needs encoding.
-    """
+    """Return a function that creates a pool of connections to the service. Import only its library."""
     proxy = proxy_for(endpoint.url)
-    if proxy is None and supports(endpoint.url) and not endpoint.use_httpx:
-        return lambda: DirectHttp(endpoint, runtime)
-    from tessera.client.httpx_http import HttpxHttp  # imported lazily: httpx is slow to load
+    if endpoint.needs_httpx:
+        from tessera.client.httpx_http import HttpxHttp
 
-    return lambda: HttpxHttp(endpoint, proxy, runtime)
+        return lambda: HttpxHttp(endpoint, proxy, runtime)
+    from tessera.client.curl_http import CurlHttp
+
+    return lambda: CurlHttp(endpoint, proxy, runtime)

@@ -11,6 +11,7 @@ from tessera.client.http_messages import Sent, no_response_error
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 
+CHUNK_BYTES: Final = 64 << 10  # the steps in which a transfer shows its progress
 CONNECT_SECONDS: Final = 5.0
 SILENCE_SECONDS: Final = 30.0
 TRANSFER_SECONDS_MAX: Final = 3_600

@@ -7,6 +7,7 @@ sequence. Add new entries at the end, and never reorder them.
 from typing import Final
 
 VERSION: Final = "0.8.0"
+API_VERSION: Final = 2  # raise it when the client starts to need something that earlier services lack
 # The response header that lists the positions of tasks that already existed with a different brief.
 OTHER_BRIEFS: Final = "x-other-briefs"
 LEASE_KEEPERS: Final = frozenset({"heartbeat", "heartbeat_batch", "reclaim"})  # operations

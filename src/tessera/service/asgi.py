@@ -9,6 +9,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 
 from tessera.core.errors import Unavailable
 from tessera.core.limits import STOP_SECONDS_MAX
@@ -104,7 +105,7 @@ class AsgiApp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handle a request, or the server's startup and shutdown. WebSocket connections are refused."""
         if scope["type"] == "http":
-            await serve_request(self._handle, scope, receive, send)
+            await serve_request(partial(self._handle, scope), scope, receive, send)
         elif scope["type"] == "lifespan":
             await self._serve_lifespan(receive, send)
         else:
@@ -121,7 +122,8 @@ class AsgiApp:
             raise
         await send({"type": "lifespan.shutdown.complete"})
 
-    async def _handle(self, request: Request) -> None:
+    async def _handle(self, scope: Scope, request: Request) -> None:
+        _redact_url(scope)
         if self._service is None:
             detail = (
                 "the service is not running; the application that mounts it must run its lifespan, "
@@ -148,7 +150,6 @@ async def serve_request(handler: Handler, scope: Scope, receive: Receive, send: 
     """Pass an ASGI server's HTTP request to `handler`, and send its response."""
     exchange = Exchange(scope, receive, send)
     request = Request(scope, exchange)
-    _redact_url(scope)
     try:
         await handler(request)
         await exchange.flush()

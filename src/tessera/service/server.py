@@ -1,27 +1,24 @@
 """Run the service on uvicorn, with the limits that a server needs if no proxy protects it.
 
-uvicorn has no timeout for a slow request head or for a client that stops reading, so `_Connection` adds them.
+uvicorn's httptools protocol bounds neither headers nor pipelined requests, and has no timeout for a slow
+request head or for a client that stops reading. `_Connection` adds those limits.
 
-Why: docs/decisions/libraries.md#the-http-server
+Why: docs/decisions/libraries.md#http
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
 import socket
 import ssl
-import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
-from http import HTTPStatus
 from typing import Any, Final, cast
-from urllib.parse import unquote
 
-import h11
+import httptools
 import uvicorn
-from uvicorn.protocols.http.h11_impl import H11Protocol
+from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol, RequestResponseCycle
 
 from tessera.core.errors import (
     HeadersTooLarge,
@@ -29,21 +26,23 @@ from tessera.core.errors import (
     TargetTooLong,
     TesseraError,
     Unavailable,
-    UnsupportedMedia,
 )
 from tessera.core.limits import HEAD_BYTES_MAX, HEADERS_MAX, STOP_SECONDS_MAX, WRITE_BYTES, WRITE_SECONDS_MAX
 from tessera.service.asgi import Handler, serve_request
-from tessera.service.http.exchange import Scope
+from tessera.service.http.exchange import Pairs
 from tessera.service.http.responses import Response
 
 BACKLOG: Final = 2_048
 TARGET_BYTES_MAX: Final = 52 << 10  # a request's path and query; fits the longest percent-encoded search
 HEAD_SECONDS_MAX: Final = 10  # from the start of a connection or request to the end of its headers
 IDLE_SECONDS_MAX: Final = 75  # keep-alive timeout between requests
+PIPELINED_MAX: Final = 16  # stop reading from a connection with this many requests waiting
 DRAIN_SECONDS: Final = 1.0  # how long a stopping service keeps serving open connections
 
+_PIECE_BYTES: Final = 8 << 10  # parsed at a time: a few hundred minimal requests
+_UNPARSED_BYTES_MAX: Final = 2 << 20
 _HEAD_TOO_LARGE: Final = f"the request line and headers exceed the limit of {HEAD_BYTES_MAX} bytes"
-_ORIGIN: Final = re.compile(rb"https?://[^/]*", re.IGNORECASE)
+_MALFORMED: Final = "malformed HTTP request; send valid HTTP/1.1, with one Host header"
 Reject = Callable[[TesseraError], Response]
 
 
@@ -54,8 +53,7 @@ def configure(
     config = uvicorn.Config(
         partial(serve_request, handler),
         interface="asgi3",
-        http=cast("type[H11Protocol]", partial(_Connection, reject, on_accept)),
-        h11_max_incomplete_event_size=HEAD_BYTES_MAX,
+        http=cast("type[HttpToolsProtocol]", partial(_Connection, reject, on_accept)),
         ws="none",
         lifespan="off",
         backlog=BACKLOG,
@@ -97,15 +95,18 @@ class _Server(uvicorn.Server):
         return nullcontext()
 
 
-class _Connection(H11Protocol):
+class _Connection(HttpToolsProtocol):
     """One client's connection."""
 
     def __init__(self, reject: Reject, on_accept: Callable[[], None], **arguments: Any) -> None:
         super().__init__(**arguments)
         on_accept()
         self._reject = reject
-        self._app = self.app
-        self.app = self._run_checked
+        self._unanswered: list[RequestResponseCycle] = []
+        self._non_body_bytes = 0  # since the start of the head, or since the last part of the body
+        self._is_in_body = False
+        self._unparsed = bytearray()
+        self._error: TesseraError | None = None  # the last response; further input is discarded
         self._head_timer: asyncio.TimerHandle | None = None
         self._write_timer: asyncio.TimerHandle | None = None
 
@@ -116,13 +117,80 @@ class _Connection(H11Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
+        for cycle in self._unanswered:  # uvicorn notifies only the last of several pipelined requests
+            _disconnect(cycle)
         for timer in filter(None, (self._head_timer, self._write_timer, self.timeout_keep_alive_task)):
             timer.cancel()  # which frees the buffers
-        del self.app
 
-    def handle_events(self) -> None:
-        super().handle_events()
+    def data_received(self, data: bytes) -> None:
+        if self._error is not None:
+            return
+        self._unset_keepalive_if_required()
+        self._unparsed += data
+        while self._unparsed and len(self._unanswered) <= PIPELINED_MAX:
+            piece = bytes(self._unparsed[:_PIECE_BYTES])
+            del self._unparsed[:_PIECE_BYTES]
+            self._non_body_bytes += len(piece)
+            try:
+                self._parse(piece)
+            except httptools.HttpParserError as error:  # its message may quote the request
+                cause = error.__context__
+                self._refuse(cause if isinstance(cause, TesseraError) else InvalidRequest(_MALFORMED))
+            if self._non_body_bytes > HEAD_BYTES_MAX + _PIECE_BYTES:
+                self._refuse(HeadersTooLarge(_HEAD_TOO_LARGE))
+        if len(self._unparsed) > _UNPARSED_BYTES_MAX:  # uvicorn resumes reading whenever a handler reads
+            self._refuse(InvalidRequest("too many pipelined requests; wait for the responses"))
+        elif self._unparsed:
+            self.flow.pause_reading()
         self._time_head()
+
+    def _parse(self, data: bytes) -> None:
+        """Pass input to the parser.
+
+        The parser ends a request that offers an upgrade after its headers, and would take its body for the
+        next request. Such a request is repeated without the offer (RFC 9110, 7.8).
+        """
+        try:
+            self.parser.feed_data(data)
+        except httptools.HttpParserUpgrade as upgrade:
+            line = b"%b %b HTTP/%b" % (
+                self.parser.get_method(),
+                self.url,
+                self.parser.get_http_version().encode(),
+            )
+            headers = [b"%b: %b" % header for header in self.headers if header[0] != b"upgrade"]
+            self.parser = httptools.HttpRequestParser(self)
+            self.parser.set_dangerous_leniencies(lenient_data_after_close=True)
+            self._unparsed[:0] = b"\r\n".join([line, *headers, b"", data[upgrade.args[0] :]])
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if not self._is_in_body:  # a trailer could smuggle a header past a proxy's checks
+            super().on_header(name, value)
+
+    def on_headers_complete(self) -> None:
+        _check_head(self.parser.get_method(), self.parser.get_http_version(), self.url, self.headers)
+        self._non_body_bytes = 0
+        if not self.parser.should_upgrade():
+            super().on_headers_complete()
+            self._unanswered.append(self.cycle)
+            self._is_in_body = True
+
+    def on_body(self, body: bytes) -> None:
+        self._non_body_bytes = 0
+        super().on_body(body)
+
+    def on_message_complete(self) -> None:
+        if self._is_in_body:
+            self._is_in_body = False
+            super().on_message_complete()
+
+    def on_response_complete(self) -> None:
+        del self._unanswered[:1]
+        if self._error is not None and not self._unanswered:
+            self._refuse(self._error)  # first, so that uvicorn does not start the refused request
+        super().on_response_complete()
+        if self._unparsed and not self.transport.is_closing():
+            self.data_received(b"")
 
     def pause_writing(self) -> None:
         super().pause_writing()
@@ -133,91 +201,72 @@ class _Connection(H11Protocol):
         if self._write_timer is not None:
             self._write_timer.cancel()
 
-    def send_400_response(self, msg: str) -> None:
-        """Refuse what the parser has rejected. Its message is omitted, because that quotes the request."""
-        errors = {
-            HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE: HeadersTooLarge(_HEAD_TOO_LARGE),
-            HTTPStatus.NOT_IMPLEMENTED: UnsupportedMedia(
-                "unsupported Transfer-Encoding; only chunked is accepted"
-            ),
-        }
-        malformed = InvalidRequest("malformed HTTP request; send valid HTTP/1.1, with one Host header")
-        self._refuse(
-            errors.get(HTTPStatus(cast(h11.ProtocolError, sys.exception()).error_status_hint), malformed)
-        )
-
     def shutdown(self) -> None:
         """Close after one more response or a pause, so that a request on its way gets no connection reset."""
         self.retire(DRAIN_SECONDS)
         self.loop.call_later(DRAIN_SECONDS, self._close_when_idle)
 
-    @property
-    def _is_idle(self) -> bool:
-        return self.cycle is None or self.cycle.response_complete
-
     def _close_when_idle(self) -> None:
-        if self._is_idle and not self.transport.get_write_buffer_size():
-            self.transport.abort()  # closing a TLS connection would wait for the client
-        elif self in self.connections:
+        if self not in self.connections:
+            return
+        if self._unanswered or self.transport.get_write_buffer_size():
             self.loop.call_later(DRAIN_SECONDS, self._close_when_idle)
+        else:
+            self.transport.abort()  # closing a TLS connection would wait for the client
 
     def _time_head(self) -> None:
         """Limit the time for input that no handler reads: a head, or the body of a refused request."""
-        if self._head_timer is None:
-            if self._is_idle and self.timeout_keep_alive_task is None:
-                self._head_timer = self.loop.call_later(HEAD_SECONDS_MAX, self._on_slow_head)
-        elif not self._is_idle:
+        if self._head_timer is None and not self._unanswered:
+            self._head_timer = self.loop.call_later(HEAD_SECONDS_MAX, self._on_slow_head)
+        elif self._head_timer is not None and self._unanswered:
             self._head_timer.cancel()
             self._head_timer = None
 
     def _on_slow_head(self) -> None:
-        if self.conn.trailing_data[0]:
+        if self._non_body_bytes:
             detail = f"the headers did not arrive within {HEAD_SECONDS_MAX} seconds; try again"
             self._refuse(Unavailable(detail, definite=True))
         self.transport.close()
 
-    async def _run_checked(self, scope: Scope, receive: Any, send: Any) -> None:
-        if error := _head_error(scope):
-            self._refuse(error)
-            return
-        if origin := _ORIGIN.match(scope["raw_path"]):  # a target may be an absolute URL (RFC 9112, 3.2.2)
-            scope["raw_path"] = scope["raw_path"][origin.end() :] or b"/"
-            scope["path"] = unquote(scope["raw_path"])
-        await self._app(scope, receive, send)
-
     def _refuse(self, error: TesseraError) -> None:
-        """Close the connection, with an error response unless the request already has a response."""
-        if self.conn.our_state in (h11.IDLE, h11.SEND_RESPONSE) and not self.transport.is_closing():
+        """Respond with an error and close the connection, after the responses to any earlier requests."""
+        has_response = self._is_in_body and self.cycle.response_started
+        if self._is_in_body and self._unanswered:
+            _disconnect(self._unanswered.pop())
+        self._is_in_body = False
+        self._error = error
+        self._unparsed.clear()
+        if self._unanswered:
+            return
+        if not (has_response or self.transport.is_closing()):
             response = self._reject(error)
             headers = [
                 *response.headers,
                 (b"content-length", b"%d" % len(response.body)),
                 (b"connection", b"close"),
             ]
-            head = h11.Response(
-                status_code=response.status, headers=headers, reason=HTTPStatus(response.status).phrase
-            )
-            self.transport.write(self.conn.send(head) + response.body)
-        if self.cycle is not None:
-            self.cycle.disconnected = True
+            head = b"".join([b"%b: %b\r\n" % header for header in headers])
+            self.transport.write(STATUS_LINE[response.status] + head + b"\r\n" + response.body)
         self.transport.close()
 
 
-def _head_error(scope: Scope) -> TesseraError | None:
-    """Return the error for a complete head that is too large, or that a proxy could read differently."""
-    headers = scope["headers"]
-    target_bytes = len(scope["raw_path"]) + len(query := scope["query_string"]) + bool(query)  # with the "?"
-    if target_bytes > TARGET_BYTES_MAX:
-        return TargetTooLong(f"the request target exceeds the limit of {TARGET_BYTES_MAX} bytes")
+def _disconnect(cycle: RequestResponseCycle) -> None:
+    cycle.disconnected = True
+    cycle.message_event.set()
+
+
+def _check_head(method: bytes, version: str, target: bytes, headers: Pairs) -> None:
+    """Raise `InvalidRequest` if a complete head is too large, or if a proxy could read it differently."""
+    if len(target) > TARGET_BYTES_MAX:
+        raise TargetTooLong(f"the request target exceeds the limit of {TARGET_BYTES_MAX} bytes")
     if len(headers) > HEADERS_MAX:
-        return HeadersTooLarge(f"the request has more than {HEADERS_MAX} headers")
-    if target_bytes + sum([len(name) + len(value) + 4 for name, value in headers]) > HEAD_BYTES_MAX:
-        return HeadersTooLarge(_HEAD_TOO_LARGE)
-    names = dict(headers)
-    if b"transfer-encoding" in names and (b"content-length" in names or scope["http_version"] != "1.1"):
-        return InvalidRequest("Transfer-Encoding needs HTTP/1.1 and excludes Content-Length; send only one")
-    if scope["http_version"] not in ("1.1", "1.0"):
-        return InvalidRequest("unsupported HTTP version; use HTTP/1.1")
-    if scope["method"] == "CONNECT":
-        return InvalidRequest("CONNECT is not supported; this service is not a proxy")
-    return None
+        raise HeadersTooLarge(f"the request has more than {HEADERS_MAX} headers")
+    if len(target) + sum([len(name) + len(value) + 4 for name, value in headers]) > HEAD_BYTES_MAX:
+        raise HeadersTooLarge(_HEAD_TOO_LARGE)
+    names = [name for name, _ in headers]
+    if version == "1.1":
+        is_valid = names.count(b"host") == 1
+    else:
+        is_valid = version == "1.0" and names.count(b"host") <= 1 and b"transfer-encoding" not in names
+    if method == b"CONNECT" or not is_valid:
+        raise InvalidRequest(_MALFORMED)

@@ -46,6 +46,7 @@ from tessera.service.http.request_parsing import (
     params_from_body,
     params_from_url,
     query_fields,
+    without_api_version,
 )
 from tessera.service.http.routes import BATCHES, RoutedOperation, Routes
 from tessera.service.mcp_endpoint.mcp import ALLOW, PATHS, Mcp
@@ -179,6 +180,7 @@ class Service:
             if request.method == "OPTIONS":
                 return self._cors.preflight(ALLOW)
             return await self._mcp.post(request)
+        request.query = without_api_version(request.query)
         found = self._routes.find(path)
         if found is None:
             page = self._pages.find(path)
@@ -187,7 +189,7 @@ class Service:
                 address = self._edge.address(request)
                 return await self._pages.handle(request, *page, address)
             check_no_key_in_query(request.query)
-            raise NotFound("this path does not exist; see /docs for the available routes")
+            raise NotFound("the service has no such path; check its URL, or see /docs for the routes")
         route, path_params = found
         request.route = route.template
         if request.method == "OPTIONS":

@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar, cast
 from msgspec import Struct
 
 from tessera.client import AsyncTessera
+from tessera.client.error_responses import ServiceTooOld
 from tessera.core.errors import TesseraError
 from tessera.core.limits import (
     ANNOUNCE_SECONDS,
@@ -366,6 +367,8 @@ class WorkerRun:
             line.leave()
 
     async def _back_off(self, error: TesseraError) -> None:
+        if isinstance(error, ServiceTooOld):
+            raise error
         self._listener.cannot_claim(error)
         seconds = (error.retry_after or RETRY_SECONDS) + self._runtime.uniform(0, RETRY_SECONDS)
         await _wait(self._stopping, seconds)

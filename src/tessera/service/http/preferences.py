@@ -1,7 +1,6 @@
 """The `Prefer` header (RFC 7240), with which a worker keeps the responses to its heartbeats small.
 
-Each would otherwise repeat the task's input, which can saturate a slow link until the lease expires. Unlike a
-field in the body, the header is ignored by older services.
+Each would otherwise repeat the task's input, which can saturate a slow link until the lease expires.
 """
 
 from __future__ import annotations

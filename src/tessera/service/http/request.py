@@ -22,8 +22,11 @@ class Request:
     def __init__(self, scope: Scope, exchange: Exchange) -> None:
         self.method: str = scope["method"]
         # Both are percent-encoded: where the application is mounted, and the path below that.
-        self.root_path = quote(scope.get("root_path", "").rstrip("/"))
-        self.path = _encoded(_path_below_mount(scope), scope.get("raw_path") or b"")
+        self.root_path = ""
+        self.path: str = (scope.get("raw_path") or b"").decode("latin-1")
+        if scope.get("root_path") or self.path != scope["path"]:
+            self.root_path = quote(scope.get("root_path", "").rstrip("/"))
+            self.path = _encoded(_path_below_mount(scope), scope.get("raw_path") or b"")
         self.query: bytes = scope["query_string"]
         self.headers = Headers((name.lower(), value) for name, value in scope["headers"])
         self.exchange = exchange

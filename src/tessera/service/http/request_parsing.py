@@ -17,7 +17,7 @@ from tessera import models
 from tessera.core.documents.decoding_errors import lone_surrogate
 from tessera.core.errors import InvalidRequest, Unauthorized, UnsupportedMedia
 from tessera.core.models import Model
-from tessera.core.names import IDEMPOTENCY_KEY_PATTERN
+from tessera.core.names import API_VERSION, IDEMPOTENCY_KEY_PATTERN, VERSION
 from tessera.core.text.text_decoding import strip_bom
 from tessera.service.http.duplicate_fields import check_duplicate_fields
 from tessera.surface import Row
@@ -27,6 +27,7 @@ _KEY_IN_QUERY = re.compile(
     rb"|tessera_(?=[\w-]{0,42}[A-Z])[\w-]{43}(?![\w-])"  # the exact form, as names can start like a key
 )
 _IDEMPOTENCY_KEY = re.compile(IDEMPOTENCY_KEY_PATTERN)
+_API_VERSION: Final = re.compile(rb"api_version=(\d{1,9})(?:&|\Z)")
 _JSON: Final = (b"application/json", b"text/json")
 _WHITESPACE: Final = b" \t"  # optional whitespace around header values
 _UTF8: Final = (b"utf-8", b"utf8", b'"utf-8"')
@@ -86,6 +87,17 @@ def check_no_key_in_query(query: bytes) -> None:
     """Raise `Unauthorized` if the query string appears to contain an API key, since URLs get logged."""
     if query and _KEY_IN_QUERY.search(query):
         raise Unauthorized("send the API key in the Authorization header, not in the query string")
+
+
+def without_api_version(query: bytes) -> bytes:
+    """Remove `api_version` from a query. Raise `InvalidRequest` if the client needs a later version."""
+    found = _API_VERSION.match(query)
+    if found and int(found[1]) > API_VERSION:
+        raise InvalidRequest(
+            f"the service is too old: it has API version {API_VERSION} (Tessera {VERSION}), and the client "
+            f"needs API version {int(found[1])}. Upgrade the service first"
+        )
+    return query[found.end() :] if found else query
 
 
 def check_no_key_in_body(headers: Headers, body: bytes) -> None:

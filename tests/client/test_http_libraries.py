@@ -1,4 +1,4 @@
-"""The raw-socket client sends the same bytes and raises the same errors as the httpx client."""
+"""libcurl sends the same bytes and raises the same errors as httpx."""
 
 from __future__ import annotations
 
@@ -8,18 +8,15 @@ import socket
 from contextlib import closing
 from typing import Any
 
-import httpx
 import pytest
 
 import tessera
-from tessera.client.async_direct_http import AsyncDirectHttp
-from tessera.client.direct_http import DirectHttp, supports
+from tessera.client.curl_http import AsyncCurlHttp, CurlHttp
 from tessera.client.endpoint import Endpoint
 from tessera.client.http_messages import Key, Received, Wire
 from tessera.client.httpx_http import HttpxHttp
 from tessera.core.canonical_json import strict_json
 from tessera.core.errors import Unavailable
-from tessera.library import Tessera
 from tessera.testing import World
 
 ZIPPED = gzip.compress(b"{}", mtime=0)
@@ -40,7 +37,7 @@ def test_requests_match_httpx(fake_server, http_response, world: World, operatio
     sent = wire.request(operation, strict_json(fields))
     fake_server.responses[:] = [http_response(200)]
 
-    for http in (DirectHttp(wire.endpoint, runtime), HttpxHttp(wire.endpoint, None, runtime)):
+    for http in (CurlHttp(wire.endpoint, None, runtime), HttpxHttp(wire.endpoint, None, runtime)):
         assert http.exchange(sent).status == 200
         http.close()
     ours, theirs = (request.partition(b"\r\n\r\n") for request in fake_server.requests)
@@ -81,14 +78,14 @@ def test_responses_are_parsed_as_in_httpx(fake_server, world: World, response: b
     fake_server.responses[:] = [response or None]
 
     async def exchange_async() -> Received:
-        http = AsyncDirectHttp(wire.endpoint, runtime)
+        http = AsyncCurlHttp(wire.endpoint, None, runtime)
         try:
             return await http.exchange(sent)
         finally:
             await http.close()
 
     with (
-        closing(DirectHttp(wire.endpoint, runtime)) as ours,
+        closing(CurlHttp(wire.endpoint, None, runtime)) as ours,
         closing(HttpxHttp(wire.endpoint, None, runtime)) as theirs,
     ):
         for exchange in (ours.exchange, theirs.exchange, lambda _: asyncio.run(exchange_async())):
@@ -97,21 +94,6 @@ def test_responses_are_parsed_as_in_httpx(fake_server, world: World, response: b
                     exchange(sent)
             else:
                 assert exchange(sent).content == b"{}"
-
-
-def test_connection_is_reused_until_idle_or_closed(client: Tessera, service, key, world: World) -> None:
-    """Calls share a connection until it has been idle for too long or the service closes it."""
-    with tessera.Client(service.url, key, runtime=world.runtime()) as own:
-        http = own.door._connections.current()
-        own.counts(), own.counts()
-        [(first, _)] = http._idle._stack
-        world.pass_seconds(5)
-        own.counts()
-        [(second, _)] = http._idle._stack
-        assert second is not first
-        second.shutdown(socket.SHUT_RDWR)
-        own.counts()
-        assert http._idle._stack[0][0] is not second
 
 
 def test_timeouts_and_connect_errors(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,11 +105,3 @@ def test_timeouts_and_connect_errors(world: World, monkeypatch: pytest.MonkeyPat
             client.counts()
     with tessera.Client(url, retries=0) as client, pytest.raises(Unavailable, match=r"\(ConnectError\)"):
         client.counts()
-
-
-def test_other_addresses_are_left_to_httpx() -> None:
-    """Dot segments, non-ASCII host names and invalid ports are not handled by the raw-socket client."""
-    plain = ["http://h", "http://h:8787", "http://[::1]:8787", "http://h.example/tessera", "https://h"]
-    other = ["https://h/a/..", "http://bücher.example", "http://h:99999", "http://h/a b", "http://h:x"]
-    assert [url for url in (*plain, *other) if supports(url)] == plain
-    assert httpx.URL("http://h:80").netloc == b"h"
