@@ -275,7 +275,7 @@ def test_stdio_sends_heartbeats_and_refuses_own_answers(tmp_path: Path, backend:
 
 
 @pytest.mark.costly
-def test_listing_the_tools_does_not_load_the_store(tmp_path: Path) -> None:
+def test_listing_the_tools_loads_neither_the_store_nor_the_sdk(tmp_path: Path) -> None:
     """Agents start without a server that is slow. It also ends on SIGINT, which Claude Code sends."""
     words = [*TESSERA, "mcp", "stdio", "--store", str(tmp_path / "none.db")]
     command = [words[0], "-X", "importtime", *words[1:]]
@@ -290,8 +290,7 @@ def test_listing_the_tools_does_not_load_the_store(tmp_path: Path) -> None:
         server.send_signal(signal.SIGINT)
         server.wait(60)
     loaded = {line.rpartition("|")[2].strip() for line in (tmp_path / "imports").read_text().splitlines()}
-    assert "mcp" in loaded
-    assert not loaded & {"tessera.surface", "tessera.models", "tessera.app", "httpx", "apsw"}
+    assert not loaded & {"tessera.surface", "tessera.models", "tessera.app", "httpx", "apsw", "mcp"}
     assert not (tmp_path / "none.db").exists()
 
 

@@ -1,14 +1,17 @@
 """What Tessera's server adds to the MCP SDK: forms, the caller, cancellation and hidden errors."""
 
 import asyncio
+import json
 import subprocess
 import sys
 
 import pytest
 from mcp import Client, MCPError, types
 
-from tessera.mcp.declarations import Caller, FormReply, Result, find
+from tessera.mcp import stdio, tool_server
+from tessera.mcp.declarations import Caller, FormReply, Offer, Result, find
 from tessera.mcp.sdk_server import ToolServer
+from tests.swarm.mcp_client import META
 
 FORM = {"message": "May it?", "requestedSchema": {"type": "object", "properties": {"a": {"type": "string"}}}}
 MODES = ["legacy", "2026-07-28"]
@@ -16,7 +19,7 @@ MODES = ["legacy", "2026-07-28"]
 
 def talk(call, act, instance=None, **options):
     async def session():
-        async with Client(ToolServer("", list, call, instance=instance), **options) as client:
+        async with Client(ToolServer(Offer("", list, call, instance=instance)), **options) as client:
             return await act(client)
 
     return asyncio.run(session())
@@ -94,3 +97,30 @@ def test_the_service_and_the_swarm_load_the_sdk_only_to_serve_a_client():
     subprocess.run(
         [sys.executable, "-c", f"import sys, {modules}; sys.exit('mcp' in sys.modules)"], check=True
     )
+
+
+HELLO = {"capabilities": {}, "clientInfo": {"name": "c", "version": "1"}}
+
+
+@pytest.mark.parametrize(
+    ("version", "method", "params"),
+    [
+        *((each, "initialize", {**HELLO, "protocolVersion": each}) for each in ("2025-11-25", "2025-06-18")),
+        *((each, "tools/list", {}) for each in ("2025-11-25", "2025-06-18")),
+        *(("2026-07-28", each, {"_meta": META}) for each in ("server/discover", "tools/list")),
+    ],
+)
+def test_an_opening_request_gets_the_result_that_the_sdk_would_give(version, method, params):
+    offer = Offer("Work.", lambda: tool_server.listed("joined-all"), None, instance="one")
+    request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
+    headers = {
+        "mcp-protocol-version": version,
+        "mcp-method": method,
+        "accept": "*/*",
+        "content-type": "application/json",
+    }
+    pairs = [(name.encode(), value.encode()) for name, value in headers.items()]
+
+    _, body = asyncio.run(ToolServer(offer).post(pairs, json.dumps(request).encode()))
+
+    assert stdio.opening_result(offer, request, has_handshake=not params) == json.loads(body)["result"]

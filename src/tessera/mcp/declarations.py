@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from copy import deepcopy
-from typing import Any, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 from msgspec import UNSET, Struct, structs
+
+from tessera.core.names import VERSION
+
+LIST_CACHE_MS: Final = 3_600_000  # how long clients may cache the tool list, which changes only on upgrade
 
 
 class UnknownTool(Exception):
@@ -37,6 +41,34 @@ class Result(Struct, frozen=True):
     is_error: bool = False
     further_text: str | None = None  # a second block, for news that is not part of the result
     forms: dict[str, dict[str, Any]] = {}  # to show first; the client then repeats the call with the replies
+
+
+class Offer(Struct, frozen=True):
+    """What an MCP server offers to its clients.
+
+    Attributes:
+        instructions: What the model reads about the server.
+        tools: Returns the entries of `tools/list`.
+        call: Runs a tool, given its name and arguments. It is cancelled if the client cancels or leaves.
+        instance: Makes Codex start the server with every conversation, and list it with this description.
+            Codex otherwise reuses an earlier tool list, and starts the server only for the first tool call.
+    """
+
+    instructions: str
+    tools: Callable[[], list[dict[str, Any]]]
+    call: Callable[[Caller, str, dict[str, Any]], Awaitable[Result]]
+    name: str = "tessera"
+    instance: str | None = None
+
+    def info(self) -> dict[str, Any]:
+        """Return the server's `serverInfo`."""
+        info = {"name": self.name, "title": self.name.capitalize().replace("-", " "), "version": VERSION}
+        return info | ({"description": self.instance} if self.instance else {})
+
+    def capabilities(self) -> dict[str, Any]:
+        """Return the server's capabilities."""
+        uncached = {"experimental": {"codex/tool-catalog-cache": {"cacheable": False}}}
+        return {"tools": {"listChanged": False}, **(uncached if self.instance else {})}
 
 
 class Declaration(Struct, frozen=True, kw_only=True):

@@ -10,12 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
-from concurrent.futures import CancelledError
-from contextlib import suppress
-from itertools import chain
-from threading import Thread
-from typing import Any, Final
+from typing import Any
 
 import anyio
 import msgspec
@@ -27,68 +22,36 @@ from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 from mcp.types.version import MODERN_PROTOCOL_VERSIONS
 
 from tessera.core.loggers import get_logger
-from tessera.core.names import VERSION
 from tessera.core.system.asyncio_waits import cancel_all
-from tessera.mcp.declarations import Caller, FormReply, Result, UnknownTool
+from tessera.mcp.declarations import LIST_CACHE_MS, Caller, FormReply, Offer, Result, UnknownTool
 
-Call = Callable[[Caller, str, dict[str, Any]], Awaitable[Result]]  # also takes a tool's name and arguments
-
-_LIST_CACHE: Final = CacheHint(ttl_ms=3_600_000, scope="public")  # the tool list changes only on upgrade
 log = get_logger("tessera.mcp")
 logging.getLogger("mcp.server.streamable_http").setLevel(logging.WARNING)  # these two log every request
 logging.getLogger("mcp.server.streamable_http_manager").setLevel(logging.WARNING)
 
 
 class ToolServer(Server[Any]):
-    """An MCP server that offers only tools.
+    """An MCP server that offers only tools."""
 
-    Args:
-        instructions: What the model reads about the server.
-        tools: Returns the entries of `tools/list`.
-        call: Runs a tool. It is cancelled if the client cancels its request or leaves.
-        name: The server's name.
-        instance: Makes Codex start the server with every conversation, and list it with this description.
-            Codex otherwise reuses an earlier tool list, and starts the server only for the first tool call.
-    """
-
-    def __init__(
-        self,
-        instructions: str,
-        tools: Callable[[], list[dict[str, Any]]],
-        call: Call,
-        *,
-        name: str = "tessera",
-        instance: str | None = None,
-    ) -> None:
+    def __init__(self, offer: Offer) -> None:
         super().__init__(
-            name,
-            version=VERSION,
-            title=name.capitalize().replace("-", " "),
-            description=instance,
-            instructions=instructions,
-            cache_hints={"tools/list": _LIST_CACHE},
+            **offer.info(),
+            instructions=offer.instructions,
+            cache_hints={"tools/list": CacheHint(ttl_ms=LIST_CACHE_MS, scope="public")},
             get_tool_input_schema=lambda _: None,  # no argument is repeated in a header
             on_list_tools=self._list_tools,
             on_call_tool=self._call_tool,
         )
         self.middleware.clear()  # the service records its own spans
-        self._tools = tools
-        self._call = call
+        self._offer = offer
 
-    def get_capabilities(self, *args: Any, **options: Any) -> types.ServerCapabilities:
+    def get_capabilities(self, *_: Any, **__: Any) -> types.ServerCapabilities:
         """Return the capabilities, for both `initialize` and `server/discover`."""
-        capabilities = super().get_capabilities(*args, **options)
-        if self.description:
-            capabilities.experimental = {"codex/tool-catalog-cache": {"cacheable": False}}
-        return capabilities
+        return types.ServerCapabilities.model_validate(self._offer.capabilities())
 
-    async def serve(self, lines: Any = None, output: Any = None) -> None:
-        """Serve one client until it leaves. By default, it is connected to stdin and stdout.
-
-        `lines` is an asynchronous iterator of text. `output` has the coroutines `write` and `flush`.
-        """
-        source: Any = lines or _stdin_lines()
-        async with stdio_server(source, output) as (requests, responses):
+    async def serve(self, lines: Any, output: Any) -> None:
+        """Serve one client until its `lines` of text end. `output` has the coroutines `write` and `flush`."""
+        async with stdio_server(lines, output) as (requests, responses):
             await self.run(requests, responses, self.create_initialization_options())
 
     async def post(self, headers: list[tuple[bytes, bytes]], body: bytes) -> tuple[int, bytes]:
@@ -105,14 +68,14 @@ class ToolServer(Server[Any]):
         return sent.get_nowait()["status"], sent.get_nowait()["body"]
 
     async def _list_tools(self, *_: object) -> types.ListToolsResult:
-        return types.ListToolsResult.model_validate({"tools": self._tools()})
+        return types.ListToolsResult.model_validate({"tools": self._offer.tools()})
 
     async def _call_tool(
         self, context: ServerRequestContext[Any], params: types.CallToolRequestParams
     ) -> types.CallToolResult | types.InputRequiredResult:
         # AnyIO cancels every `await` in a cancelled task, so a claim could not release its lease in this one.
         running = asyncio.ensure_future(
-            self._call(_caller(context, params), params.name, params.arguments or {})
+            self._offer.call(_caller(context, params), params.name, params.arguments or {})
         )
         try:
             return _to_sdk(await asyncio.shield(running))
@@ -152,18 +115,3 @@ def _to_sdk(result: Result) -> types.CallToolResult | types.InputRequiredResult:
         structured_content=msgspec.json.decode(msgspec.json.encode(result.structured or None)),
         is_error=result.is_error,
     )
-
-
-async def _stdin_lines() -> AsyncIterator[str]:
-    """Yield the lines of stdin. Unlike the SDK's reader, this one lets the process end on SIGINT."""
-    loop = asyncio.get_running_loop()
-    lines: asyncio.Queue[bytes] = asyncio.Queue(1)
-
-    def read() -> None:
-        with open(sys.stdin.fileno(), "rb", closefd=False) as stdin, suppress(RuntimeError, CancelledError):
-            for line in chain(stdin, [b""]):
-                asyncio.run_coroutine_threadsafe(lines.put(line), loop).result()
-
-    Thread(target=read, name="tessera-mcp-stdin", daemon=True).start()
-    while line := await lines.get():
-        yield line.decode("utf-8-sig", errors="replace")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Iterator
 from contextlib import closing
 
@@ -54,19 +52,3 @@ def test_codex_waits_for_a_slow_server(home: Home, model: Model) -> None:
     home.run("codex", "exec", *overrides, "Start slowly.")
 
     assert "mcp__tessera__status" in model.conversation("Start slowly.")[0].tools
-
-
-@pytest.mark.parametrize("command", ["claude -p", "codex exec", "opencode run"])
-def test_a_single_run_has_the_tools_in_its_first_request(model: Model, command: str) -> None:
-    """Codex's entry is as version 0.8 wrote it, without the setting that makes Codex wait."""
-    prompt = f"Start with {command}."
-    with closing(Home(model, default_codex=True)) as home:
-        home.run("tessera", "mcp", "install", command.split()[0], "--yes")
-        config = home.path / ".codex/config.toml"
-        config.write_text(re.sub(r"mcp_optional_startup_grace_ms.*", "", config.read_text()))
-        home.run(*command.split(), prompt)
-
-    assert re.search(
-        r"mcp__tessera|tessera_claim|Tessera is a task queue",
-        json.dumps(model.conversation(prompt)[0].document),
-    )

@@ -20,9 +20,8 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError, 
 from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.models import decode
-from tessera.mcp import delegate_tools
-from tessera.mcp.declarations import Declaration, Result, find, listing
-from tessera.mcp.sdk_server import ToolServer
+from tessera.mcp import delegate_tools, stdio
+from tessera.mcp.declarations import Declaration, Offer, Result, find, listing
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -38,12 +37,12 @@ def serve(directory: Path, url: str, key: str | None) -> None:
     """Serve the tools for the swarm in `directory`, whose store is `url`, until stdin is closed."""
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     with Session(directory, url, key) as session:
-        server = ToolServer(
+        offer = Offer(
             delegate_tools.INSTRUCTIONS,
             lambda: listing(delegate_tools.TOOLS),
             lambda _, name, arguments: session.call(name, arguments),
         )
-        asyncio.run(server.serve())
+        asyncio.run(stdio.serve(offer))
 
 
 class Session(ExitStack):

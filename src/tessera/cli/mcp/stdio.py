@@ -18,9 +18,8 @@ from tessera.core.errors import TesseraError
 from tessera.core.locations.store_urls import is_service
 from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
-from tessera.mcp import tool_server
-from tessera.mcp.declarations import Caller, Result
-from tessera.mcp.sdk_server import ToolServer
+from tessera.mcp import stdio, tool_server
+from tessera.mcp.declarations import Caller, Offer, Result
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool
@@ -74,7 +73,7 @@ async def _serve(launch: Launch, held: bool) -> None:
         await conversations().keep_joined()
 
     joining = None
-    server = ToolServer(
+    offer = Offer(
         tool_server.instructions(launch.form, held=held),
         partial(tool_server.listed, launch.form, held=held),
         call,
@@ -83,11 +82,11 @@ async def _serve(launch: Launch, held: bool) -> None:
     lacks_key = is_service(launch.url) and not (launch.key or os.environ.get("TESSERA_KEY"))
     if (lacks_key or launch.queues) and is_agents_process():
         # A swarm's agent inherited the user's entry. These tools would only be mistaken for its task's.
-        server = ToolServer("", list, call)
+        offer = Offer("", list, call)
     elif launch.queues:
         joining = asyncio.create_task(join())
     try:
-        await server.serve()
+        await stdio.serve(offer)
     finally:
         if joining is not None:
             joining.cancel()

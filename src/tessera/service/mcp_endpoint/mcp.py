@@ -156,10 +156,10 @@ class Mcp:
 
         if self._server_class is None:  # in a thread, so that the import does not delay heartbeats
             self._server_class = (await asyncio.to_thread(import_module, "tessera.mcp.sdk_server")).ToolServer
-        server = self._server_class(tool_server.instructions(form), partial(tool_server.listed, form), call)
+        offer = declarations.Offer(tool_server.instructions(form), partial(tool_server.listed, form), call)
         headers = [(name, value) for name in _MCP_HEADERS if (value := request.headers.get(name)) is not None]
         accept = (b"accept", request.headers.get(b"accept") or b"*/*")
-        status, document = await server.post([*headers, accept, JSON], body)
+        status, document = await self._server_class(offer).post([*headers, accept, JSON], body)
         code = _ERROR_CODES.get(status, InvalidRequest.code)
         for error in reversed(errors):
             if isinstance(error, Unauthorized | ClientDisconnected):  # the model cannot fix these

@@ -8,8 +8,8 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from tessera.core.documents.decoding_errors import expected
-from tessera.mcp.declarations import Caller, Declaration, Result, by_name, find, listing
-from tessera.mcp.sdk_server import ToolServer
+from tessera.mcp import stdio
+from tessera.mcp.declarations import Caller, Declaration, Offer, Result, by_name, find, listing
 from tessera.wake.client import Client
 from tessera.wake.errors import WakeError
 
@@ -37,7 +37,7 @@ def serve(client: Client) -> None:
         return await asyncio.to_thread(tool.function, client, request)
 
     instructions = "Acknowledge each [Tessera wake m_…] once."
-    asyncio.run(ToolServer(instructions, lambda: listing(_TOOLS), call, name="tessera-wake").serve())
+    asyncio.run(stdio.serve(Offer(instructions, lambda: listing(_TOOLS), call, name="tessera-wake")))
 
 
 def _acknowledge(client: Client, ack: _Ack) -> Result:

@@ -14,7 +14,7 @@ from tessera.core.errors import InvalidState, TesseraError, Unavailable
 from tessera.core.loggers import get_logger
 from tessera.features.user_tasks.calls import call_in
 from tessera.mcp import held_tools, tool_server
-from tessera.mcp.declarations import Caller, Declaration, Result, by_name, find, listing
+from tessera.mcp.declarations import Caller, Declaration, Offer, Result, by_name, find, listing
 from tessera.mcp.tool_schemas import shortened
 from tessera.swarm.git.command import GitError
 from tessera.swarm.runners.agent_tools import tools_scope
@@ -114,7 +114,7 @@ class ToolRequests:
         self.has_mcp_client = True
         is_snapshot = call_in(self.context and self.context.lease.brief).snapshot
         instructions = _SNAPSHOT_INSTRUCTIONS if is_snapshot else _INSTRUCTIONS
-        return ToolServer(instructions, self._offered, self._call_tool)
+        return ToolServer(Offer(instructions, self._offered, self._call_tool))
 
     def _offered(self) -> list[dict[str, Any]]:
         context = self.context
