@@ -77,7 +77,7 @@ BANNED = {
         "wake/storage/store.py",
         "migrate.py",
         "postgres/upgrade.py",
-        "postgres/older_schema.py",
+        "storage/conversions.py",
         "locks/attempts.py",
         "inbox_insertion.py",
         "transfer.py",

@@ -95,6 +95,6 @@ def _dependency(facts: Facts, caller: Caller, index: int, task_id: str) -> str:
         raise NotFound(f"depends_on[{index}]: the task does not exist: enqueue it first")
     if not grants.sees_queue(caller, task.queue.name):
         raise Forbidden(enqueue.HIDDEN_DEPENDENCY)
-    # Version 0.6 would not wait for a duplicate's survivor. A key's access to that task is unknown here.
+    # A duplicate stands for its survivor, unless a key's access to that task is unknown here.
     survivor_id = duplicates.survivor_id(task.cancel_reason)
     return survivor_id if survivor_id and caller.queues is None else task_id

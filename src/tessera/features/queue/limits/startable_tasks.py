@@ -372,7 +372,7 @@ class StartableTasks:
         for number, group in sorted(self._groups.items()):
             hold = self._capacity.hold(group)
             held = None
-            if recipients.is_addressed(group.uses):  # opened by version 0.6
+            if recipients.is_addressed(group.uses):  # a store from version 0.6 may have it open
                 held = ""
             elif hold is not None:
                 self._capacity.usages["", hold.resource].recheck_at(hold.until)
