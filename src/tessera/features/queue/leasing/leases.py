@@ -107,7 +107,7 @@ def shown(queue: QueueRow, task: TaskRow, contents: Contents) -> Lease:
 
 
 def _labels(text: str) -> dict[str, str] | UnsetType:
-    """Return a lease's labels without those of a delegation, because durable workers copy them to new tasks."""
+    """Return a lease's labels without a delegation's, because durable workers copy them to new tasks."""
     return without_delegation(label_text.decode(text)) or UNSET
 
 
