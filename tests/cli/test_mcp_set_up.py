@@ -214,7 +214,7 @@ def test_tell_names_the_user_and_not_the_holder(run):
 
 
 def test_a_service_that_was_started_on_demand_exits_when_it_is_unused(run):
-    code = "from tessera.wake import daemon; daemon.UNUSED_SECONDS = 0.1; import tessera.__main__"
+    code = "from tessera.wake.server import daemon; daemon.UNUSED_SECONDS = 0.1; import tessera.__main__"
     command = [sys.executable, "-c", f"{code}; tessera.__main__.main()", "wake", "serve", "--until-unused"]
     finished = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
 

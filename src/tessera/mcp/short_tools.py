@@ -42,6 +42,11 @@ class Outcome(Struct, frozen=True, omit_defaults=True):
     kind: str
     state: str
     output: Raw = models.NULL
+
+
+class TitledOutcome(Outcome, frozen=True, omit_defaults=True):
+    """An outcome with its task's title, which only joined agents get. The schema omits it to save tokens."""
+
     title: str = ""
 
 
@@ -367,7 +372,7 @@ def _format_progress(progress: models.Progress | None) -> str:
 
 def _outcome(outcome: models.Outcome, titles: Mapping[str, str] | None = None) -> Outcome:
     title = (titles or {}).get(outcome.task_id, "")
-    return Outcome(outcome.task_id, outcome.kind, outcome.state, outcome.output, title)
+    return TitledOutcome(outcome.task_id, outcome.kind, outcome.state, outcome.output, title)
 
 
 def _claimed(response: Any) -> Claimed:
