@@ -55,9 +55,9 @@ assert names_wsl(partial(tessera.restore, "backup.db"))
 assert names_wsl(partial(tessera.serve, started=print))
 
 # Clients load these only when an operation needs them.
-for name in ("triage.causes", "triage.bulk_requeue", "queue.parking.review_authors"):
+for name in ("triage.bulk_requeue", "queue.parking.review_authors"):
     import_module(f"tessera.features.{name}")
-for name in ("errors", "core.canonical_json"):
+for name in ("errors", "canonical", "core.failures.causes"):
     import_module(f"tessera.{name}")
 for name in tessera.models.__all__:
     getattr(tessera.models, name)
