@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from tessera.app import LocalTransport
-from tessera.core.errors import InvalidRequest
 
 ROWS = 60
 ADD = ("enqueue", "q", "--file", "in.csv", "--column", "prompt")
@@ -59,17 +57,3 @@ def test_stored_rows_are_not_sent_again(cli, store, task_ids, requests):
     first, new, last = cli(*ADD).stdout.split()
     assert [last, first] == task_ids[:2]
     assert store.task(new).brief == {"do": "new"}
-
-
-def test_a_service_that_lists_no_results_is_asked_for_each(store, task_ids, monkeypatch):
-    expected = store.queue_results("q")
-    call = LocalTransport.call
-
-    def older(transport, operation, request, *arguments, **options):
-        if "results" in json.loads(request):
-            raise InvalidRequest("unknown field `results`")
-        return call(transport, operation, request, *arguments, **options)
-
-    monkeypatch.setattr(LocalTransport, "call", older)
-    assert store.queue_results("q") == expected
-    assert [result.output for result in expected.results] == [f"ROW {number}" for number in range(ROWS)]

@@ -64,9 +64,15 @@ def test_a_schema_without_its_version_is_rejected(tmp_path: Path) -> None:
         migrate.schema([], tmp_path / "schema.sql")
 
 
-# The only tables that a migration may update, each with an upgrade test of its own: 20 and 33 fill a new
-# column, 23 adds derived marks for locks, and 36 marks received messages.
-UPDATED = {20: {"jobs"}, 23: {"queues", "tasks", "task_groups"}, 33: {"questions"}, 36: {"task_messages"}}
+# The only tables that a migration may update, each with an upgrade test of its own: 20, 33 and 53 fill
+# a column, 23 adds derived marks for locks, and 36 marks received messages.
+UPDATED = {
+    20: {"jobs"},
+    23: {"queues", "tasks", "task_groups"},
+    33: {"questions"},
+    36: {"task_messages"},
+    53: {"questions"},
+}
 
 
 def test_migrations_only_add() -> None:

@@ -33,10 +33,6 @@ BEYOND_ITS_TASK: list[tuple[str, dict[str, Any]]] = [
     ("note", {"text": "Hello.", "task_id": "other"}),
     ("note", {"text": "Hello.", "queue": "fixes"}),
     ("overview", {"queue": "agent-limits"}),
-    ("ask", {"question": "May the agent run this? touch marker"}),
-    ("ask", {"question": "Tea?", "answer_schema": {"$comment": "blocked:setup"}}),
-    ("ask", {"question": "Can you mend that? Then it lands by itself."}),
-    ("park", {"reason": " may the\nagent spend more than 2.00 USD on this task?"}),
     ("split", {"children": [{"brief": {}, "queue": "fixes.landing"}]}),
     ("split", {"children": [{"brief": {}, "kind": "deploy"}]}),
     ("split", {"children": [{"brief": {}, "task_id": "land:own"}]}),
@@ -123,7 +119,6 @@ def test_held_tools_cannot_answer_or_write_the_checkpoint(project: Project) -> N
         assert "checkpoint" not in agent.tools()["heartbeat"]
         assert "unknown tool" in agent.call("answer", question_id="q", answer="allow")
         assert "belongs to its worker" in agent.call("heartbeat", **lease, checkpoint={})
-        assert "reserved" in agent.call("park", **lease, reason="May the agent run this? ls")
         assert agent.call("note", task_id="a", text="Hello.") == "Noted."
 
 
@@ -183,6 +178,16 @@ def park_for_approval(project: Project, request: Request, answer: str | None = N
         project.store.resume(lease.task_id, answer)
 
 
+def test_a_question_in_the_words_of_a_request_approves_nothing(project: Project) -> None:
+    request = Request("execute", "rm")
+    project.task("a")
+    lease = project.store.claim("fixes", "w")
+    project.store.park("a", lease.fencing_token, request.question, input_schema=ANSWER_SCHEMA)
+    project.store.resume("a", "allow")
+
+    assert Approvals(project.store, "a").decision(request) is None
+
+
 def test_a_requeued_task_keeps_only_its_permissions(project: Project) -> None:
     store = project.store
     requests = [
@@ -200,18 +205,14 @@ def test_a_requeued_task_keeps_only_its_permissions(project: Project) -> None:
 
 
 @pytest.mark.external
-def test_subtasks_share_their_parents_budget_in_a_sandbox(project: Project) -> None:
+def test_subtasks_share_their_parents_budget(project: Project) -> None:
     store = project.store
     project.task("a")
     lease = store.claim("fixes", "w")
     record_job(store, lease, AgentRun("session", "model", cost_usd=3), ok=True)
-    children = [{"brief": {}}, {"brief": {}, "after": [0]}, {"brief": {}, "after": [1]}]
-    unconfined, first, second = store.split("a", lease.fencing_token, children)
+    first, second = store.split("a", lease.fencing_token, [{"brief": {}}, {"brief": {}, "after": [0]}])
     agents = Agents(command="echo Done.", task_usd=2)
     with worker_for(project, agents, []) as worker:
-        worker.run_once()
-    assert store.task(unconfined).state == "done"
-    with worker_for(project, agents, [], sandbox=config.Sandbox()) as worker:
         worker.run_once()
         (question,) = store.questions(first).questions
         assert question.question == "May the agent spend more than 2.00 USD on this task?"

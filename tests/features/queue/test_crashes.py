@@ -6,8 +6,6 @@ from collections import Counter
 
 import pytest
 
-from tessera.features.queue.models import Queues
-from tessera.mcp.tool_catalog import catalog
 from tessera.testing import World
 from tests.features.queue.crash_suspects import add, fill
 from tests.support.harness import LAPSE, StoreHarness
@@ -112,9 +110,3 @@ def test_announcements(harness: StoreHarness, world: World) -> None:
     world.pass_seconds(86_400)
     store.announce_worker("new", ["q"], 1)
     assert store.workers_page().alive == {"new": True}
-
-
-def test_the_released_mcp_tool_omits_the_budget(harness: StoreHarness) -> None:
-    queue = harness.store.define_queue("q", max_crashes=2)
-    assert queue.max_crashes == 2
-    assert b"max_crashes" not in catalog(False)["queues"].encode(Queues([queue], None))

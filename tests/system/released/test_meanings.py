@@ -70,3 +70,13 @@ def test_markers_become_columns(url):
         ("general", None),
         ("message", None),
     ]
+
+
+def test_an_ordinary_note_states_its_kind(tmp_path):
+    """A node of 0.8 reads the wording of a note without a kind."""
+    url = str(tmp_path / "store.db")
+    with tessera.open(url) as store:
+        store.define_queue("q")
+        store.note("The issue was closed or lost its label.", queue="q", worker="ann (person)")
+    with closing(raw_sql.connect(url)) as raw:
+        assert list(raw.execute("select kind from notes")) == [("general",)]

@@ -40,7 +40,7 @@ def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) ->
     else:
         assert request.queue is not None
         queue = tasks.accessible_queue(tx, caller, request.queue)
-    kind = None if request.kind == "general" else request.kind
+    kind = request.kind or "general"
     if kind == "message":
         name = (request.worker or caller.name or "somebody").removesuffix(PERSON_LABEL)
         worker = name[: WORKER_CHARS_MAX - len(PERSON_LABEL)] + PERSON_LABEL

@@ -317,7 +317,7 @@ class TaskParts:
             "import_note",
             entry.note_id,
             entry,
-            kind=None if kind == "general" else kind,
+            kind=kind,
             subject=subject or None,
             queue=queue,
             created_at=instant(entry.created_at, "created_at"),
