@@ -12,8 +12,6 @@ from tessera.testing_postgres import database
 from tests.support import raw_sql
 from tests.system.cloudflare.databases import Databases
 
-pytestmark = pytest.mark.costly
-
 COMMAND = "echo 'naïve\\n;' -- alter table missing; create table more (a) ?"
 AS_WRITTEN_THEN = (
     "update questions set purpose = null, subject = null, closed_as = null",
@@ -33,6 +31,7 @@ def url(request, tmp_path):
             yield str(tmp_path / "store.db")
 
 
+@pytest.mark.costly
 def test_markers_become_columns(url):
     with tessera.open(url) as store:
         store.define_queue("q")
