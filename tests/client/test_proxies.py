@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 import tessera
-from tessera.core.errors import InvalidRequest
+from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.network.proxies import proxy_for
 
 VARIABLES = ("http_proxy", "https_proxy", "all_proxy", "no_proxy")
@@ -36,6 +39,28 @@ def test_remote_service_uses_the_proxy(fake_server, http_response, monkeypatch) 
         assert client.queues() == []
 
     assert fake_server.requests[0].startswith(b"GET http://tessera.example/v1/queues")
+
+
+def test_a_socks_proxy_resolves_the_name(monkeypatch) -> None:
+    monkeypatch.setattr("tessera.core.network.proxies.find_spec", bool)
+
+    def refuse():
+        with proxy.accept()[0] as connection:
+            connection.recv(99)
+            connection.sendall(b"\x05\x00")
+            request = connection.recv(99)
+            connection.sendall(b"\x05\x02\x00\x01" + bytes(6))
+            return request
+
+    with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor() as threads:
+        proxy.settimeout(30)
+        monkeypatch.setenv("ALL_PROXY", f"socks5://ann:sécret@127.0.0.1:{proxy.getsockname()[1]}")
+        request = threads.submit(refuse)
+        client = tessera.Client("http://tessera.example", "a-key", retries=0)
+        with client, pytest.raises(Unavailable, match="check the proxy settings"):
+            client.queues()
+
+    assert b"tessera.example" in request.result()
 
 
 @pytest.mark.parametrize(

@@ -72,6 +72,14 @@ def test_a_malformed_request_gets_a_problem_document(service: RunningService, na
         assert reply.headers["x-request-id"]
 
 
+@pytest.mark.parametrize("headers", [{"connection": "close"}, {"x": "y" * HEAD_BYTES_MAX}])
+def test_a_client_that_is_still_sending_gets_its_refusal(service: RunningService, headers) -> None:
+    for _ in range(5):
+        with closing(http.client.HTTPConnection(HOST, service.port)) as connection:
+            connection.request("POST", "/v1/tasks", bytes(6 << 20), headers)
+            assert 400 <= connection.getresponse().status < 500
+
+
 def test_malformed_requests_are_logged(own_service: RunningService) -> None:
     """Each malformed request is counted and logged with its id and status, but not its content."""
     ids = []

@@ -45,10 +45,11 @@ def test_a_client_must_trust_the_certificate_authority(
     url = f"https://{HOST}:{secure.port}"
     with tessera.open(url, key=secure.admin) as stranger, pytest.raises(Unavailable, match="SSL_CERT_FILE"):
         stranger.health()
-    trusted = tmp_path / "authority.pem"
-    authority.cert_pem.write_to_path(trusted)
-    monkeypatch.setenv("SSL_CERT_FILE", str(trusted))
+    authority.cert_pem.write_to_path(tmp_path / "autorité.pem")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("SSL_CERT_FILE", "autorité.pem")
     with tessera.open(url, key=secure.admin) as store:
+        monkeypatch.chdir("/")
         store.define_queue("q")
         assert [queue.name for queue in store.queues()] == ["q"]
 

@@ -5,6 +5,7 @@ Why: docs/decisions/libraries.md#http
 
 from __future__ import annotations
 
+import os
 import select
 import socket
 from contextlib import suppress
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
 
 CHECK_SECONDS: Final = 0.5  # the interval at which a transfer's time limits are checked
 _INVALID_URL: Final = "the service URL is not valid"
+_SOCKS_FAILURE: Final = 97  # CURLE_PROXY, which pycurl does not name
 # An empty value removes a header that libcurl would add.
 _OMITTED_HEADERS: Final = {"Expect": "Expect:", "Content-Type": "Content-Type:"}
 _POLL_EVENTS: Final = {
@@ -53,7 +55,8 @@ class _CurlPool:
             raise InvalidRequest(_INVALID_URL) from None
         self.url = f"{parts.scheme}://{host}{quote(parts.path, safe='/%:@+,;=')}"
         self.options: dict[int, Any] = {
-            pycurl.PROXY: proxy or "",
+            # With `socks5h`, the proxy resolves the service's name, which this machine may not know.
+            pycurl.PROXY: os.fsencode((proxy or "").replace("socks5://", "socks5h://", 1)),
             pycurl.NOPROXY: "",  # `proxy_for` has already applied the environment's settings
             pycurl.HTTP_VERSION: pycurl.CURL_HTTP_VERSION_1_1,  # closing a connection cancels its request
             pycurl.ACCEPT_ENCODING: "identity",  # also decodes a response that a proxy has compressed anyway
@@ -63,7 +66,7 @@ class _CurlPool:
             pycurl.SOCKOPTFUNCTION: _configure_socket,
         }
         if endpoint.is_tls or (proxy or "").startswith("https:"):
-            file, directory = trusted_authorities()
+            file, directory = (path and os.fsencode(os.path.abspath(path)) for path in trusted_authorities())
             self.options |= {pycurl.CAINFO: file, pycurl.PROXY_CAINFO: file}
             self.options |= {pycurl.CAPATH: directory, pycurl.PROXY_CAPATH: directory}
 
@@ -209,7 +212,7 @@ class _Handle:
         if code == pycurl.E_URL_MALFORMAT:
             return InvalidRequest(_INVALID_URL)
         name = "ConnectTimeout" if code == pycurl.E_OPERATION_TIMEDOUT else "ConnectError"
-        if self.curl.getinfo(pycurl.HTTP_CONNECTCODE) >= 300:
+        if code == _SOCKS_FAILURE or self.curl.getinfo(pycurl.HTTP_CONNECTCODE) >= 300:
             name = "ProxyError"
         is_untrusted = code in (pycurl.E_PEER_FAILED_VERIFICATION, pycurl.E_SSL_CACERT_BADFILE)
         return connect_error(

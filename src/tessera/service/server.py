@@ -14,6 +14,7 @@ import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
+from types import SimpleNamespace
 from typing import Any, Final, cast
 
 import httptools
@@ -37,6 +38,7 @@ TARGET_BYTES_MAX: Final = 52 << 10  # a request's path and query; fits the longe
 HEAD_SECONDS_MAX: Final = 10  # from the start of a connection or request to the end of its headers
 IDLE_SECONDS_MAX: Final = 75  # keep-alive timeout between requests
 PIPELINED_MAX: Final = 16  # stop reading from a connection with this many requests waiting
+LINGER_SECONDS: Final = 2  # how long input is still discarded after the last response
 DRAIN_SECONDS: Final = 1.0  # how long a stopping service keeps serving open connections
 
 _PIECE_BYTES: Final = 8 << 10  # parsed at a time: a few hundred minimal requests
@@ -107,12 +109,16 @@ class _Connection(HttpToolsProtocol):
         self._is_in_body = False
         self._unparsed = bytearray()
         self._error: TesseraError | None = None  # the last response; further input is discarded
+        self._is_lingering = False
         self._head_timer: asyncio.TimerHandle | None = None
         self._write_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
         transport.set_write_buffer_limits(2 * WRITE_BYTES)  # the default for TLS is much higher
+        self._for_responses: Any = SimpleNamespace(
+            write=transport.write, is_closing=transport.is_closing, close=self._close
+        )
         self._time_head()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -123,7 +129,7 @@ class _Connection(HttpToolsProtocol):
             timer.cancel()  # which frees the buffers
 
     def data_received(self, data: bytes) -> None:
-        if self._error is not None:
+        if self._error is not None or self._is_lingering:
             return
         self._unset_keepalive_if_required()
         self._unparsed += data
@@ -172,6 +178,7 @@ class _Connection(HttpToolsProtocol):
         self._non_body_bytes = 0
         if not self.parser.should_upgrade():
             super().on_headers_complete()
+            self.cycle.transport = self._for_responses
             self._unanswered.append(self.cycle)
             self._is_in_body = True
 
@@ -188,6 +195,8 @@ class _Connection(HttpToolsProtocol):
         del self._unanswered[:1]
         if self._error is not None and not self._unanswered:
             self._refuse(self._error)  # first, so that uvicorn does not start the refused request
+        if self._is_lingering:
+            return
         super().on_response_complete()
         if self._unparsed and not self.transport.is_closing():
             self.data_received(b"")
@@ -238,7 +247,7 @@ class _Connection(HttpToolsProtocol):
         self._unparsed.clear()
         if self._unanswered:
             return
-        if not (has_response or self.transport.is_closing()):
+        if not (has_response or self._is_lingering or self.transport.is_closing()):
             response = self._reject(error)
             headers = [
                 *response.headers,
@@ -247,7 +256,19 @@ class _Connection(HttpToolsProtocol):
             ]
             head = b"".join([b"%b: %b\r\n" % header for header in headers])
             self.transport.write(STATUS_LINE[response.status] + head + b"\r\n" + response.body)
-        self.transport.close()
+        self._close()
+
+    def _close(self) -> None:
+        """Close the connection. If input is unread, that would reset it, and the response could be lost."""
+        has_input = self._is_in_body or self._error is not None
+        if not has_input or self.transport.is_closing() or not self.transport.can_write_eof():
+            self.transport.close()
+        elif not self._is_lingering:
+            self._is_lingering = True
+            self._unparsed.clear()
+            self.flow.resume_reading()
+            self.transport.write_eof()
+            self.loop.call_later(LINGER_SECONDS, self.transport.close)
 
 
 def _disconnect(cycle: RequestResponseCycle) -> None:
