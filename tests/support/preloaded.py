@@ -59,6 +59,7 @@ class Popen(_PlainPopen):
             and isinstance(args, list | tuple)
             and args[0] == sys.executable
             and (args[1] in ("-m", "-c") or str(args[1]).endswith(".py"))
+            and "pytest" not in args  # it warns about plugins that are already imported
             and options.keys() <= {*_OPTIONS, "pass_fds"}
             and not options.get("pass_fds")
             and _read_at_startup(self._env) == _STARTUP_ENV
