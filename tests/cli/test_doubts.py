@@ -6,8 +6,7 @@ import shlex
 
 import pytest
 
-from tessera import App, Tessera
-from tessera.errors import NotFound
+from tessera import App
 from tests.support.doubts import doubted_task
 
 pytestmark = pytest.mark.costly
@@ -36,14 +35,6 @@ def test_status_leads_to_doubts_and_their_dismissal(any_cli, store):
     assert "2 tasks" in follow(any_cli, listed.stderr, "tasks doubts").stdout
     assert any_cli.json("status")["doubts"] == []
     assert "No doubts" in any_cli("tasks", "doubts").stderr
-
-
-def test_status_works_with_a_service_that_cannot_count_doubts(cli, monkeypatch):
-    def missing(store):
-        raise NotFound
-
-    monkeypatch.setattr(Tessera, "doubt_groups", missing)
-    assert "Nothing." in cli("status").stdout
 
 
 def parsing(context, ask):

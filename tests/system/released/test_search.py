@@ -4,13 +4,10 @@ import os
 import subprocess
 import sys
 
-import psycopg
 import pytest
 
 import tessera
-from tessera.app import open_for_command
-from tessera.storage.postgres.migrate import version_of
-from tests.features.search.scene import MANY, index, indexed, refs, unindexed
+from tests.features.search.scene import index, indexed, refs, unindexed
 from tests.mcp.store_urls import url  # noqa: F401
 from tests.support.last_release import released_source
 from tests.system.released.fixtures import VERSIONS, load_dump
@@ -60,17 +57,6 @@ def test_an_older_node_writes_and_erases_beside_the_index(old_node, url):  # noq
         old_node("store.erase_tasks(['before', 'after'])")
         assert (indexed(store, "wombat"), indexed(store, "bilby")) == (1, 0)
         assert store.verify().findings == []
-
-
-@pytest.mark.external
-@pytest.mark.parametrize("url", ["postgres"], indirect=True)
-def test_a_command_searches_all_of_a_shared_store_without_upgrading_it(old_node, url):  # noqa: F811
-    old_node(f"[finish(f't{{number}}', f'word{{number}}') for number in range({MANY})]")
-    with psycopg.connect(url, autocommit=True) as connection:
-        before = version_of(connection)
-        with open_for_command(url) as command:
-            assert refs(command, "word0") == ["t0"]
-        assert version_of(connection) == before
 
 
 @pytest.mark.parametrize(

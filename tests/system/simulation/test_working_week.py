@@ -120,7 +120,8 @@ class Week:
         assert sum(task.kind in BEHAVIOURS for task in tasks) == self._workdays * len(BEHAVIOURS)
         wakes = Counter()
         for agent in self._machine.agents.values():
-            wakes.update(task.task_id for task in tasks for prompt in agent.prompts if task.task_id in prompt)
+            to_work = [prompt for prompt in agent.prompts if not prompt.startswith("Tessera reports on")]
+            wakes.update(task.task_id for task in tasks for prompt in to_work if task.task_id in prompt)
         for task in tasks:
             if task.kind == "declined":
                 assert "unfinished 3 times" in task.park_reason

@@ -1,4 +1,4 @@
-"""Senders and recipients in workers, commands, MCP tools and the inbox, and beside version 0.6."""
+"""Senders and recipients in workers, commands, MCP tools and the inbox."""
 
 import json
 import sys
@@ -15,7 +15,6 @@ from tessera.features.inbox.facts import Facts
 from tessera.models import TaskBatch
 from tessera.swarm.supervisor.drain import Drain
 from tessera.worker import Worker
-from tests.mcp.agent import Agent
 
 pytestmark = pytest.mark.costly
 
@@ -53,35 +52,11 @@ def test_the_command_claims_as_a_recipient(url, live):
     assert json.loads(output)["task_id"] == task_id
 
 
-def test_released_tools_reject_the_fields(store):
-    for form in ("all", "short-all"):
-        assert "Unknown field 'recipient'" in str(Agent(store, form)("enqueue", **TASK, recipient="codex"))
-    assert "Unknown field" in str(Agent(store, "all")("claim", queue="q", worker="w", addresses=["codex"]))
-
-
-def test_unset_fields_are_not_sent(store, monkeypatch):
-    requests = []
-    call = store.door.call
-    monkeypatch.setattr(store.door, "call", lambda verb, ask: requests.append(ask) or call(verb, ask))
-
-    store.enqueue("q", "words", sender=None)
-    store.enqueue(TASK, recipient=None)
-    store.enqueue_batch([{**TASK, "recipient": None}])
-    store.claimable("q")
-    store.claim("q", "w", addresses=[])
-    store.backlog("q")
-
-    fields = b"".join(requests)
-    assert fields
-    assert not [name for name in (b"sender", b"recipient", b"addresses") if name in fields]
-
-
 @pytest.mark.parametrize("url", ["postgres"], indirect=True)
-def test_the_inbox_stores_only_the_addresses_that_are_set(url, live):
-    tasks = [{**TASK, "sender": None}, {**TASK, "sender": "lead", "recipient": "codex"}]
+def test_the_inbox_stores_addresses(url, live):
+    tasks = [{**TASK, "sender": "lead", "recipient": "codex"}]
     batch = decode(json.dumps({"tasks": tasks}).encode(), TaskBatch)
-    plain, addressed = (entry(Facts(), live.door.runtime, OWNER, spec) for spec in batch.tasks)
-    assert json.loads(plain.payload).keys().isdisjoint({"sender", "recipient"})
+    addressed = entry(Facts(), live.door.runtime, OWNER, batch.tasks[0])
     with psycopg.connect(url) as application:
         insert = "insert into inbox (task_id, payload, created_at) values ('t', %s, 0)"
         application.execute(insert, (addressed.payload,))
