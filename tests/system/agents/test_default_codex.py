@@ -21,7 +21,7 @@ def home(model: Model) -> Iterator[Home]:
         yield home
 
 
-def test_in_a_terminal_it_looks_up_the_tools_once(home: Home, model: Model) -> None:
+def test_in_a_terminal_it_needs_no_look_up(home: Home, model: Model) -> None:
     model.script = work("jobs")
     home.run("tessera", "mcp", "install", "codex", "--queue", "jobs", "--yes")
     with closing(Terminal(home)) as terminal:
@@ -31,8 +31,8 @@ def test_in_a_terminal_it_looks_up_the_tools_once(home: Home, model: Model) -> N
 
     requests = model.conversation("[Tessera wake")
     assert code_mode.EXEC in requests[0].tools
-    assert "mcp__tessera__claim" not in requests[0].tools
-    assert len(requests) == 5  # the look-up, claim, submit, claim and the final message
+    assert "mcp__tessera__claim" in requests[0].tools
+    assert len(requests) == 4  # claim, submit, claim and the final message
 
 
 @pytest.mark.parametrize("sandbox", [["--no-sandbox"], pytest.param([], marks=pytest.mark.slow)])
