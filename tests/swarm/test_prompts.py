@@ -87,11 +87,11 @@ def test_the_first_prompt_has_other_tasks_and_one_way_to_ask(project: Project, s
     assert not [text for text in ("`ask`", "`park`", "work alone") if text in prompt]
 
 
-def test_without_gates_a_script_finds_only_its_own_title(swarm: Swarm) -> None:
+def test_a_command_also_gets_the_other_tasks(swarm: Swarm) -> None:
     for name in "ab":
         swarm.task(name, "true")
     swarm.work()
-    assert "Do b" not in swarm.prompts("a")[0]
+    assert "- Do b (queued)" in swarm.prompts("a")[0]
 
 
 @pytest.mark.parametrize(
