@@ -69,7 +69,7 @@ site: .venv/docs .venv/mermaid/$(MERMAID_VERSION)  ## build the documentation si
 	$(BIN)/python -m docs.website
 
 pictures: .venv/test-service browser  ## retake the web UI screenshots for the guide
-	$(BIN)/python -m tests.service.browser.pictures
+	$(BIN)/python -m tests.server.browser.pictures
 
 test-upgrade: .venv/test postgres  ## upgrade fleets of versions 0.6 and 0.7 under load, adding a column
 	$(BIN)/python -m pytest tests/system/released/rolling -m 'not slow'

@@ -15,9 +15,9 @@ from dataclasses import astuple
 from pathlib import Path
 from typing import Any
 
-from tessera.app import LocalTransport
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
+from tessera.opening import LocalTransport
 from tessera.storage.d1.engine import D1Engine
 from tests.system.cloudflare.databases import Databases
 

@@ -28,7 +28,7 @@ from tessera.library import Tessera
 from tessera.storage.postgres.connection import Connection, Prepared, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.statements import PendingResult, Pipeline, _encoded
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 
 TURNS = 20
 TASKS_PER_TURN_MIN = 40

@@ -16,7 +16,7 @@ from statistics import median
 from benchmarks.delay_proxy import proxied
 from benchmarks.remote_limits import DELAYS_MS, LOADS, Load, enqueue, workers
 from benchmarks.server_cpu import ServerCpu
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 FULL = LOADS[0]._replace(at_once=32)
 WORKFLOWS_PER_ROUND = 100

@@ -18,13 +18,13 @@ from collections.abc import Collection
 from pathlib import Path
 
 from tessera.core.credentials.redaction import Redactor
-from tessera.swarm.checks.observation import Observation
-from tessera.swarm.checks.results import CheckResult, PartResult
-from tessera.swarm.config import Part
-from tessera.swarm.gates.experiments import Experiments
-from tessera.swarm.gates.findings import Finding, describe
-from tessera.swarm.gates.inspection import Inspection
-from tessera.swarm.git.command import Git
+from tessera.landing.gates.experiments import Experiments
+from tessera.landing.gates.findings import Finding, describe
+from tessera.landing.gates.inspection import Inspection
+from tessera.repository.checks.observation import Observation
+from tessera.repository.checks.results import CheckResult, PartResult
+from tessera.repository.config import Part
+from tessera.repository.git.command import Git
 
 
 class History:

@@ -27,8 +27,8 @@ import tessera
 from benchmarks import plain
 from benchmarks.queue import TASKS, disk, fill, loop, median
 from benchmarks.waiting import crowd, wake_ms
-from tessera.service.http import request_parsing, responses
-from tessera.surface import SURFACE
+from tessera.api.operations import SURFACE
+from tessera.server.http import request_parsing, responses
 
 SECONDS = 2
 CONNECTIONS = 64

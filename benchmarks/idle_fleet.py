@@ -21,7 +21,7 @@ import tessera
 from benchmarks.delay_proxy import SPAWN, proxied
 from benchmarks.durable import Quiet
 from benchmarks.server_cpu import ServerCpu
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 FLEETS = (1, 12)
 TASKS = 30

@@ -14,9 +14,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.swarm import gate_cases
-from tests.swarm.project import Project
-from tests.swarm.shell_swarm import Swarm
+from tests.support.team import gate_cases
+from tests.support.team.project import Project
+from tests.support.team.shell_swarm import Swarm
 from tests.system.agents.waiting import until
 
 USER_COMMITS = 12

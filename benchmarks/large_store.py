@@ -9,7 +9,7 @@ import tessera
 from benchmarks.lists import NUMBERS
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import real_runtime
-from tessera.features.queue.state import briefs
+from tessera.queue.state import briefs
 from tessera.storage.sqlite.migrate import migrations
 from tessera.storage.sqlite.writer import Writer
 from tests.support import swarm_store

@@ -17,8 +17,8 @@ from typing import Any
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.features.queue.state import briefs
-from tessera.features.upkeep import figures
+from tessera.maintenance import figures
+from tessera.queue.state import briefs
 from tessera.storage.sqlite.writer import Writer
 
 BASE = 10_000

@@ -15,12 +15,12 @@ import time
 from collections.abc import Callable
 
 from benchmarks.lite_claims import claiming
+from tessera.claims.claim_message import Commitments, claim_message
+from tessera.claims.message_chain import Chain
+from tessera.claims.models import TopicMessage
+from tessera.claims.running_hash import GENESIS, entity, running_hash, timestamp
+from tessera.claims.winner import winners
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.lite.claim_message import Commitments, claim_message
-from tessera.features.lite.message_chain import Chain
-from tessera.features.lite.models import TopicMessage
-from tessera.features.lite.running_hash import GENESIS, entity, running_hash, timestamp
-from tessera.features.lite.winner import winners
 
 TOPIC = "0.0.4711"
 PAYER = "0.0.1002"

@@ -15,14 +15,14 @@ from pathlib import Path
 from typing import Any
 
 import tessera
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
+from tessera.claims.claim_next import claim_next
+from tessera.claims.models import Claimed, ClaimNext
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.lite.claim_next import claim_next
-from tessera.features.lite.models import Claimed, ClaimNext
-from tessera.features.queue.models import Claim, Lease
+from tessera.queue.models import Claim, Lease
 from tessera.storage.operations_async import run_steps_async
 from tessera.storage.sqlite.loop_engine import LoopEngine
-from tessera.surface import SURFACE
 
 CALLERS = 16
 PLAIN = SURFACE["claim"].run()

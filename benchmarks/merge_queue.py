@@ -13,8 +13,8 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.swarm.landings import RecordedCheck, finish, independent
-from tests.swarm.project import Project
+from tests.support.team.landings import RecordedCheck, finish, independent
+from tests.support.team.project import Project
 
 BRANCHES = 20
 

@@ -23,7 +23,7 @@ import httpx
 import tessera
 from benchmarks import large_store
 from benchmarks.http import RunningService, served
-from tessera.service.pages import routes
+from tessera.server.pages import routes
 
 GOAL_MS = 300
 REPEATS = 3

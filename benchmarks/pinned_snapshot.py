@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 import psycopg
 
 import tessera
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 SETTINGS = {"shared_preload_libraries": "pg_stat_statements", "fsync": "off"}
 SAMPLE = 50  # operations per measurement

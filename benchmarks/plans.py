@@ -18,7 +18,7 @@ from pathlib import Path
 import psutil
 
 import tessera
-from tessera.swarm.plans import reading, storing, tasks
+from tessera.plans import reading, storing, tasks
 
 SIZES = (2_000, 20_000)
 

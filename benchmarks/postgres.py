@@ -24,10 +24,10 @@ import tessera
 from benchmarks import plain, postgres_plain
 from benchmarks.queue import library, median, run_pairs
 from tessera.core.runtime import real_runtime
-from tessera.features.queue.state import briefs
 from tessera.library import Tessera
+from tessera.queue.state import briefs
 from tessera.storage.postgres.engine import PostgresLoopEngine
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 SETTINGS = {"shared_buffers": "256MB", "max_wal_size": "4GB"}
 SECONDS = 2.0

@@ -23,14 +23,14 @@ from typing import Any
 
 import tessera
 from benchmarks import plain
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.models import Claim, Lease, Submit
 from tessera.models import Raw
+from tessera.queue.models import Claim, Lease, Submit
 from tessera.storage.port import AsyncEngine
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.writer import Writer
-from tessera.surface import SURFACE
 
 SECONDS = 1.0
 TASKS = 60_000
@@ -45,7 +45,7 @@ ADD = """insert into tasks (task_id, queue, lane, state, priority, created_at, u
 
 def fill(path: Path, tasks: int) -> None:
     """Create a store with one queue of ready tasks in three lanes."""
-    from tessera.features.queue.state import briefs
+    from tessera.queue.state import briefs
 
     with tessera.open(str(path)) as store:
         store.define_queue("q", lease_seconds=3_600, heartbeat_seconds=600)

@@ -31,8 +31,8 @@ import psycopg
 import tessera
 from tessera.core.limits import WRITES_PER_BATCH_MAX
 from tessera.core.names import REFLEXES
-from tessera.features.data.recall import index, languages
-from tessera.testing_postgres import Server, database
+from tessera.data.recall import index, languages
+from tessera.testing.postgres import Server, database
 
 NUMBER = 100_000
 TASKS_PER_BATCH = 100

@@ -29,9 +29,9 @@ from typing import Any
 import apsw
 
 import tessera
+from tessera.api.briefing import lessons
 from tessera.core.limits import QUERY_CHARS_MAX, WRITES_PER_BATCH_MAX
-from tessera.library.briefing import lessons
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 CLEAR_RATIO_MIN = 0.7
 DataSet = dict[str, Any]

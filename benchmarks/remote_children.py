@@ -15,7 +15,7 @@ import tessera
 from benchmarks.delay_proxy import SPAWN, proxied
 from benchmarks.durable import Quiet
 from tessera.durable import record_cost
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 WORKERS = 3
 DELAY_SECONDS = 0.002

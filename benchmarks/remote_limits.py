@@ -28,7 +28,7 @@ from benchmarks.durable import Quiet
 from benchmarks.remote_steps import wait_for_steps
 from benchmarks.server_cpu import ServerCpu
 from tessera.durable import record_cost
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 DELAYS_MS = (2, 10)
 TENANTS = 8

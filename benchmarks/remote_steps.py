@@ -24,7 +24,7 @@ from benchmarks.delay_proxy import SPAWN, Link, proxied
 from benchmarks.durable import TEXT, Doc, Quiet
 from benchmarks.postgres import SETTINGS
 from benchmarks.queue import disk
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 DELAYS_MS = (20, 2, 0)
 FLEETS = ((1, 1), (8, 1), (1, 16), (2, 16), (4, 16), (8, 16))  # workers, and workflows per worker

@@ -27,7 +27,7 @@ from benchmarks.against import ROOT, source_of
 from benchmarks.http import RunningService, wrk
 from benchmarks.servers import LOADS, SERVE, instructions, run_load
 from tessera.core.limits import STATISTICS_EVENTS_PAGE
-from tessera.service.rollup_timer import REST_SECONDS
+from tessera.server.rollup_timer import REST_SECONDS
 
 TASKS = 60_000
 SECONDS = 5
@@ -45,10 +45,10 @@ with tessera.open(sys.argv[1]) as store:
 # Under valgrind the timer would count a few tasks at a time, not thousands, so a signal replaces it.
 ROLL_UP_ON_SIGNAL = """
 import asyncio, signal
-from tessera.features.access.grants import OWNER
+from tessera.access.grants import OWNER
 from tessera.core.models import Nothing
 from tessera.service import rollup_timer
-from tessera.surface import SURFACE
+from tessera.api.operations import SURFACE
 async def roll_up(engine, is_billed):
     update, asked = SURFACE["update_statistics"].run(), asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, asked.set)

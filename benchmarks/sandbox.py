@@ -18,9 +18,9 @@ from statistics import median
 from tempfile import TemporaryDirectory
 
 from tessera.core.times.timestamps import instant_us
-from tessera.swarm import config
-from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
-from tests.swarm.project import Project
+from tessera.repository import config
+from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
+from tests.support.team.project import Project
 
 TASKS = 5  # for each start of a worker
 OFF = "off"

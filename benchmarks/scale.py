@@ -13,12 +13,12 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.define_queue import define_queue
-from tessera.features.queue.models import Claim, DefineQueue
-from tessera.features.queue.state import briefs
-from tessera.features.schedules.claim import claim
+from tessera.queue.define_queue import define_queue
+from tessera.queue.models import Claim, DefineQueue
+from tessera.queue.schedules.claim import claim
+from tessera.queue.state import briefs
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.storage.sqlite.writer import Job, Writer
 

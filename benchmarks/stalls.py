@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.scale import store
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.canonical_json import strict_json
 from tessera.core.models import decode
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
 from tessera.storage.sqlite.writer import Job, Writer
-from tessera.surface import SURFACE
 
 ROUNDS = 5
 

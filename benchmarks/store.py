@@ -23,14 +23,14 @@ from statistics import median
 
 import tessera
 from benchmarks import plain
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.data.records.models import PutRecord, RecordVersion
-from tessera.features.data.records.records import put_record
+from tessera.data.records.models import PutRecord, RecordVersion
+from tessera.data.records.records import put_record
 from tessera.models import Raw
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.writer import Job, Writer
-from tessera.surface import SURFACE
 
 SECONDS = 1.0
 CALLERS = 16

@@ -24,7 +24,7 @@ from benchmarks.durable import Quiet
 from benchmarks.postgres import server
 from benchmarks.queue import disk
 from tessera.durable import Handle, Task, emit
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 
 GOAL_MS = 100  # for the 95th percentile
 ENGINES = {"sqlite": "SQLite", "postgres": "PostgreSQL"}

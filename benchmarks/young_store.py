@@ -21,7 +21,7 @@ from benchmarks.peers.product import payload
 from benchmarks.postgres import report
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 BACKLOGS = (2_000, 20_000)
 TURNS = 20

@@ -5,8 +5,7 @@ from __future__ import annotations
 import hashlib
 
 from conformance.bench import Bench
-from tessera.features.data.files.models import ObjectMeta
-from tessera.models import Event
+from tessera.models import Event, ObjectMeta
 
 MIB = 1 << 20
 _PAGE = 1_000

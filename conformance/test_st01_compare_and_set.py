@@ -6,7 +6,7 @@ import pytest
 
 from conformance.bench import Bench, code_of, together
 from tessera.core.errors import TesseraError, VersionConflict
-from tessera.features.data.records.models import RecordVersion
+from tessera.models import RecordVersion
 
 
 def test_concurrent_writes_have_one_winner(bench: Bench) -> None:

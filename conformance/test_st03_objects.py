@@ -7,7 +7,7 @@ import pytest
 from conformance.bench import Bench, code_of, together
 from conformance.files import MIB, audit_files, bucket, history, random_bytes, sha256
 from tessera.core.errors import TesseraError
-from tessera.features.data.files.models import ObjectMeta
+from tessera.models import ObjectMeta
 
 DEFAULT_BUCKETS = {"nouns", "verbs", "kits", "cases", "provisions", "traces"}
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from conformance.audit import audit
 from conformance.bench import Bench
-from tessera.features.retention.models import KeptReceipt, RemovedTaskView
+from tessera.models import KeptReceipt, RemovedTaskView
 
 
 def merkle_root(task: RemovedTaskView, receipt: KeptReceipt) -> bytes:

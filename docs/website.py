@@ -23,7 +23,7 @@ DOCS = Path(__file__).resolve().parent
 ROOT = DOCS.parent
 CONFIG = DOCS / "zensical.toml"
 MERMAID = ROOT / ".venv" / "mermaid"  # installed by the Makefile
-_ICON = ROOT / "src/tessera/service/pages/static/icon.svg"
+_ICON = ROOT / "src/tessera/server/pages/static/icon.svg"
 _OUTSIDE = "repository/"
 _PICTURES = (".png", ".svg", ".webp")
 # Code is matched first, so that what looks like a link inside it is left alone.

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from generators.writing import PACKAGE, tidied
+from tessera.api.maintenance import MaintenanceMethods
 from tessera.library import Tessera
-from tessera.library.upkeep import MaintenanceMethods
 
 HOME: Final = PACKAGE / "client" / "async_verbs.py"
 HEAD: Final = '''\

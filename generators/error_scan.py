@@ -13,8 +13,9 @@ from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
+from tessera.access.guard import Guarded
+from tessera.api.operations import SURFACE, Row
 from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError
-from tessera.features.access.guard import Guarded
 from tessera.models import (
     CancelledTasks,
     Dismissed,
@@ -26,9 +27,8 @@ from tessera.models import (
     Submitted,
     SubmittedAndClaimed,
 )
-from tessera.service.openapi import operation_errors
-from tessera.service.openapi.errors import COMMON_ERRORS, ErrorClass
-from tessera.surface import SURFACE, Row
+from tessera.server.openapi import operation_errors
+from tessera.server.openapi.errors import COMMON_ERRORS, ErrorClass
 
 TABLE = Path(operation_errors.__file__)
 HEADER = '''"""The error classes that each operation raises, apart from those common to all routes.

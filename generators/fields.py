@@ -8,7 +8,7 @@ from msgspec import NODEFAULT, Struct, inspect
 
 from tessera.core.initial_values import initial_values
 from tessera.core.limits import INTEGER_MAX
-from tessera.service.openapi.field_texts import text_of
+from tessera.server.openapi.field_texts import text_of
 
 DAY_SECONDS = 86_400
 

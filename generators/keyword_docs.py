@@ -23,7 +23,7 @@ LIST: Final = re.compile(r"(?P<heading>\*\*\w+: Any of the following.*\n)(?: {16
 
 def files() -> dict[Path, str]:
     """Return the library's modules that have such lists, by path."""
-    sources = {path: path.read_text(encoding="utf-8") for path in (PACKAGE / "library").glob("*.py")}
+    sources = {path: path.read_text(encoding="utf-8") for path in (PACKAGE / "api").glob("*.py")}
     return {path: with_current_lists(source) for path, source in sources.items() if LIST.search(source)}
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from generators.writing import PACKAGE, tidied
+from tessera.storage.catalogue import FEATURES
 
 HOME: Final = PACKAGE / "models.py"
 HEAD: Final = '''\
@@ -47,13 +48,14 @@ def __dir__() -> list[str]:
 OTHERS: Final = {
     "core": ("NULL", "AnyModel", "EffectClass", "convert", "decode"),
     "files": ("OCTETS",),
-    "lite": ("ClaimAnswer",),
+    "claims": ("ClaimAnswer",),
 }
 
 
 def files() -> dict[Path, str]:
     """Return the generated module, by path."""
-    paths = sorted([PACKAGE / "core/models.py", *PACKAGE.glob("features/**/models.py")])
+    paths = [PACKAGE / name / "models.py" for name in sorted(("core", *FEATURES))]
+    paths = [path for path in paths if path.exists()]
     names = {".".join(path.parent.relative_to(PACKAGE).parts): sorted(_public(path)) for path in paths}
     imports = "\n".join(
         f"    from tessera.{feature}.models import {', '.join(members)}" for feature, members in names.items()

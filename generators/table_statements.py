@@ -7,15 +7,15 @@ from __future__ import annotations
 from pathlib import Path
 
 from generators.writing import PACKAGE
-from tessera.features.tables.declarations import TABLES
-from tessera.features.tables.parts import Counted, Exported, Table
+from tessera.storage.tables.declarations import TABLES
+from tessera.storage.tables.parts import Counted, Exported, Table
 from tessera.storage.transfer_tables import tables
 
 HEADER = "-- Generated from `declarations.py` by `make generate`. Do not edit.\n"
 
 
 def files() -> dict[Path, str]:
-    """Return the statements of the package `features/tables`."""
+    """Return the statements of the package `storage/tables`."""
     keys = {table.name: ", ".join(table.key) for table in tables()}
     of_tasks = [(table.name, _of_tasks(table, column)) for table in TABLES for column in table.with_task]
     of_queue = [(table.name, table.with_queue) for table in TABLES if table.with_queue]
@@ -28,7 +28,7 @@ def files() -> dict[Path, str]:
         *(_clear(name, keys[name], rows) for name, rows in of_queue),
         _count("not_exported", "Count the data that an export of selected queues omits.", counted),
     ]
-    return {PACKAGE / "features/tables/statements.sql": "\n".join([HEADER, *statements])}
+    return {PACKAGE / "storage/tables/statements.sql": "\n".join([HEADER, *statements])}
 
 
 def _of_tasks(table: Table, column: str) -> Counted:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import get_args
 
 from tessera.mcp import tool_server
-from tessera.team.tools import tool_sets
+from tessera.team.joined.tools import tool_sets
 
 
 def files() -> dict[Path, str]:

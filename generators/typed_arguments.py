@@ -1,4 +1,4 @@
-"""Generate `tessera.library.typed_arguments`: `TypedDict`s for the library's keyword arguments."""
+"""Generate `tessera.api.typed_arguments`: `TypedDict`s for the library's keyword arguments."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from msgspec import Raw, Struct, UnsetType
 from generators.writing import PACKAGE, tidied
 from tessera import models
 
-HOME: Final = PACKAGE / "library" / "typed_arguments.py"
+HOME: Final = PACKAGE / "api" / "typed_arguments.py"
 HEAD: Final = '''\
 """Types of the library's keyword arguments, for editors and type checkers.
 

@@ -25,7 +25,7 @@ bench-data: .venv/dev  ## measure records, blobs, search, lite claims and large 
 	$(BIN)/python -m benchmarks.plans
 	$(BIN)/python -m benchmarks.enqueue_files
 
-bench-swarm: .venv/dev tmux agent-programs  ## measure the merge queue, the sandbox, idle agents, wakes and messages
+bench-team: .venv/dev tmux agent-programs  ## measure the merge queue, the sandbox, idle agents, wakes and messages
 	$(BIN)/python -m benchmarks.merge_queue
 	$(BIN)/python -m benchmarks.sandbox
 	$(BIN)/python -m benchmarks.idle_swarm
@@ -57,4 +57,4 @@ bench-postgres: .venv/dev postgres  ## compare Tessera with bare SQL on PostgreS
 	$(BIN)/python -m benchmarks.floor_postgres
 	$(BIN)/python -m benchmarks.young_store
 
-.PHONY: bench bench-service bench-data bench-swarm bench-peers bench-pages bench-durable bench-limits bench-streams bench-postgres
+.PHONY: bench bench-service bench-data bench-team bench-peers bench-pages bench-durable bench-limits bench-streams bench-postgres

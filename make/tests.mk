@@ -20,7 +20,7 @@ test-durable:  ## workers, durable tasks, model SDKs and the data of earlier rel
 test-packaging: user-namespaces  ## docs, examples, deployment recipes and wheels
 test-service:  ## commands, clients, MCP, HTTP and the web UI
 test-store:  ## the queue and the store, on SQLite, PostgreSQL and D1
-test-swarm: user-namespaces  ## coding agents, the merge queue, the sandbox and forges
+test-team: user-namespaces  ## coding agents, the merge queue, the sandbox and forges
 test-rest:  ## `make test-all` without what `make test` runs
 test-slow:  ## the tests that are marked `slow`
 
@@ -52,7 +52,7 @@ suite: .venv/test $(if $(filter edge d1 http-d1,$(BACKEND)),cloudflare) $(filter
 	BACKEND=$(BACKEND) $(BIN)/python -m pytest $(SUITE) -p no:schemathesis --numprocesses $(SUITE_PROCESSES) --dist loadfile
 
 edge: tools-service  ## the tests of the service, through its Cloudflare Worker
-	$(BIN)/python -m pytest tests/service -p tests.system.cloudflare.through_edge -rx \
+	$(BIN)/python -m pytest tests/server -p tests.system.cloudflare.through_edge -rx \
 		--numprocesses $(PROCESSES) --dist loadfile
 
 suite-stub: .venv/test  ## show that every conformance test fails on an empty backend

@@ -21,7 +21,7 @@ install = @echo "Installing Python packages: $(@F)"; $(BIN)/uv pip install --qui
 
 ##@ Tools
 
-JOBS := agents durable packaging service store swarm
+JOBS := agents durable packaging service store team
 JOB_TOOLS := $(addprefix tools-,$(JOBS))
 
 test-tools: $(JOB_TOOLS)  ## install everything that the tests use; `make tools-JOB` installs what one job uses
@@ -32,7 +32,7 @@ tools-durable: browser cloudflare pgbouncer .venv/newest/installed
 tools-packaging: actionlint browser bubblewrap caddy cloudflare curl docker-compose jq postgres procps prometheus typescript .venv/mermaid/$(MERMAID_VERSION)
 tools-service: browser cloudflare curl jq postgres
 tools-store: cloudflare pgbouncer
-tools-swarm: agent-programs cloudflare curl forges git-lfs lsof oldest-git openssh package-managers postgres procps test-runners tmux
+tools-team: agent-programs cloudflare curl forges git-lfs lsof oldest-git openssh package-managers postgres procps test-runners tmux
 
 # The only thing that the tests need and cannot install.
 user-namespaces:
@@ -63,7 +63,7 @@ lock-tools: node  ## regenerate the lock files of conda-forge and npm packages
 		&& $(NPM) install --package-lock-only --registry=https://registry.npmjs.org --no-omit-lockfile-registry-resolved) || exit; done
 
 uplot: node  ## copy the chart library, unmodified, from npm into the web UI's static files
-	cd src/tessera/service/pages/static && npm pack --silent uplot@$(UPLOT_VERSION) > /dev/null \
+	cd src/tessera/server/pages/static && npm pack --silent uplot@$(UPLOT_VERSION) > /dev/null \
 		&& tar -xzf uplot-*.tgz --strip-components 2 package/dist/uPlot.iife.min.js package/dist/uPlot.min.css \
 		&& tar -xzOf uplot-*.tgz package/LICENSE > uPlot.LICENSE.txt && rm uplot-*.tgz
 

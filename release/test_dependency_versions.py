@@ -17,26 +17,26 @@ TOOLS = ("hypothesis", "pytest", "pytest-timeout", "starlette", "trustme")
 # separately, because they narrow the ranges of pydantic and cryptography.
 TESTS = {
     "postgres,otel,alerts": (
-        "features/alerts/test_people_channels.py",  # apprise
+        "monitoring/alerts/test_people_channels.py",  # apprise
         "cli/test_completion.py",  # click
         "client/test_connections.py",  # pycurl and httpx
         "durable/test_budgets.py",  # genai-prices
         "durable/test_self_check.py",
         "durable/test_unwinding.py",  # Python's bytecode
-        "swarm/plans/test_markdown.py",  # markdown-it-py
-        "features/queue/test_input_schema.py",  # jsonschema-rs
-        "service/pages/test_headers.py",  # jinja2
-        "service/test_blob_routes.py",  # uvloop
-        "service/test_metrics.py",  # prometheus-client
-        "service/test_request_head.py",  # uvicorn
-        "service/test_tls.py",
-        "service/test_traces.py",  # OpenTelemetry
+        "plans/test_markdown.py",  # markdown-it-py
+        "queue/test_input_schema.py",  # jsonschema-rs
+        "server/pages/test_headers.py",  # jinja2
+        "server/test_blob_routes.py",  # uvloop
+        "server/test_metrics.py",  # prometheus-client
+        "server/test_request_head.py",  # uvicorn
+        "server/test_tls.py",
+        "server/test_traces.py",  # OpenTelemetry
         "storage/test_postgres_pipeline.py",  # psycopg
         "storage/test_postgres_silence.py",
-        "swarm/test_permissions.py",  # tree-sitter
-        "swarm/test_turn_usage.py",  # the ACP SDK
+        "repository/test_permissions.py",  # tree-sitter
+        "team/agents/test_turn_usage.py",  # the ACP SDK
     ),
-    "postgres,pydantic-ai,hedera": ("frameworks/test_pydantic_ai.py", "features/lite/test_hedera.py"),
+    "postgres,pydantic-ai,hedera": ("frameworks/test_pydantic_ai.py", "claims/test_hedera.py"),
 }
 
 

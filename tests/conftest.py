@@ -18,9 +18,9 @@ from psycopg.conninfo import conninfo_to_dict
 
 import tessera
 from tessera.agent_programs import marker_in
-from tessera.service import open_files
+from tessera.server import open_files
 from tessera.testing import World, temporary_store
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 from tests.support import (
     installed_programs,  # noqa: F401 - extends PATH
     tiers,

@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, test-agents, test-durable, test-packaging, test-service, test-store, test-swarm]
+        target: [test, test-agents, test-durable, test-packaging, test-service, test-store, test-team]
     uses: ./.github/workflows/make.yml
     with:
       target: ${{ matrix.target }}

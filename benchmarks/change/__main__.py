@@ -22,7 +22,7 @@ from tempfile import TemporaryDirectory
 
 from benchmarks.change import copies, lead
 from benchmarks.change.copies import Copy, Timing
-from tessera.swarm import config
+from tessera.repository import config
 
 BARE = """
 [[agents]]

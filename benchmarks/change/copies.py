@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tessera.core.runtime import real_runtime
-from tessera.swarm import config
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.init import detection, edits
-from tessera.swarm.processes import environment
+from tessera.repository import config
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.processes import environment
+from tessera.team.setup import detection, edits
 
 TESSERA = (sys.executable, "-P", "-m", "tessera")
 _KEPT = re.compile(

@@ -17,7 +17,7 @@ import psutil
 
 from benchmarks.change.copies import TESSERA, Copy, Timing
 from tessera.core.locations.repository_store import repository_of
-from tessera.swarm import config
+from tessera.repository import config
 from tessera.team.started.records import Records
 
 LANDING_SECONDS_MAX = 1_200

@@ -26,7 +26,7 @@ from benchmarks.peers.measure import Plan, measure
 from benchmarks.peers.report import CONCURRENCIES, FILE, HTTP, POSTGRES, Results, markdown, write_csv
 from benchmarks.postgres import SETTINGS
 from benchmarks.queue import disk
-from tessera.testing_postgres import Server
+from tessera.testing.postgres import Server
 
 # For each name on the command line: the product's label, and its class in this package.
 PRODUCTS = {

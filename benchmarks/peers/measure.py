@@ -16,7 +16,7 @@ from pathlib import Path
 import psycopg
 
 from benchmarks.peers.product import BATCH_TASKS, TIMEOUT_SECONDS, Product, Request, Storage
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 
 # The clock stops at this share of completions, so that a product's last partial batch may wait for a timer.
 TIMED_SHARE = 0.99

@@ -12,7 +12,7 @@ import tessera
 from conformance.backends.http import HttpBackend
 from conformance.backends.store import StoreBackend
 from tessera.library import Tessera
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 
 
 def new_database(stack: ExitStack) -> str:

@@ -14,7 +14,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from tessera import app
+import tessera
 from tessera.core.runtime import Runtime, real_runtime
 
 
@@ -56,7 +56,7 @@ def print_url(url: str) -> None:
 
 def main(store: str, clock: str, slowness: str = "1") -> None:
     """Serve on a free loopback port until SIGTERM. The first line of output is the URL."""
-    app.serve(started=print_url, runtime=shifted_runtime(clock, slowness), store=store, port=0)
+    tessera.serve(started=print_url, runtime=shifted_runtime(clock, slowness), store=store, port=0)
 
 
 if __name__ == "__main__":

@@ -6,8 +6,8 @@ from collections import defaultdict
 from typing import Any
 
 from generators.writing import NOTE, table
-from tessera.service.openapi.document import document
-from tessera.surface import SURFACE
+from tessera.api.operations import SURFACE
+from tessera.server.openapi.document import document
 
 _TITLES = {"mcp": "MCP"}
 

@@ -10,7 +10,7 @@ import tessera
 from generators.docstrings import parse, sections, signature
 from generators.writing import NOTE
 from tessera import durable, testing, worker
-from tessera.surface import SURFACE
+from tessera.api.operations import SURFACE
 
 _SOURCE = tessera.__path__[0]
 _TESTING = (

@@ -18,7 +18,7 @@ from generators.docstrings import parse
 from generators.writing import NOTE, table
 from tessera.cli.common import environment
 from tessera.core.settings import LogSettings, Settings
-from tessera.swarm.config import Swarm
+from tessera.repository.config import Swarm
 
 _GUIDES = {
     "agents": "[Swarm settings](../guides/swarm-settings.md)",

@@ -12,11 +12,11 @@ import msgspec
 from generators.docstrings import parse, sections, signature
 from generators.writing import NOTE, table
 from tessera import models
+from tessera.api.operations import SURFACE, Row
 from tessera.core import names
 from tessera.core.initial_values import initial_values
 from tessera.library import Tessera
-from tessera.service.openapi.field_texts import FIELDS, text_of
-from tessera.surface import SURFACE, Row
+from tessera.server.openapi.field_texts import FIELDS, text_of
 
 _LITE_DEFAULTS = {"lease_seconds": None, "accounts": [], "role_ids": [], "capabilities": [], "active": True}
 FORMS = {

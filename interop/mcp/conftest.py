@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.service.running import RunningService, serving
+from tests.server.running import RunningService, serving
 
 TOOLS = Path(__file__).parents[2] / ".venv" / "mcp" / "node_modules"
 Run = Callable[..., subprocess.CompletedProcess[str]]

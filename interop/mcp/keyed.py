@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-from tests.service.running import HOST, RunningService
+from tests.server.running import HOST, RunningService
 
 _SKIPPED_HEADERS = {"connection", "transfer-encoding", "content-length", "date", "server"}
 

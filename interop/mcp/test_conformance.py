@@ -13,7 +13,7 @@ import pytest
 from interop.mcp.applies import APPLICABLE, is_excluded
 from interop.mcp.conftest import Run
 from interop.mcp.keyed import keyed
-from tests.service.running import RunningService
+from tests.server.running import RunningService
 
 SUITE = "conformance/dist/index.js"
 

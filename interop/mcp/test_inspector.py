@@ -6,8 +6,8 @@ import json
 from typing import Any
 
 from interop.mcp.conftest import Run
-from tests.service.running import HOST, RunningService
-from tests.service.tools import DEFAULT_TOOLS
+from tests.server.running import HOST, RunningService
+from tests.server.tools import DEFAULT_TOOLS
 
 INSPECTOR = "inspector/clients/launcher/build/index.js"
 

@@ -16,11 +16,12 @@ TESTED_BY = {
     "examples": ["tests/system/examples"],
     "generators": PARTS["conventions"],
     "src/tessera/agent_programs": ["tests/wake", "tests/system/agents"],
-    "src/tessera/app.py": ["tests/library"],
-    "src/tessera/features/inbox": ["tests/durable"],
-    "src/tessera/surface.py": ["tests/system/operations"],
+    "src/tessera/opening.py": ["tests/api"],
+    "src/tessera/queue/inbox": ["tests/durable"],
+    "src/tessera/library.py": ["tests/api"],
+    "src/tessera/api/operations.py": ["tests/system/operations"],
     "src/tessera/testing": ["tests/durable"],
-    "src/tessera/testing_postgres.py": ["tests/storage"],
+    "src/tessera/testing/postgres.py": ["tests/storage"],
 }
 
 
@@ -44,8 +45,6 @@ def tests_of(file: str) -> list[str]:
         if path.is_relative_to(source):
             return tests
     match path.parts:
-        case ["src", "tessera", "features", feature, _, *_]:
-            candidates = [Path("tests/features", feature)]
         case ["src", "tessera", package, _, *_] | ["make" as package, *_]:
             candidates = [Path("tests", package)]
         case ["tests", *_] if path.match("test_*.py"):

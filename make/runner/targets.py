@@ -26,7 +26,7 @@ CONFORMANCE = [conformance("store", on_disk=True), conformance("http", keywords=
 JOBS: dict[str, list[Group]] = {
     "packaging": [
         part("conventions"),
-        part("repository"),
+        part("project"),
         part("pages"),
         part("other"),
         Check("macos-types", "make macos-types"),
@@ -43,7 +43,7 @@ JOBS: dict[str, list[Group]] = {
         newest_python(REPLAY),
     ],
     "store": [
-        part("features"),
+        part("data"),
         part("faults"),
         part("storage"),
         part("queue"),
@@ -60,18 +60,18 @@ JOBS: dict[str, list[Group]] = {
         conformance("edge", "service/test_t11_mcp.py service/test_t22_pages.py test_st03_objects.py"),
     ],
     "agents": [part("agents"), part("wakes")],
-    "swarm": [part("swarm", processes=PROCESSES)],
+    "team": [part("team", processes=PROCESSES)],
 }
 JOB_GROUPS = [group for groups in JOBS.values() for group in groups]
 
 # The parts that have tests in the first tier, with the longest first.
 FIRST_TIER = [
     "durable",
-    "features",
+    "data",
     "commands",
     "service",
     "wakes",
-    "swarm",
+    "team",
     "faults",
     "simulation",
     "queue",
@@ -79,7 +79,7 @@ FIRST_TIER = [
     "pipelines",
     "storage",
     "conventions",
-    "repository",
+    "project",
     "releases",
     "other",
 ]

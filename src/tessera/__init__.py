@@ -20,12 +20,13 @@ from typing import TYPE_CHECKING, Any
 from tessera.core.names import VERSION as __version__
 
 if TYPE_CHECKING:
-    from tessera.app import asgi_app, doctor, migrate_store, new_epoch, open, restore, serve
     from tessera.client import AsyncClient, Client
     from tessera.core.errors import TaskFailed, TesseraError
     from tessera.durable import App, CodingAgent, Handle, SyncTaskContext, Task, TaskContext
     from tessera.library import Tessera
-    from tessera.service.asgi import AsgiApp
+    from tessera.opening import doctor, migrate_store, new_epoch, open, restore
+    from tessera.server.asgi import AsgiApp
+    from tessera.server.entry_points import asgi_app, serve
     from tessera.worker import Worker
 
 if sys.platform == "win32":
@@ -59,7 +60,7 @@ __all__ = [
 
 _MODULE_OF = {
     "App": "tessera.durable",
-    "AsgiApp": "tessera.service.asgi",
+    "AsgiApp": "tessera.server.asgi",
     "AsyncClient": "tessera.client",
     "Client": "tessera.client",
     "CodingAgent": "tessera.durable",
@@ -71,13 +72,13 @@ _MODULE_OF = {
     "Tessera": "tessera.library",
     "TesseraError": "tessera.core.errors",
     "Worker": "tessera.worker",
-    "asgi_app": "tessera.app",
-    "doctor": "tessera.app",
-    "migrate_store": "tessera.app",
-    "new_epoch": "tessera.app",
-    "open": "tessera.app",
-    "restore": "tessera.app",
-    "serve": "tessera.app",
+    "asgi_app": "tessera.server.entry_points",
+    "doctor": "tessera.opening",
+    "migrate_store": "tessera.opening",
+    "new_epoch": "tessera.opening",
+    "open": "tessera.opening",
+    "restore": "tessera.opening",
+    "serve": "tessera.server.entry_points",
 }
 
 

@@ -16,19 +16,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from msgspec import Raw
 
-    from tessera.core.models import (
-        NULL,
-        Answer,
-        AnyModel,
-        EffectClass,
-        Listing,
-        ListNames,
-        Model,
-        Nothing,
-        convert,
-        decode,
-    )
-    from tessera.features.access.models import (
+    from tessera.access.models import (
         Approval,
         ApprovalBody,
         AskExpiringKeys,
@@ -40,95 +28,7 @@ if TYPE_CHECKING:
         KeyRef,
         Keys,
     )
-    from tessera.features.alerts.models import Alert, AlertRef, Alerts, AlertSent, ListAlerts
-    from tessera.features.data.files.models import (
-        OCTETS,
-        Blob,
-        BlobRef,
-        BucketConfig,
-        BucketInfo,
-        Buckets,
-        Content,
-        GetBlob,
-        GetObject,
-        ListObjects,
-        ObjectMeta,
-        ObjectRef,
-        Objects,
-        ObjectVersions,
-        PutBlob,
-        PutObject,
-        Versions,
-    )
-    from tessera.features.data.recall.models import (
-        DeadEnd,
-        MatchReflex,
-        Noun,
-        NounRef,
-        Nouns,
-        NounScent,
-        NounText,
-        NounVersion,
-        ReadNoun,
-        Recalled,
-        ReflexMatch,
-        SearchNouns,
-    )
-    from tessera.features.data.records.models import (
-        FeedHead,
-        FeedItem,
-        FeedPage,
-        Feeds,
-        History,
-        ListRecords,
-        PollFeed,
-        Published,
-        PublishFeed,
-        PutRecord,
-        PutRecords,
-        RecordRef,
-        Records,
-        RecordVersion,
-        RecordVersions,
-        Stores,
-        Written,
-    )
-    from tessera.features.erasure.models import (
-        EraseBlob,
-        ErasedBlob,
-        ErasedKeys,
-        ErasedTasks,
-        EraseKeys,
-        EraseObjects,
-        EraseOptions,
-        EraseRecords,
-        EraseTasks,
-        Erasure,
-        RemovedQueue,
-        RemoveQueue,
-    )
-    from tessera.features.handover.models import (
-        AddNote,
-        AnswerQuestion,
-        AskInstructions,
-        AskQuestion,
-        ListNotes,
-        ListOverview,
-        ListQuestions,
-        ListSentTasks,
-        MarkedSentTasks,
-        MarkSentTasks,
-        Notes,
-        Overview,
-        QuestionRef,
-        Questions,
-        QueueInstructions,
-        SentTask,
-        SentTasks,
-        SetInstructions,
-        TaskLine,
-    )
-    from tessera.features.lite.models import (
+    from tessera.claims.models import (
         Agent,
         AppendMessage,
         AssignQueue,
@@ -165,7 +65,172 @@ if TYPE_CHECKING:
         WorkspaceSecret,
         WorkspaceView,
     )
-    from tessera.features.queue.limits.models import (
+    from tessera.core.models import (
+        NULL,
+        Answer,
+        AnyModel,
+        EffectClass,
+        Listing,
+        ListNames,
+        Model,
+        Nothing,
+        convert,
+        decode,
+    )
+    from tessera.data.files.models import (
+        OCTETS,
+        Blob,
+        BlobRef,
+        BucketConfig,
+        BucketInfo,
+        Buckets,
+        Content,
+        GetBlob,
+        GetObject,
+        ListObjects,
+        ObjectMeta,
+        ObjectRef,
+        Objects,
+        ObjectVersions,
+        PutBlob,
+        PutObject,
+        Versions,
+    )
+    from tessera.data.recall.models import (
+        DeadEnd,
+        MatchReflex,
+        Noun,
+        NounRef,
+        Nouns,
+        NounScent,
+        NounText,
+        NounVersion,
+        ReadNoun,
+        Recalled,
+        ReflexMatch,
+        SearchNouns,
+    )
+    from tessera.data.records.models import (
+        FeedHead,
+        FeedItem,
+        FeedPage,
+        Feeds,
+        History,
+        ListRecords,
+        PollFeed,
+        Published,
+        PublishFeed,
+        PutRecord,
+        PutRecords,
+        RecordRef,
+        Records,
+        RecordVersion,
+        RecordVersions,
+        Stores,
+        Written,
+    )
+    from tessera.erasure.models import (
+        EraseBlob,
+        ErasedBlob,
+        ErasedKeys,
+        ErasedTasks,
+        EraseKeys,
+        EraseObjects,
+        EraseOptions,
+        EraseRecords,
+        EraseTasks,
+        Erasure,
+        RemovedQueue,
+        RemoveQueue,
+    )
+    from tessera.maintenance.models import (
+        Advice,
+        BackedUp,
+        Check,
+        Diagnosis,
+        Epoch,
+        Exported,
+        ExportEntries,
+        FileFigures,
+        Finding,
+        Imported,
+        ImportEntries,
+        LateQueue,
+        Moved,
+        Restored,
+        TimeFigures,
+        Verified,
+    )
+    from tessera.monitoring.alerts.models import Alert, AlertRef, Alerts, AlertSent, ListAlerts
+    from tessera.monitoring.statistics.models import (
+        AskStatistics,
+        Series,
+        Statistics,
+        StatisticsUpdated,
+        Totals,
+    )
+    from tessera.monitoring.triage.models import (
+        AgentView,
+        AnnounceAgent,
+        AskChange,
+        AskCosts,
+        AskFailures,
+        AskWorkers,
+        CancelledTasks,
+        CancelTasks,
+        Change,
+        Cost,
+        Costs,
+        CountTasks,
+        Dismissed,
+        DismissTasks,
+        Edited,
+        EditTasks,
+        FailureGroup,
+        FailureGroups,
+        FindTasks,
+        FoundTask,
+        FoundTasks,
+        HandledFailure,
+        HeldTask,
+        JoinedAgents,
+        ListWorkflowWaits,
+        Requeued,
+        RequeueTasks,
+        RunningWorker,
+        TaskCount,
+        TaskFilter,
+        Undone,
+        Workers,
+        WorkerView,
+        WorkflowCost,
+        WorkflowRef,
+        WorkflowWait,
+        WorkflowWaits,
+    )
+    from tessera.monitoring.workflows.models import ListTeamJobs, TeamJob, TeamJobs, TeamTask
+    from tessera.queue.handover.models import (
+        AddNote,
+        AnswerQuestion,
+        AskInstructions,
+        AskQuestion,
+        ListNotes,
+        ListOverview,
+        ListQuestions,
+        ListSentTasks,
+        MarkedSentTasks,
+        MarkSentTasks,
+        Notes,
+        Overview,
+        QuestionRef,
+        Questions,
+        QueueInstructions,
+        SentTask,
+        SentTasks,
+        SetInstructions,
+        TaskLine,
+    )
+    from tessera.queue.limits.models import (
         AskBudgets,
         Budget,
         BudgetRule,
@@ -174,7 +239,7 @@ if TYPE_CHECKING:
         DefineBudget,
         LabelBudget,
     )
-    from tessera.features.queue.models import (
+    from tessera.queue.models import (
         Announced,
         AnnounceWorker,
         AskBacklog,
@@ -269,42 +334,8 @@ if TYPE_CHECKING:
         TaskView,
         UpdateJob,
     )
-    from tessera.features.queue.waits.models import (
-        GroupChild,
-        ListTaskMessages,
-        MessageSent,
-        SendMessage,
-        TaskMessage,
-        TaskMessages,
-        UpdateWaits,
-        WaitAnswer,
-        WaitGroup,
-        WaitMailbox,
-        WaitMessage,
-        WaitQuestion,
-        Waits,
-    )
-    from tessera.features.retention.models import (
-        AskExpired,
-        Expired,
-        KeptReceipt,
-        Removed,
-        RemovedRef,
-        RemovedTaskView,
-        Retention,
-        SetRetention,
-        Term,
-    )
-    from tessera.features.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
-    from tessera.features.search.models import Search, SearchHit, SearchHits
-    from tessera.features.statistics.models import (
-        AskStatistics,
-        Series,
-        Statistics,
-        StatisticsUpdated,
-        Totals,
-    )
-    from tessera.features.steps.models import (
+    from tessera.queue.schedules.models import DefineSchedule, Schedule, ScheduleRef, Schedules
+    from tessera.queue.steps.models import (
         DismissDoubts,
         DismissedDoubts,
         Doubt,
@@ -332,7 +363,7 @@ if TYPE_CHECKING:
         Steps,
         StepsRecorded,
     )
-    from tessera.features.transcripts.models import (
+    from tessera.queue.transcripts.models import (
         AppendStreams,
         AppendTranscript,
         NewTranscriptEntry,
@@ -351,64 +382,33 @@ if TYPE_CHECKING:
         TranscriptAppended,
         TranscriptEntry,
     )
-    from tessera.features.triage.models import (
-        AgentView,
-        AnnounceAgent,
-        AskChange,
-        AskCosts,
-        AskFailures,
-        AskWorkers,
-        CancelledTasks,
-        CancelTasks,
-        Change,
-        Cost,
-        Costs,
-        CountTasks,
-        Dismissed,
-        DismissTasks,
-        Edited,
-        EditTasks,
-        FailureGroup,
-        FailureGroups,
-        FindTasks,
-        FoundTask,
-        FoundTasks,
-        HandledFailure,
-        HeldTask,
-        JoinedAgents,
-        ListWorkflowWaits,
-        Requeued,
-        RequeueTasks,
-        RunningWorker,
-        TaskCount,
-        TaskFilter,
-        Undone,
-        Workers,
-        WorkerView,
-        WorkflowCost,
-        WorkflowRef,
-        WorkflowWait,
-        WorkflowWaits,
+    from tessera.queue.waits.models import (
+        GroupChild,
+        ListTaskMessages,
+        MessageSent,
+        SendMessage,
+        TaskMessage,
+        TaskMessages,
+        UpdateWaits,
+        WaitAnswer,
+        WaitGroup,
+        WaitMailbox,
+        WaitMessage,
+        WaitQuestion,
+        Waits,
     )
-    from tessera.features.upkeep.models import (
-        Advice,
-        BackedUp,
-        Check,
-        Diagnosis,
-        Epoch,
-        Exported,
-        ExportEntries,
-        FileFigures,
-        Finding,
-        Imported,
-        ImportEntries,
-        LateQueue,
-        Moved,
-        Restored,
-        TimeFigures,
-        Verified,
+    from tessera.retention.models import (
+        AskExpired,
+        Expired,
+        KeptReceipt,
+        Removed,
+        RemovedRef,
+        RemovedTaskView,
+        Retention,
+        SetRetention,
+        Term,
     )
-    from tessera.features.workflows.models import ListTeamJobs, TeamJob, TeamJobs, TeamTask
+    from tessera.search.models import Search, SearchHit, SearchHits
 
 __all__ = [
     "NULL", "OCTETS", "AddNote", "Advice", "Agent", "AgentView", "Alert", "AlertRef", "AlertSent", "Alerts",
@@ -464,42 +464,11 @@ __all__ = [
     "WorkspaceView", "Workspaces", "Written", "convert", "decode",
 ]  # fmt: skip
 _NAMES = {
-    "core": [
-        "Answer", "AnyModel", "EffectClass", "ListNames", "Listing", "Model", "NULL", "Nothing", "convert",
-        "decode",
-    ],
-    "features.access": [
+    "access": [
         "Approval", "ApprovalBody", "AskExpiringKeys", "ExpiringKey", "ExpiringKeys", "IssueKeyBody",
         "IssuedKey", "KeyGrant", "KeyRef", "Keys",
     ],
-    "features.alerts": [
-        "Alert", "AlertRef", "AlertSent", "Alerts", "ListAlerts",
-    ],
-    "features.data.files": [
-        "Blob", "BlobRef", "BucketConfig", "BucketInfo", "Buckets", "Content", "GetBlob", "GetObject",
-        "ListObjects", "OCTETS", "ObjectMeta", "ObjectRef", "ObjectVersions", "Objects", "PutBlob",
-        "PutObject", "Versions",
-    ],
-    "features.data.recall": [
-        "DeadEnd", "MatchReflex", "Noun", "NounRef", "NounScent", "NounText", "NounVersion", "Nouns",
-        "ReadNoun", "Recalled", "ReflexMatch", "SearchNouns",
-    ],
-    "features.data.records": [
-        "FeedHead", "FeedItem", "FeedPage", "Feeds", "History", "ListRecords", "PollFeed", "PublishFeed",
-        "Published", "PutRecord", "PutRecords", "RecordRef", "RecordVersion", "RecordVersions", "Records",
-        "Stores", "Written",
-    ],
-    "features.erasure": [
-        "EraseBlob", "EraseKeys", "EraseObjects", "EraseOptions", "EraseRecords", "EraseTasks", "ErasedBlob",
-        "ErasedKeys", "ErasedTasks", "Erasure", "RemoveQueue", "RemovedQueue",
-    ],
-    "features.handover": [
-        "AddNote", "AnswerQuestion", "AskInstructions", "AskQuestion", "ListNotes", "ListOverview",
-        "ListQuestions", "ListSentTasks", "MarkSentTasks", "MarkedSentTasks", "Notes", "Overview",
-        "QuestionRef", "Questions", "QueueInstructions", "SentTask", "SentTasks", "SetInstructions",
-        "TaskLine",
-    ],
-    "features.lite": [
+    "claims": [
         "Agent", "AppendMessage", "AssignQueue", "ChunkInfo", "ClaimAnswer", "ClaimNext", "ClaimTask",
         "ClaimView", "Claimed", "Claims", "DefineAgent", "DefineRole", "DefineWorkspace",
         "InitialTransaction", "ListClaims", "LiteTaskSpec", "MadeTopic", "Missed", "NoTasks", "Proof",
@@ -507,10 +476,50 @@ _NAMES = {
         "TopicVerified", "TopicsVerified", "Workspace", "WorkspaceQueue", "WorkspaceRef", "WorkspaceSecret",
         "WorkspaceView", "Workspaces",
     ],
-    "features.queue.limits": [
-        "AskBudgets", "Budget", "BudgetRule", "Budgets", "CheckBudget", "DefineBudget", "LabelBudget",
+    "core": [
+        "Answer", "AnyModel", "EffectClass", "ListNames", "Listing", "Model", "NULL", "Nothing", "convert",
+        "decode",
     ],
-    "features.queue": [
+    "data.files": [
+        "Blob", "BlobRef", "BucketConfig", "BucketInfo", "Buckets", "Content", "GetBlob", "GetObject",
+        "ListObjects", "OCTETS", "ObjectMeta", "ObjectRef", "ObjectVersions", "Objects", "PutBlob",
+        "PutObject", "Versions",
+    ],
+    "data.recall": [
+        "DeadEnd", "MatchReflex", "Noun", "NounRef", "NounScent", "NounText", "NounVersion", "Nouns",
+        "ReadNoun", "Recalled", "ReflexMatch", "SearchNouns",
+    ],
+    "data.records": [
+        "FeedHead", "FeedItem", "FeedPage", "Feeds", "History", "ListRecords", "PollFeed", "PublishFeed",
+        "Published", "PutRecord", "PutRecords", "RecordRef", "RecordVersion", "RecordVersions", "Records",
+        "Stores", "Written",
+    ],
+    "erasure": [
+        "EraseBlob", "EraseKeys", "EraseObjects", "EraseOptions", "EraseRecords", "EraseTasks", "ErasedBlob",
+        "ErasedKeys", "ErasedTasks", "Erasure", "RemoveQueue", "RemovedQueue",
+    ],
+    "maintenance": [
+        "Advice", "BackedUp", "Check", "Diagnosis", "Epoch", "ExportEntries", "Exported", "FileFigures",
+        "Finding", "ImportEntries", "Imported", "LateQueue", "Moved", "Restored", "TimeFigures", "Verified",
+    ],
+    "monitoring.alerts": [
+        "Alert", "AlertRef", "AlertSent", "Alerts", "ListAlerts",
+    ],
+    "monitoring.statistics": [
+        "AskStatistics", "Series", "Statistics", "StatisticsUpdated", "Totals",
+    ],
+    "monitoring.triage": [
+        "AgentView", "AnnounceAgent", "AskChange", "AskCosts", "AskFailures", "AskWorkers", "CancelTasks",
+        "CancelledTasks", "Change", "Cost", "Costs", "CountTasks", "DismissTasks", "Dismissed", "EditTasks",
+        "Edited", "FailureGroup", "FailureGroups", "FindTasks", "FoundTask", "FoundTasks", "HandledFailure",
+        "HeldTask", "JoinedAgents", "ListWorkflowWaits", "RequeueTasks", "Requeued", "RunningWorker",
+        "TaskCount", "TaskFilter", "Undone", "WorkerView", "Workers", "WorkflowCost", "WorkflowRef",
+        "WorkflowWait", "WorkflowWaits",
+    ],
+    "monitoring.workflows": [
+        "ListTeamJobs", "TeamJob", "TeamJobs", "TeamTask",
+    ],
+    "queue": [
         "AnnounceWorker", "Announced", "AskBacklog", "AskCounts", "AskLimits", "AskSharedLimits", "AskTask",
         "AskTasks", "Backlog", "Cancel", "Child", "ChildResult", "ChildResults", "Children", "Claim",
         "ClaimBatch", "ClaimableTask", "ClaimableTasks", "Counts", "DefineLimit", "DefineQueue",
@@ -525,49 +534,40 @@ _NAMES = {
         "SubmitAndClaim", "SubmitBatch", "Submitted", "SubmittedAndClaimed", "Successor", "TaskBatch",
         "TaskRef", "TaskSpec", "TaskView", "Tasks", "UpdateJob",
     ],
-    "features.queue.waits": [
-        "GroupChild", "ListTaskMessages", "MessageSent", "SendMessage", "TaskMessage", "TaskMessages",
-        "UpdateWaits", "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits",
+    "queue.handover": [
+        "AddNote", "AnswerQuestion", "AskInstructions", "AskQuestion", "ListNotes", "ListOverview",
+        "ListQuestions", "ListSentTasks", "MarkSentTasks", "MarkedSentTasks", "Notes", "Overview",
+        "QuestionRef", "Questions", "QueueInstructions", "SentTask", "SentTasks", "SetInstructions",
+        "TaskLine",
     ],
-    "features.retention": [
-        "AskExpired", "Expired", "KeptReceipt", "Removed", "RemovedRef", "RemovedTaskView", "Retention",
-        "SetRetention", "Term",
+    "queue.limits": [
+        "AskBudgets", "Budget", "BudgetRule", "Budgets", "CheckBudget", "DefineBudget", "LabelBudget",
     ],
-    "features.schedules": [
+    "queue.schedules": [
         "DefineSchedule", "Schedule", "ScheduleRef", "Schedules",
     ],
-    "features.search": [
-        "Search", "SearchHit", "SearchHits",
-    ],
-    "features.statistics": [
-        "AskStatistics", "Series", "Statistics", "StatisticsUpdated", "Totals",
-    ],
-    "features.steps": [
+    "queue.steps": [
         "DismissDoubts", "DismissedDoubts", "Doubt", "DoubtGroup", "DoubtGroups", "DoubtedTask",
         "DoubtedTasks", "Doubts", "GroupResult", "GroupResults", "ListDoubtedTasks", "ListDoubts",
         "ListGroupResults", "NewStep", "PutStepBlob", "ReadStepBlob", "ReadSteps", "RecordCosts",
         "RecordSteps", "Rerun", "StartStep", "Step", "StepAdmission", "StepCost", "Steps", "StepsRecorded",
     ],
-    "features.transcripts": [
+    "queue.transcripts": [
         "AppendStreams", "AppendTranscript", "NewTranscriptEntry", "ReadStream", "ReadStreams",
         "ReadTranscript", "StreamAppend", "StreamCursor", "StreamEnd", "StreamEvent", "StreamPage",
         "StreamPages", "StreamPart", "StreamsAppended", "Transcript", "TranscriptAppended",
         "TranscriptEntry",
     ],
-    "features.triage": [
-        "AgentView", "AnnounceAgent", "AskChange", "AskCosts", "AskFailures", "AskWorkers", "CancelTasks",
-        "CancelledTasks", "Change", "Cost", "Costs", "CountTasks", "DismissTasks", "Dismissed", "EditTasks",
-        "Edited", "FailureGroup", "FailureGroups", "FindTasks", "FoundTask", "FoundTasks", "HandledFailure",
-        "HeldTask", "JoinedAgents", "ListWorkflowWaits", "RequeueTasks", "Requeued", "RunningWorker",
-        "TaskCount", "TaskFilter", "Undone", "WorkerView", "Workers", "WorkflowCost", "WorkflowRef",
-        "WorkflowWait", "WorkflowWaits",
+    "queue.waits": [
+        "GroupChild", "ListTaskMessages", "MessageSent", "SendMessage", "TaskMessage", "TaskMessages",
+        "UpdateWaits", "WaitAnswer", "WaitGroup", "WaitMailbox", "WaitMessage", "WaitQuestion", "Waits",
     ],
-    "features.upkeep": [
-        "Advice", "BackedUp", "Check", "Diagnosis", "Epoch", "ExportEntries", "Exported", "FileFigures",
-        "Finding", "ImportEntries", "Imported", "LateQueue", "Moved", "Restored", "TimeFigures", "Verified",
+    "retention": [
+        "AskExpired", "Expired", "KeptReceipt", "Removed", "RemovedRef", "RemovedTaskView", "Retention",
+        "SetRetention", "Term",
     ],
-    "features.workflows": [
-        "ListTeamJobs", "TeamJob", "TeamJobs", "TeamTask",
+    "search": [
+        "Search", "SearchHit", "SearchHits",
     ],
 }  # fmt: skip
 _HOMES = {name: f"tessera.{feature}.models" for feature, names in _NAMES.items() for name in names}

@@ -21,7 +21,7 @@ import tessera
 from tessera.cli.main import main
 from tessera.core.errors import Unavailable
 from tessera.library import Door, Tessera
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.support import preloaded
 
 TIMEOUT_SECONDS = 120  # how long a test waits for output from a subprocess

@@ -8,10 +8,10 @@ import pytest
 
 from tessera.agent_programs import PROGRAMS
 from tessera.core.locations.repository_store import repository_of
-from tessera.swarm.sandbox import sandbox
-from tessera.swarm.sandbox.bubblewrap import Bubblewrap
-from tessera.swarm.supervisor import consent
+from tessera.repository.sandbox import sandbox
+from tessera.repository.sandbox.bubblewrap import Bubblewrap
 from tessera.team.started.records import Records
+from tessera.team.supervisor import consent
 from tests.cli.conftest import Cli
 
 

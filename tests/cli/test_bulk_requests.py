@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.app import LocalTransport
+from tessera.opening import LocalTransport
 
 ROWS = 60
 ADD = ("enqueue", "q", "--file", "in.csv", "--column", "prompt")

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 import pytest
 
 from tessera.cli.common import confinement
-from tessera.swarm import config
-from tessera.swarm.sandbox import sandbox
-from tessera.swarm.sandbox.bubblewrap import Bubblewrap
-from tessera.swarm.sandbox.landlock import Landlock
+from tessera.repository import config
+from tessera.repository.sandbox import sandbox
+from tessera.repository.sandbox.bubblewrap import Bubblewrap
+from tessera.repository.sandbox.landlock import Landlock
 from tests.cli.set_up_home import approved, files, git, home, programs, run  # noqa: F401
 
 # ruff: noqa: F811

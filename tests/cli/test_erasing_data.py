@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tessera.features.erasure import purging
+from tessera.erasure import purging
 
 
 def test_erasing_needs_confirmation(cli, store) -> None:

@@ -12,10 +12,10 @@ import msgspec
 import pytest
 
 import tessera
+from tessera.api.operations import SURFACE
 from tessera.core import errors, guide
-from tessera.surface import SURFACE
 from tests.cli.conftest import Cli
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.support.long_runs import cases
 
 WORDS_MAX = 499

@@ -11,17 +11,25 @@ from pathlib import Path
 import click
 import pytest
 
+from tessera.api.operations import SURFACE
 from tessera.cli.command_table import Table
 from tessera.cli.main import COMMANDS, MAIN_COMMANDS, SHOWN_AS, main
 from tessera.cli.usage.help_pages import AGENT_OPTIONS, COMMON_OPTIONS
 from tessera.core.limits import PAGE_DEFAULT
-from tessera.surface import SURFACE
 from tests.cli.command_tree import commands
 
 pytestmark = pytest.mark.usefixtures("new_interpreters")
 
 
-HEAVY = ["apsw", "msgspec", "rich", "uvicorn", "tessera.app", "tessera.library", "tessera.cli.common.options"]
+HEAVY = [
+    "apsw",
+    "msgspec",
+    "rich",
+    "uvicorn",
+    "tessera.opening",
+    "tessera.library",
+    "tessera.cli.common.options",
+]
 WITHOUT_JSON = {
     "tessera demo",
     "tessera team",

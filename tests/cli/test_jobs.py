@@ -3,7 +3,7 @@
 import re
 
 from tessera.core.task_addresses import origin_of
-from tessera.team.delegation import new_tasks
+from tessera.team.lead import new_tasks
 
 
 def test_a_task_lists_the_parts_that_it_waits_for(cli, store):

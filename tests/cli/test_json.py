@@ -10,11 +10,11 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
+from tessera.api.operations import SURFACE
+from tessera.claims.models import ClaimAnswer, Claimed
 from tessera.cli.main import main
-from tessera.features.data.files.models import Content
-from tessera.features.lite.models import ClaimAnswer, Claimed
-from tessera.features.queue.models import Extended, Lease, Receipt, Submitted, SubmittedAndClaimed
-from tessera.surface import SURFACE
+from tessera.data.files.models import Content
+from tessera.queue.models import Extended, Lease, Receipt, Submitted, SubmittedAndClaimed
 from tests.support.operation_records import RECORDS
 
 SHA256 = "9834876dcfb05cb167a5c24953eba58c4ac89b1adf57f28f2f9d09af107ee8f0"  # of b"aaa"

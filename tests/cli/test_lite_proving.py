@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tessera.library import Tessera
-from tests.features.lite.workspace_helpers import ROLE, put, set_up_workspace, won
+from tests.claims.workspace_helpers import ROLE, put, set_up_workspace, won
 from tests.support.raw_sql import open_sqlite
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.features.triage import filters
+from tessera.monitoring.triage import filters
 
 
 @pytest.fixture(autouse=True)

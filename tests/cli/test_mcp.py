@@ -20,10 +20,10 @@ from mcp.client.stdio import stdio_client
 
 import tessera
 from tests.cli.conftest import Cli
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.support.long_runs import cases
+from tests.support.team.mcp_client import META, McpClient
 from tests.support.waiting import until
-from tests.swarm.mcp_client import META, McpClient
 
 TESSERA = [sys.executable, "-m", "tessera.cli.main"]
 USER_CONFIG = '# mine\nmodel = "x" # stays\n\n[mcp_servers.other]\ncommand = "y"\n'
@@ -290,7 +290,14 @@ def test_listing_the_tools_loads_neither_the_store_nor_the_sdk(tmp_path: Path) -
         server.send_signal(signal.SIGINT)
         server.wait(60)
     loaded = {line.rpartition("|")[2].strip() for line in (tmp_path / "imports").read_text().splitlines()}
-    assert not loaded & {"tessera.surface", "tessera.models", "tessera.app", "httpx", "apsw", "mcp"}
+    assert not loaded & {
+        "tessera.api.operations",
+        "tessera.models",
+        "tessera.opening",
+        "httpx",
+        "apsw",
+        "mcp",
+    }
     assert not (tmp_path / "none.db").exists()
 
 

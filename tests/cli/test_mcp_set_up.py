@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 import tessera
-from tessera.bridge.loop import announced
-from tessera.bridge.rules import queue_rule
 from tessera.mcp import tool_server
+from tessera.team.waking.loop import announced
+from tessera.team.waking.rules import queue_rule
 from tessera.wake.paths import state_directory
 from tessera.wake.reporting.presence import Member, Presence, Problem, Process, store_id, this_process
 from tests.cli.set_up_home import files, git, home, install, run  # noqa: F401

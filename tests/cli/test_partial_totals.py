@@ -2,8 +2,8 @@
 
 import pytest
 
-from tessera.library.user_tasks.usage import used_by
-from tessera.swarm.runners.costs.task_costs import spent_on
+from tessera.changes.usage import used_by
+from tessera.team.agents.costs.task_costs import spent_on
 
 
 @pytest.fixture(autouse=True)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tessera.team.tools import tool_sets
+from tessera.team.joined.tools import tool_sets
 
 pytestmark = pytest.mark.costly
 

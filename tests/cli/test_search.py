@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from tests.features.search.scene import ANSWERS, fill, finish
+from tests.search.scene import ANSWERS, fill, finish
 
 pytestmark = pytest.mark.costly
 

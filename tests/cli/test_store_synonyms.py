@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tests.service.running import serving
+from tests.server.running import serving
 
 pytestmark = pytest.mark.costly
 

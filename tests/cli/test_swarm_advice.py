@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tessera.swarm.processes import strays
-from tessera.swarm.runners.live import listing
+from tessera.repository.processes import strays
+from tessera.team.agents.live import listing
 from tessera.wake.client import Client
 from tessera.wake.errors import UnknownRepo
 from tests.cli.conftest import Cli

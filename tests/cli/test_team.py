@@ -9,12 +9,12 @@ import pytest
 
 from tessera.core.locations.repository_store import repository_of
 from tessera.errors import InvalidRequest
-from tessera.swarm import config
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.init import sandbox
-from tessera.swarm.sandbox.bubblewrap import Bubblewrap
-from tessera.swarm.supervisor import consent, default_store
+from tessera.repository import config
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.sandbox.bubblewrap import Bubblewrap
+from tessera.team.setup import sandbox
 from tessera.team.started.records import Records
+from tessera.team.supervisor import consent, default_store
 from tests.cli.set_up_home import approved, files, git, home, install, programs, run  # noqa: F401
 from tests.system.pages.comparison import matches
 from tests.system.pages.examples import transcripts_in

@@ -15,15 +15,15 @@ from tessera.cli.monitoring import top_screen
 from tessera.cli.monitoring.dashboard import read_dashboard
 from tessera.core.errors import NotFound
 from tessera.core.locations.default_catalog import default_catalog
-from tessera.library import team_report
 from tessera.messages import Mail
-from tessera.team.mailbox import Mailbox
-from tessera.team.tools.peer_tools import ReadMail, SendMail
+from tessera.monitoring import team_report
+from tessera.team.joined.mailbox import Mailbox
+from tessera.team.joined.tools.peer_tools import ReadMail, SendMail
 from tessera.wake.reporting.presence import Problem, Process
 from tessera.wake.system import processes
 from tests.cli.hints import suggested
 from tests.cli.team_commands import CODEX, LEAD, attention, follow, here  # noqa: F401
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.support.agent_homes import Home
 
 # ruff: noqa: F811 - the imported fixture is an argument of the tests

@@ -1,4 +1,4 @@
-"""`tell`, `answer` and `retry` act by what is stored about a task. `tests/swarm` covers coding tasks."""
+"""`tell`, `answer` and `retry` act by what is stored about a task. `tests/team` covers coding tasks."""
 
 import re
 

@@ -19,13 +19,13 @@ from pathlib import Path
 import pytest
 
 from tessera.cli.monitoring.rows import ROWS_MAX
-from tessera.features.queue.models import Lease
 from tessera.library import Tessera
-from tessera.swarm import blockers
+from tessera.queue.models import Lease
+from tessera.repository import blockers
 from tessera.wake.terminals.terminal_screen import Display
 from tessera.worker import Context, Release, Worker
 from tests.cli.conftest import TIMEOUT_SECONDS
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.support.reviews import COMMIT, SECOND_ROUND, park_for_review
 
 IN_TERMINAL = """

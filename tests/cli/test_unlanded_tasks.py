@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.library import Tessera
-from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.plans import reading, storing, tasks
+from tessera.plans import reading, storing, tasks
 from tests.cli.conftest import Cli
 
 

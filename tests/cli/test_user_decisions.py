@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.swarm.runners.launching.programs import TESSERA
+from tessera.team.agents.launching.programs import TESSERA
 from tests.cli.set_up_home import home, run  # noqa: F401
 from tests.support.reviews import park_for_review
-from tests.swarm import mcp_client
+from tests.support.team import mcp_client
 
 # ruff: noqa: F811
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tessera.features.user_tasks.names import TEAM_QUEUE
+from tessera.changes.names import TEAM_QUEUE
 from tessera.wake.paths import state_directory
 from tests.cli.team_commands import LEAD, attention
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.support.agent_homes import Home
 from tests.support.waiting import until
 

@@ -104,13 +104,13 @@ def test_status_imports_the_swarm_only_if_there_is_one(tmp_path) -> None:
         store.define_queue("loads")
         store.enqueue(queue="loads", kind="k", brief={})
         modules = status_modules(tmp_path)
-        unwanted = {"tessera.swarm.git", "tessera.messages", "tessera.core.failures", "psutil", *SLOW}
+        unwanted = {"tessera.repository.git", "tessera.messages", "tessera.core.failures", "psutil", *SLOW}
         assert modules & unwanted == set()
         assert sum(name.startswith("tessera") for name in modules) < 330
         store.define_queue("loads.landing")
         modules = status_modules(tmp_path)
-    assert "tessera.swarm.git" in modules
-    assert modules & {"asyncio", "tessera.worker", "tessera.swarm.git.repository"} == set()
+    assert "tessera.repository.git" in modules
+    assert modules & {"asyncio", "tessera.worker", "tessera.repository.git.repository"} == set()
 
 
 @pytest.mark.costly

@@ -14,11 +14,11 @@ import pytest
 from msgspec.inspect import type_info
 
 import tessera
+from tessera.api.operations import SURFACE
 from tessera.client.retries import RetryPolicy
 from tessera.core.errors import Forbidden, InvalidRequest, RateLimited, StaleLease, TesseraError, Unavailable
 from tessera.core.limits import BLOB_BYTES_MAX
 from tessera.library import Tessera
-from tessera.surface import SURFACE
 from tessera.testing import World, serving
 
 SPEC = {"queue": "q", "kind": "k", "brief": {}}

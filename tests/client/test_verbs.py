@@ -11,11 +11,11 @@ import pytest
 
 import tessera
 from tessera import models
+from tessera.api.maintenance import MaintenanceMethods
+from tessera.api.operations import SURFACE
 from tessera.client.async_verbs import AsyncVerbs
 from tessera.core.errors import Forbidden, InvalidRequest, StaleLease, Unauthorized
 from tessera.library import Tessera
-from tessera.library.upkeep import MaintenanceMethods
-from tessera.surface import SURFACE
 
 
 def operations(kind: type) -> dict[str, inspect.Signature]:

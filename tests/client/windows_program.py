@@ -52,11 +52,11 @@ for url in ("store.db", "postgresql:///store?host=/missing", "d1://store.invalid
     for function in (tessera.open, tessera.doctor, tessera.new_epoch, partial(tessera.migrate_store, "a.db")):
         assert names_wsl(partial(function, url)), (function, url)
 assert names_wsl(partial(tessera.restore, "backup.db"))
-assert names_wsl(partial(tessera.serve, started=print))
+assert names_wsl(lambda: tessera.serve(started=print))
 
 # Clients load these only when an operation needs them.
-for name in ("triage.bulk_requeue", "queue.parking.review_authors"):
-    import_module(f"tessera.features.{name}")
+for name in ("monitoring.triage.bulk_requeue", "queue.parking.review_authors"):
+    import_module(f"tessera.{name}")
 for name in ("errors", "canonical", "core.failures.causes"):
     import_module(f"tessera.{name}")
 for name in tessera.models.__all__:

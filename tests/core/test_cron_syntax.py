@@ -7,7 +7,7 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.times.cron_syntax import explained, reject_oversized_steps
-from tessera.features.schedules.slots import described
+from tessera.queue.schedules.slots import described
 from tessera.testing import World
 
 TASK = {"queue": "q", "kind": "k", "brief": {}}

@@ -10,11 +10,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tessera import models
+from tessera.api.operations import SURFACE
 from tessera.core.documents.decoding_errors import FIELD_CHARS_SHOWN_MAX, lone_surrogate
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DETAIL_CHARS_MAX
 from tessera.core.models import Nothing, convert, decode
-from tessera.surface import SURFACE
 
 
 def refusal(document: object, model: type[models.Model]) -> str:

@@ -11,7 +11,7 @@ PROGRAM = """
 import math, os, psutil, tessera
 from pathlib import Path
 from tessera.core.locations.open_stores import open_stores
-from tessera.swarm.git import stale_locks
+from tessera.repository.git import stale_locks
 from tessera.wake.sessions import running_programs
 
 here = Path.cwd()

@@ -2,10 +2,10 @@
 
 import pytest
 
+from tessera.api.briefing.untrusted import attributed
+from tessera.changes.calls import CALL
+from tessera.changes.names import RETURNED
 from tessera.core.text_tasks import own_words
-from tessera.features.user_tasks.calls import CALL
-from tessera.features.user_tasks.names import RETURNED
-from tessera.library.briefing.untrusted import attributed
 
 WORDS = "Fix the tax\n\n> It rounds down.\nSee tax.py."
 

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from tessera.core.system.temporary_directories import TemporaryDirectory, sweep
-from tessera.testing_postgres import Server
+from tessera.testing.postgres import Server
 
 HOLD = """
 import sys
 from tessera.core.system.temporary_directories import TemporaryDirectory
-from tessera.testing_postgres import Server
+from tessera.testing.postgres import Server
 made = TemporaryDirectory("mine-"), Server()
 (made[0].path / "file").write_text("x")
 print("made", flush=True)

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tessera.bridge.rules import load_rules
 from tessera.core.errors import InvalidRequest
-from tessera.features.alerts.rules_file import read_rules
-from tessera.swarm import config as swarm_file
+from tessera.monitoring.alerts.rules_file import read_rules
+from tessera.repository import config as swarm_file
+from tessera.team.waking.rules import load_rules
 from tessera.wake import errors
 
 ALERTS = '# Alerts\n[channels.me]\napprise = "json://localhost"\n[[rules]]\nwhen = "dead"\ntell = ["me"]\n'

@@ -15,7 +15,7 @@ import pytest
 import tessera
 from conformance.backends.pgbouncer import pgbouncer
 from tessera.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, TaskFailed
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.durable.app_connections import (
     ASYNCHRONOUS,
     AWKWARD,

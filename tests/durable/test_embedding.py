@@ -21,7 +21,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 import tessera
 from tessera.core.errors import TaskFailed, Unauthorized, Unavailable
 from tessera.testing import temporary_store
-from tessera.testing_postgres import Server, on_database
+from tessera.testing.postgres import Server, on_database
 from tests.cli.conftest import Outage
 from tests.support.waiting import until
 

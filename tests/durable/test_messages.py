@@ -8,7 +8,7 @@ import pytest
 import tessera
 from tessera.durable import InvalidMessage, MessageTimeout
 from tessera.errors import IdempotencyConflict, InvalidRequest, InvalidState
-from tessera.features.queue.waits import mailboxes
+from tessera.queue.waits import mailboxes
 from tessera.testing import run_task
 
 

@@ -514,7 +514,7 @@ def test_a_worker_inside_an_except_block_handles_nothing(pipeline, flow):
 
 
 def test_a_bulk_retry_of_several_batches(pipeline, flow, monkeypatch):
-    monkeypatch.setattr("tessera.features.triage.bulk_requeue.TASKS_PER_CHANGE_MAX", 2)
+    monkeypatch.setattr("tessera.monitoring.triage.bulk_requeue.TASKS_PER_CHANGE_MAX", 2)
     for _ in range(3):
         fail(pipeline, flow, "read", retries=0)
     dead = [task.task_id for task in pipeline.store.tasks(state="dead").tasks]

@@ -17,8 +17,8 @@ from tessera.core.failures.causes import cause_of
 from tessera.core.names import TOMBSTONES
 from tessera.durable.deploying import dry_run
 from tessera.worker import Failed, Worker
-from tests.features.alerts.receiver import Receiver
-from tests.features.alerts.rules import poll_once
+from tests.monitoring.alerts.receiver import Receiver
+from tests.monitoring.alerts.rules import poll_once
 
 SECRET = "q7Zr81mWx04Lp2"
 

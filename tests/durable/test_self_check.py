@@ -26,7 +26,7 @@ dis.opname[:] = [f"NEW_{number}" for number in range(len(dis.opname))]
 del dis.hasjrel
 
 import tessera
-import tessera.swarm.supervisor
+import tessera.team.supervisor
 
 app = tessera.App("app.db")
 

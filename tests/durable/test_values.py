@@ -28,7 +28,7 @@ from tessera.durable.validation.values import (
     round_trip,
     schema_of,
 )
-from tessera.features.queue.parking.input_schema import validate_input, validate_schema
+from tessera.queue.parking.input_schema import validate_input, validate_schema
 from tests.durable.sample_values import (
     FAITHFUL,
     NOON,

@@ -8,8 +8,7 @@ from datetime import timedelta
 from typing import Protocol, assert_type, overload
 
 import tessera
-from tessera import Handle, SyncTaskContext, TaskContext
-from tessera.app import serve
+from tessera import Handle, SyncTaskContext, TaskContext, serve
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import Forbidden
 from tessera.models import Lease

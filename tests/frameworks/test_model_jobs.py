@@ -19,7 +19,7 @@ from tessera.durable.costs import prices
 from tessera.errors import StaleLease
 from tessera.testing import World
 from tests.frameworks.background_server import KEY, Provider
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.support.waiting import until
 
 TOKENS = {"input_tokens": 1000, "cache_read_tokens": 400, "output_tokens": 500}

@@ -14,7 +14,7 @@ from tessera.durable.streams.responses import EventResponse
 from tessera.errors import Unavailable
 from tests.frameworks import stream_server
 from tests.frameworks.stream_server import app, chat
-from tests.service.browser.conftest import chromium
+from tests.server.browser.conftest import chromium
 from tests.support.waiting import until
 
 READ_UNTIL_CLOSED = """path => new Promise(resolve => {

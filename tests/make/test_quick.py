@@ -40,7 +40,7 @@ def test_every_kind_of_change_is_found(branch: str, tmp_path: Path, monkeypatch:
     ("file", "expected"),
     [
         ("src/tessera/storage/postgres/new.sql", ["tests/storage"]),
-        ("src/tessera/features/upkeep/new.py", ["tests/features/upkeep"]),
+        ("src/tessera/maintenance/new.py", ["tests/maintenance"]),
         ("make/runner/quick.py", ["tests/make"]),
         ("tests/make/test_quick.py", ["tests/make/test_quick.py"]),
         ("tests/make/test_deleted.py", []),
@@ -67,9 +67,7 @@ def test_the_selection_is_explained_and_has_no_test_twice(capsys: pytest.Capture
     assert "No further tests selected for pyproject.toml" in output
 
 
-@pytest.mark.parametrize(
-    ("package", "names"), [("features/queue", {"queue"}), ("service", {"commands", "service"})]
-)
+@pytest.mark.parametrize(("package", "names"), [("queue", {"queue"}), ("server", {"commands", "service"})])
 def test_a_package_selects_its_groups_of_the_first_tier(package: str, names: set[str]) -> None:
     _, *groups = quick.select([f"src/tessera/{package}/a.py"])
 

@@ -11,10 +11,10 @@ import tessera
 from tessera.core.runtime import runtime_of
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import Tool
-from tessera.team.leases.agent_session import AgentSession
-from tessera.team.leases.lease_tokens import LeaseTokens
-from tessera.team.sessions.holder import Holder
-from tessera.team.tools import tool_sets
+from tessera.team.joined.leases.agent_session import AgentSession
+from tessera.team.joined.leases.lease_tokens import LeaseTokens
+from tessera.team.joined.sessions.holder import Holder
+from tessera.team.joined.tools import tool_sets
 
 FORMS = ("core", "all", "short", "short-all")
 ENDINGS = {  # each tool's arguments, and the task's state afterwards

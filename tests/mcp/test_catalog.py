@@ -9,13 +9,13 @@ import jsonschema_rs
 import pytest
 
 import tessera
+from tessera.api.operations import SURFACE
 from tessera.core.errors import REGISTRY, InvalidRequest, StaleLease, TesseraError
-from tessera.features.queue.models import Empty
 from tessera.mcp import tool_server, tool_texts
 from tessera.mcp.short_tools import short_catalog
 from tessera.mcp.tool_catalog import catalog, problem
-from tessera.surface import SURFACE
-from tessera.team.tools import tool_sets
+from tessera.queue.models import Empty
+from tessera.team.joined.tools import tool_sets
 from tests.support import tool_rules
 
 CORE_TOOLS = ["queues", "claim", "heartbeat", "submit", "split", "park", "resume"]

@@ -19,11 +19,11 @@ from tessera.cli.mcp import delegate
 from tessera.cli.mcp.delegate import Session
 from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied, Unauthorized
 from tessera.core.limits import DAY_SECONDS
+from tessera.landing.lifecycle.tasks import enqueue_landing
 from tessera.library import Tessera
-from tessera.swarm.lifecycle.tasks import enqueue_landing
 from tessera.testing import World, serving
 from tests.cli.conftest import Cli
-from tests.swarm.mcp_client import McpClient
+from tests.support.team.mcp_client import McpClient
 
 WORK = {"answer": "Added it.", "branch": "tessera/a", "commit": "abcd", "files": ["a.txt"]}
 LANDED = {"landed": "beef", "into": "main", "branch": "tessera/a"}
@@ -76,7 +76,7 @@ def world() -> World:
 @pytest.fixture
 def swarm(root: Path, world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Swarm]:
     """A swarm whose store is in the git directory, as after `git clean` has deleted its link."""
-    monkeypatch.setattr("tessera.app.real_runtime", world.runtime)
+    monkeypatch.setattr("tessera.opening.real_runtime", world.runtime)
     for directory in (".tessera", ".git/tessera"):
         (root / directory).mkdir()
     (root / ".tessera/up.lock").write_text(str(os.getpid()))

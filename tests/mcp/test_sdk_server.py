@@ -11,7 +11,7 @@ from mcp import Client, MCPError, types
 from tessera.mcp import stdio, tool_server
 from tessera.mcp.declarations import Caller, FormReply, Offer, Result, find
 from tessera.mcp.sdk_server import ToolServer
-from tests.swarm.mcp_client import META
+from tests.support.team.mcp_client import META
 
 FORM = {"message": "May it?", "requestedSchema": {"type": "object", "properties": {"a": {"type": "string"}}}}
 MODES = ["legacy", "2026-07-28"]
@@ -93,7 +93,7 @@ def test_a_cancelled_call_can_clean_up(mode):
 
 @pytest.mark.costly
 def test_the_service_and_the_swarm_load_the_sdk_only_to_serve_a_client():
-    modules = "tessera.service.service, tessera.swarm.runners.agent_tools.tools, tessera.team.teammate"
+    modules = "tessera.server.service, tessera.team.agents.agent_tools.tools, tessera.team.joined.teammate"
     subprocess.run(
         [sys.executable, "-c", f"import sys, {modules}; sys.exit('mcp' in sys.modules)"], check=True
     )

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.usefixtures("new_interpreters")
 
 
 FORBIDDEN_MODULES = ["apsw", "sqlite3", "psycopg", "uvicorn", "starlette", "httpx", "mcp", "rich",
-           "tessera.app", "tessera.library", "tessera.storage", "tessera.verbs"]  # fmt: skip
+           "tessera.opening", "tessera.library", "tessera.storage", "tessera.verbs"]  # fmt: skip
 
 
 def test_sending_imports_no_database_or_server() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.service.running import Reply, RunningService
+from tests.server.running import Reply, RunningService
 from tests.system.chaos.nodes import Node
 
 

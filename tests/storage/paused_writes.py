@@ -6,9 +6,9 @@ from contextlib import closing, contextmanager
 
 import msgspec
 
-from tessera.app import decode_operation
+from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
+from tessera.opening import decode_operation
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn

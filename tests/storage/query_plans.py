@@ -25,7 +25,7 @@ OPEN = (
 # Maintenance statements scan whole tables by design.
 UPKEEP = {
     "not_exported",  # generated from the declarations of the tables
-    *re.findall(r"-- name: (\w+)", (catalogue.PACKAGE / "features/upkeep/statements.sql").read_text()),
+    *re.findall(r"-- name: (\w+)", (catalogue.PACKAGE / "maintenance/statements.sql").read_text()),
 }
 # Full-text queries need a bitmap scan.
 SEARCHES = {name for name in STATEMENTS if name.startswith("find_")}

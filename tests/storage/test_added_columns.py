@@ -13,7 +13,7 @@ from tessera.storage import catalogue, dialects
 from tessera.storage.postgres.connection import ENGINE
 from tessera.storage.result_columns import name_columns
 from tessera.storage.sqlite import migrate as sqlite_schema
-from tests.features.upkeep.export_scenario import Scenario
+from tests.maintenance.export_scenario import Scenario
 from tests.storage.added_columns import TABLES, add_columns
 from tests.support import raw_sql
 

@@ -50,7 +50,7 @@ def test_hot_queries_use_an_index(writer: Writer, name: str) -> None:
 
 def test_only_the_recount_scans_a_growing_table(writer: Writer) -> None:
     """Only the recount scans a growing table. Maintenance statements are exempt."""
-    whole = (catalogue.PACKAGE / "features/upkeep/statements.sql").read_text()
+    whole = (catalogue.PACKAGE / "maintenance/statements.sql").read_text()
     upkeep = {"not_exported", *re.findall(r"-- name: (\w+)", whole)}
     walks = re.compile(
         r"SCAN (t|h|r|j|d|e|b|tasks|leases|results|jobs|task_deps|events|briefs)\b(?! VIRTUAL)"

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.features.data.recall.backfill import NOUNS_PER_CATCH_UP, finish
+from tessera.data.recall.backfill import NOUNS_PER_CATCH_UP, finish
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
-from tests.features.lite.workspace_helpers import put, set_up_workspace, won
+from tests.claims.workspace_helpers import put, set_up_workspace, won
 from tests.support.raw_sql import open_sqlite
 
 MIGRATION = "".join(text for _, name, text in migrate.migrations() if name in ("recall", "incomplete_nouns"))

@@ -12,11 +12,11 @@ from unittest.mock import Mock
 import pytest
 
 import tessera
+from tessera.access.grants import OWNER
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.creating.enqueue import enqueue
-from tessera.features.queue.models import AskCounts
-from tessera.features.queue.reading import queries
+from tessera.queue.creating.enqueue import enqueue
+from tessera.queue.models import AskCounts
+from tessera.queue.reading import queries
 from tessera.storage.sqlite import checkpoints, wal
 from tessera.storage.sqlite.checkpoints import Checkpointer
 from tessera.storage.sqlite.loop_engine import LoopEngine

@@ -8,9 +8,9 @@ import threading
 import pytest
 
 import tessera
-from tessera.app import LocalTransport
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
+from tessera.opening import LocalTransport
 from tessera.storage.port import Transaction
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import LoopThread

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.features.queue.models import Cancel
+from tessera.queue.models import Cancel
 from tessera.storage import catalogue, hints
 
 

@@ -21,10 +21,10 @@ from tessera.storage.port import Engine, LostRace, Overdue, Transaction
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World, temporary_store
-from tests.features.alerts.receiver import Receiver
-from tests.features.alerts.rules import written
-from tests.features.lite.workspace_helpers import put, set_up_workspace
-from tests.service.running import serving
+from tests.claims.workspace_helpers import put, set_up_workspace
+from tests.monitoring.alerts.receiver import Receiver
+from tests.monitoring.alerts.rules import written
+from tests.server.running import serving
 
 
 @pytest.fixture

@@ -12,15 +12,16 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.creating.enqueue import enqueue
-from tessera.features.queue.define_queue import define_queue
-from tessera.features.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
-from tessera.features.queue.reading import queries
-from tessera.features.schedules.claim import claim
 from tessera.models import Raw
+from tessera.queue.creating.enqueue import enqueue
+from tessera.queue.define_queue import define_queue
+from tessera.queue.models import AskCounts, Claim, DefineQueue, TaskSpec
+from tessera.queue.reading import queries
+from tessera.queue.schedules.claim import claim
 from tessera.storage.port import CommitSummary
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import (
@@ -29,7 +30,6 @@ from tessera.storage.sqlite.loop_engine import (
     SPLIT_VERBS_MIN,
     LoopEngine,
 )
-from tessera.surface import SURFACE
 from tessera.testing import World
 from tests.storage.loop_scenarios import SPEC, commits, run_scenario, slow_disk
 from tests.support.raw_sql import open_sqlite
@@ -139,8 +139,8 @@ from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import SPLIT_VERBS_MIN, LoopEngine
 from tessera.core.runtime import real_runtime
 from tessera.models import DefineQueue
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.define_queue import define_queue
+from tessera.access.grants import OWNER
+from tessera.queue.define_queue import define_queue
 def fails(fd): raise OSError(5, "input/output error")
 async def main():
     engine = LoopEngine({str(tmp_path / "s.db")!r}, real_runtime(), asyncio.get_running_loop())

@@ -10,7 +10,7 @@ from benchmarks import young_store
 from tessera.storage.postgres.connection import ENGINE, Prepared, connect
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.statements import Pipeline
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 from tests.storage.query_plans import GROWING, SEARCHES, STATEMENTS, UPKEEP, walked
 from tests.storage.server_state import OTHERS
 from tests.support.waiting import until

@@ -25,7 +25,7 @@ from tessera.storage.postgres.pool import Pool
 from tessera.storage.postgres.writer import Writer
 from tessera.storage.remote_clock import Clock
 from tessera.testing import World
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 from tests.storage.verified_store import run_batch
 
 

@@ -17,7 +17,7 @@ from tessera.core.errors import InvalidRequest, TesseraError, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.storage.postgres.connection import translate_error
 from tessera.storage.postgres.dsn import Dsn
-from tessera.testing_postgres import Server, on_database
+from tessera.testing.postgres import Server, on_database
 from tests.storage.node_requests import send_request
 from tests.storage.pooler import Pooler
 from tests.storage.verified_store import wait_for_lock_waiter

@@ -9,17 +9,17 @@ import psycopg
 import pytest
 
 import tessera
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.models import Claim, Empty, Lease
-from tessera.features.schedules.claim import claim
+from tessera.queue.models import Claim, Empty, Lease
+from tessera.queue.schedules.claim import claim
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.connection import SESSION, connect
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.engine import PostgresEngine
 from tessera.storage.postgres.writer import Writer
-from tessera.surface import SURFACE
 from tessera.testing import World
 from tests.storage.verified_store import LOCK_LOG, QUEUE, run_batch, wait_for_lock_waiter
 

@@ -5,7 +5,7 @@ import pytest
 from psycopg import sql
 
 import tessera
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.storage.query_plans import STATEMENTS
 
 # No table exceeds the sample that `analyze` takes, so the plans are the same in every run.

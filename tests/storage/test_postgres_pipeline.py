@@ -7,7 +7,7 @@ import pytest
 
 import tessera
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tessera.storage.jobs import Job
 from tessera.storage.port import LostRace, Transaction
 from tessera.storage.postgres.array_parameters import arrays_of

@@ -18,7 +18,7 @@ from tessera.core.runtime import real_runtime
 from tessera.storage.lock_order import Kind, Lock
 from tessera.storage.postgres.locks.held import LockBusy
 from tessera.testing import World
-from tests.features.queue.limits.lock_interleaving import USAGE, run_between
+from tests.queue.limits.lock_interleaving import USAGE, run_between
 from tests.storage.paused_writes import job, leased, paused, start, writer_of
 from tests.storage.round_trips import record, simulated
 from tests.storage.verified_store import QUEUE, wait_for_lock_waiter

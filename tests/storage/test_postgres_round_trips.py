@@ -11,12 +11,12 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.app import decode_operation
+from tessera.access.grants import OWNER
 from tessera.core.errors import InvalidRequest, NotFound, StaleLease, Unauthorized, Unavailable
 from tessera.core.limits import OPTIMISTIC_PAUSE_TRANSACTIONS
 from tessera.core.runtime import real_runtime
 from tessera.core.times.timestamps import instant_us
-from tessera.features.access.grants import OWNER
+from tessera.opening import decode_operation
 from tessera.storage.jobs import Job
 from tessera.storage.postgres.database import Database
 from tessera.storage.postgres.dsn import Dsn
@@ -25,7 +25,7 @@ from tessera.storage.postgres.statements import Pipeline
 from tessera.storage.postgres.workers import WriteQueue
 from tessera.storage.postgres.writer import Writer
 from tessera.testing import World
-from tessera.testing_postgres import Server
+from tessera.testing.postgres import Server
 from tests.storage.round_trips import record, simulated
 from tests.storage.silent_proxy import SilentProxy
 from tests.storage.verified_store import wait_for_lock_waiter

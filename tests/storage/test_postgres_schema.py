@@ -16,7 +16,7 @@ from tessera.core.errors import Unavailable
 from tessera.storage.postgres import migrate as schema
 from tessera.storage.sqlite import migrate
 from tessera.testing import World
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 
 pytestmark = pytest.mark.empty_database
 

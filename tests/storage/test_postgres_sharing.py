@@ -21,7 +21,7 @@ from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.listener import Listener
 from tessera.storage.postgres.migrate import ADVISORY_CLASS, migrate
 from tessera.storage.postgres.pool import Pool
-from tessera.testing_postgres import Server
+from tessera.testing.postgres import Server
 from tests.storage.server_state import sql
 from tests.storage.verified_store import LOCK_LOG, verified_store, wait_for_lock_waiter
 from tests.support.waiting import until

@@ -17,7 +17,7 @@ from tessera.storage.catalogue import Statement
 from tessera.storage.postgres.connection import Prepared
 from tessera.storage.postgres.migrate import PLANS, migrate
 from tessera.testing import World
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.storage.query_plans import SEARCHES, STATEMENTS, UPKEEP, walked
 
 LOCKS = {name: item.locks for name, item in STATEMENTS.items() if item.locks}

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from tessera.access.grants import OWNER
+from tessera.access.guard import Guarded
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.access.guard import Guarded
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.thread_engine import DirectEngine
 

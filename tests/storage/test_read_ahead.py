@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from tessera.features.workflows.details import AskDetails
-from tessera.features.workflows.members import Member
+from tessera.monitoring.workflows.details import AskDetails
+from tessera.monitoring.workflows.members import Member
 from tessera.storage.d1.read_ahead import ReadAhead
 from tessera.storage.hints import Read
 

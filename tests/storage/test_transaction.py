@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.access.grants import OWNER
 from tessera.core.errors import TesseraError, Unavailable
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.creating.enqueue import enqueue
-from tessera.features.queue.define_queue import define_queue
-from tessera.features.queue.models import AskCounts, DefineQueue, TaskSpec
-from tessera.features.queue.reading import queries
 from tessera.models import Raw
+from tessera.queue.creating.enqueue import enqueue
+from tessera.queue.define_queue import define_queue
+from tessera.queue.models import AskCounts, DefineQueue, TaskSpec
+from tessera.queue.reading import queries
 from tessera.storage.port import LostRace, Overdue
 from tessera.storage.sqlite.thread_engine import DirectEngine
 from tessera.testing import World

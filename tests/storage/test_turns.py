@@ -9,12 +9,13 @@ from typing import Any
 
 import pytest
 
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.errors import NotFound, StaleLease
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.creating.enqueue import enqueue
-from tessera.features.queue.models import Claim, Heartbeat, Submit
-from tessera.features.schedules.claim import claim
 from tessera.models import Raw
+from tessera.queue.creating.enqueue import enqueue
+from tessera.queue.models import Claim, Heartbeat, Submit
+from tessera.queue.schedules.claim import claim
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import (
     CLAIMS_BESIDE_HEARTBEATS_MAX,
@@ -22,7 +23,6 @@ from tessera.storage.sqlite.loop_engine import (
     SPOT_SYNC_US_MAX,
     LoopEngine,
 )
-from tessera.surface import SURFACE
 from tessera.testing import World
 from tests.storage.loop_scenarios import SPEC, commits, run_scenario, slow_disk
 

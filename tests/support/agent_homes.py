@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from msgspec.structs import replace
 
 from tessera.core.runtime import real_runtime
-from tessera.team.roster import Roster
+from tessera.team.joined.roster import Roster
 from tessera.wake.reporting.presence import Member, Presence, Process, store_id, this_process
 
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import tessera
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.queue.models import Event, Lease, QueueCounts, TaskView
 from tessera.library import Tessera
+from tessera.queue.models import Event, Lease, QueueCounts, TaskView
 from tessera.testing import World
 
 SECOND_US = 1_000_000

@@ -33,10 +33,8 @@ _LEASED = _SCOPED | {"stale_lease"}
 # Common reasons for leaving an operation out of the model.
 _FILES = "files do not interact with tasks; test_files.py models them"
 _KEYS = "keys only decide who may call an operation, and the model runs as the owner"
-_SHARED_LIMITS = (
-    "the random workloads of tests/features/queue/limits check them, including the turns that queues take"
-)
-_ERASURE = "they change no task, and tests/features/erasure checks them on each engine"
+_SHARED_LIMITS = "the random workloads of tests/queue/limits check them, including the turns that queues take"
+_ERASURE = "they change no task, and tests/erasure checks them on each engine"
 _WORKSPACES = "workspace tasks are claimed through an ordered log and have no limits, retention or export"
 
 RECORDS = {
@@ -63,14 +61,14 @@ RECORDS = {
     "claimable": Record(
         {"queue": "q"},
         _SCOPED,
-        not_modelled="tests/features/queue/test_claimable.py compares it with claims, in random histories",
+        not_modelled="tests/queue/test_claimable.py compares it with claims, in random histories",
         in_cli_script=False,
     ),
     "sent_tasks": Record({}, {"invalid_request"}, in_cli_script=False),
     "mark_sent_tasks": Record(
         {"sender": "lead", "task_ids": ["t"], "unread": False},
         {"invalid_request", "forbidden"},
-        not_modelled="it changes no task; tests/features/queue/addresses checks it on each engine",
+        not_modelled="it changes no task; tests/queue/addresses checks it on each engine",
         in_cli_script=False,
     ),
     "claim_batch": Record({"queue": "q", "worker": "w", "limit": 2}, _SCOPED),
@@ -79,8 +77,7 @@ RECORDS = {
     "reclaim": Record(
         LEASE,
         _LEASED,
-        not_modelled="tests/features/queue/test_reclaim.py checks it against limits, locks, edits and "
-        "cancellations",
+        not_modelled="tests/queue/test_reclaim.py checks it against limits, locks, edits and cancellations",
         in_cli_script=False,
     ),
     "read_lease": Record({"task_id": "t", "fencing_token": 1, "part": "brief"}, _LEASED),
@@ -117,8 +114,7 @@ RECORDS = {
     "announce_worker": Record(
         {"worker": "w", "queues": ["q"], "slots": 1},
         _LOOKUP,
-        not_modelled="it changes no task, and tests/features/queue/test_crashes.py checks its effect on "
-        "claims",
+        not_modelled="it changes no task, and tests/queue/test_crashes.py checks its effect on claims",
         in_cli_script=False,
     ),
     "joined_agents": Record({}, set(), in_cli_script=False),
@@ -133,7 +129,7 @@ RECORDS = {
     "update_statistics": Record(
         {},
         {"invalid_request", "scope_denied"},
-        not_modelled="it changes no task, and tests/features/statistics compares its totals with a recount",
+        not_modelled="it changes no task, and tests/monitoring/statistics compares its totals with a recount",
         in_cli_script=False,
     ),
     "overview": Record({}, _LOOKUP),
@@ -172,14 +168,13 @@ RECORDS = {
     "check_budget": Record(
         {"scope": "task", "name": "t"},
         _LOOKUP,
-        not_modelled="it changes no task, and tests/features/queue/waits/test_budgets.py checks it on each"
-        " engine",
+        not_modelled="it changes no task, and tests/queue/waits/test_budgets.py checks it on each engine",
         in_cli_script=False,
     ),
     "define_budget": Record(
         {"label": "tenant", "usd": 5},
         {"forbidden", "invalid_request", "scope_denied"},
-        not_modelled="tests/features/queue/waits/test_labels.py checks it, and the tasks that it wakes, on"
+        not_modelled="tests/queue/waits/test_labels.py checks it, and the tasks that it wakes, on"
         " each engine",
     ),
     "budgets": Record({}, {"forbidden", "invalid_request", "scope_denied"}),
@@ -199,7 +194,7 @@ RECORDS = {
     "dismiss_doubts": Record(
         {"task_ids": ["t"]},
         {"invalid_request", "scope_denied"},
-        not_modelled="it changes no task; tests/features/steps checks it on each engine",
+        not_modelled="it changes no task; tests/queue/steps checks it on each engine",
         in_cli_script=False,
     ),
     "doubts": Record({"task_id": "t"}, _LOOKUP, in_cli_script=False),
@@ -230,7 +225,7 @@ RECORDS = {
     "erase_tasks": Record(
         {"labels": {"tenant": "nobody"}},
         _SCOPED | {"invalid_state"},
-        not_modelled="it deletes as retention does, and tests/features/erasure checks what it selects",
+        not_modelled="it deletes as retention does, and tests/erasure checks what it selects",
     ),
     "erase_records": Record(
         {"store": "notes", "key": "erased"},

@@ -40,10 +40,10 @@ MODULES = (
 def preload() -> None:
     for name in MODULES:
         import_module(f"tessera.{name}")
-    for row in import_module("tessera.surface").SURFACE.values():
+    for row in import_module("tessera.api.operations").SURFACE.values():
         assert row.function
     dict(import_module("tessera.storage.catalogue").stores())
-    templates = import_module("tessera.service.pages.templates_rendering")._environment()
+    templates = import_module("tessera.server.pages.templates_rendering")._environment()
     for name in templates.list_templates():
         templates.get_template(name)
     gc.freeze()  # otherwise the collector makes each fork copy every page

@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 
-from tessera.features.user_tasks.reviews import diffs, questions
-from tessera.features.user_tasks.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Revision, Verdict
+from tessera.changes.reviews import diffs, questions
+from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Revision, Verdict
 from tessera.library import Tessera
 
 COMMIT = "5d1c0e7b9a3f48c2a6e1d40b7f92c83e6a5b1f04"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tessera.core.states import LEASED, READY, WAITING
-from tessera.features.queue.rows import QueueRow, TaskRow
+from tessera.queue.rows import QueueRow, TaskRow
 from tests.support.task_samples import sample_facts
 
 SECOND = 1_000_000

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tessera import Tessera
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tessera.testing import World
 from tests.support.harness import StoreHarness
 

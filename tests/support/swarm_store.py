@@ -8,17 +8,17 @@ from typing import Any
 
 import msgspec
 
-from tessera.features.user_tasks import acceptance
-from tessera.features.user_tasks.reviews import diffs, questions
-from tessera.features.user_tasks.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
-from tessera.features.user_tasks.stored import Advance, Record
-from tessera.features.user_tasks.work import work_in
+from tessera.changes import acceptance
+from tessera.changes.reviews import diffs, questions
+from tessera.changes.reviews.verdicts import CHECKPOINT_KEY, Comment, Review, Verdict
+from tessera.changes.stored import Advance, Record
+from tessera.changes.work import work_in
+from tessera.landing.dependencies.blocked import ANSWER_SCHEMA
+from tessera.landing.lifecycle import outcomes
+from tessera.landing.lifecycle import pull_request_state as pull_requests
+from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle.work import Returned
 from tessera.library import Tessera
-from tessera.swarm.dependencies.blocked import ANSWER_SCHEMA
-from tessera.swarm.lifecycle import outcomes
-from tessera.swarm.lifecycle import pull_request_state as pull_requests
-from tessera.swarm.lifecycle import tasks as landing_tasks
-from tessera.swarm.lifecycle.work import Returned
 
 AGENTS = (("claude", "claude-sonnet-4-5"), ("codex", "gpt-5-codex"), ("claude", "claude-opus-4-5"))
 ANSWER = "An empty file no longer raises IndexError: parse() returns an empty table. I added a test for it."

@@ -1,6 +1,6 @@
 """Sample values for the fields of `TaskSpec`."""
 
-from tessera.features.queue.rows import TaskFacts
+from tessera.queue.rows import TaskFacts
 
 # A value for each field, with any others that it needs.
 SAMPLES = {

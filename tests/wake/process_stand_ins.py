@@ -17,7 +17,7 @@ import os
 import subprocess
 import sys
 
-from tessera.swarm.sandbox.landlock_entry import kernel, terminals
+from tessera.repository.sandbox.landlock_entry import kernel, terminals
 
 PROGRAM = "stand-in-agent"
 _PR_SET_NAME = 15

@@ -14,9 +14,9 @@ from typing import Any
 import psutil
 import pytest
 
-from tessera.swarm import config
-from tessera.swarm.sandbox.landlock import Landlock
-from tessera.swarm.sandbox.policy import Mode, Policy
+from tessera.repository import config
+from tessera.repository.sandbox.landlock import Landlock
+from tessera.repository.sandbox.policy import Mode, Policy
 from tessera.wake.sessions import confinement, running_programs
 from tessera.wake.system import foreground
 from tessera.wake.system.process_table import all_processes

@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.library import Tessera
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tessera.worker import Worker
 from tests.support.waiting import until
 

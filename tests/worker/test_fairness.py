@@ -12,8 +12,8 @@ import pytest
 
 import tessera
 from tessera.client import AsyncTessera
-from tessera.features.queue.models import Empty
 from tessera.library import Tessera
+from tessera.queue.models import Empty
 from tessera.worker import Worker
 from tests.worker.conftest import RecordingListener
 

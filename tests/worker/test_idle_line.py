@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 import tessera
-from tessera.features.queue.models import Empty
+from tessera.queue.models import Empty
 from tessera.worker import Worker, idle_line, slots
 from tessera.worker.store_access import LoopTransport
 

@@ -16,8 +16,8 @@ import pytest
 import tessera
 from tessera.client import AsyncTessera
 from tessera.core.errors import StaleLease, Unauthorized, Unavailable
-from tessera.features.queue.models import Empty, Lease
 from tessera.library import Tessera
+from tessera.queue.models import Empty, Lease
 from tessera.storage.sqlite import wal
 from tessera.testing import World
 from tessera.worker import Context, Worker

@@ -9,6 +9,31 @@ from msgspec import UNSET, UnsetType, structs
 from msgspec.structs import asdict, replace
 
 from tessera import models
+from tessera.api.blobs import _joined, _range
+from tessera.api.claims import _without_unset
+from tessera.api.json_to_python import with_values
+from tessera.api.queue_results import QueueResults, results_of
+from tessera.api.recall import _split_ref
+from tessera.api.receipts_and_leases import ReceiptsAndLeases
+from tessera.api.task_arguments import (
+    CANCEL_REASON,
+    brief_or_input,
+    task_fields,
+    with_brief,
+    with_briefs,
+    with_definition,
+)
+from tessera.api.tessera import _encoded, _listed, _only_set, _output, _queue_field, _with_errors
+from tessera.api.triage import _batches, _listed_ids
+from tessera.api.typed_arguments import (
+    GrantFields,
+    KeyFields,
+    LiteTaskFields,
+    QueueSettings,
+    ScheduleSettings,
+    TaskFields,
+    TaskFilterFields,
+)
 from tessera.core import limits
 from tessera.core.canonical_json import ordered_json, request_json, strict_json
 from tessera.core.errors import Forbidden, InvalidRequest, NotFound, TesseraError
@@ -19,31 +44,6 @@ from tessera.core.operations.progress import ProgressCallback, ignore_progress
 from tessera.core.purposes import NoteKind, Purpose, Subject
 from tessera.core.runtime import runtime_of
 from tessera.core.states import ENDED_STATES, state_word
-from tessera.library.blobs import _joined, _range
-from tessera.library.json_to_python import with_values
-from tessera.library.lite import _without_unset
-from tessera.library.queue_results import QueueResults, results_of
-from tessera.library.recall import _split_ref
-from tessera.library.receipts_and_leases import ReceiptsAndLeases
-from tessera.library.task_arguments import (
-    CANCEL_REASON,
-    brief_or_input,
-    task_fields,
-    with_brief,
-    with_briefs,
-    with_definition,
-)
-from tessera.library.tessera import _encoded, _listed, _only_set, _output, _queue_field, _with_errors
-from tessera.library.triage import _batches, _listed_ids
-from tessera.library.typed_arguments import (
-    GrantFields,
-    KeyFields,
-    LiteTaskFields,
-    QueueSettings,
-    ScheduleSettings,
-    TaskFields,
-    TaskFilterFields,
-)
 
 
 class AsyncVerbs:
@@ -3778,7 +3778,7 @@ class AsyncVerbs:
         while part.next is not None:
             part = await self._call("failures", queue=queue, beyond=part.next)
             groups += part.failures
-        from tessera.features.triage.failure_groups import merged
+        from tessera.monitoring.triage.failure_groups import merged
 
         return merged(groups)
 
@@ -3814,7 +3814,7 @@ class AsyncVerbs:
             `passed_over` gives the reason for each skipped task. `warnings` reports tasks that are still
             missing the result of a child or dependency.
         """
-        from tessera.features.triage.bulk_requeue import BulkRequeue
+        from tessera.monitoring.triage.bulk_requeue import BulkRequeue
 
         bulk = BulkRequeue(
             _listed_ids(task_ids),
@@ -3845,7 +3845,7 @@ class AsyncVerbs:
         Returns:
             The tasks, including children, for which `from_failure` makes a difference.
         """
-        from tessera.features.triage.bulk_requeue import previews
+        from tessera.monitoring.triage.bulk_requeue import previews
 
         found: dict[str, models.HandledFailure] = {}
         for request in previews(_listed_ids(task_ids), downstream=downstream, from_failure=from_failure):

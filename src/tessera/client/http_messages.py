@@ -22,6 +22,7 @@ from msgspec import Raw, Struct
 from msgspec.structs import astuple
 
 from tessera import models
+from tessera.api.operations import SURFACE, Row
 from tessera.client import error_responses
 from tessera.client.endpoint import Endpoint
 from tessera.client.retries import repeatable
@@ -33,7 +34,6 @@ from tessera.core.names import API_VERSION, OTHER_BRIEFS
 from tessera.core.network import retry_after, trace_context
 from tessera.core.runtime import Runtime
 from tessera.core.text.text_decoding import NotText, setting
-from tessera.surface import SURFACE, Row
 
 KEY_VARIABLE: Final = "TESSERA_KEY"
 NO_KEY: Final = f"no key: set {KEY_VARIABLE} or --key-file (in Python: key=)"
@@ -165,9 +165,7 @@ class Wire:
         fields = _without_nulls(row, _decode_members(document))
         answer = fields.get(_ANSWERS.get(operation, ""))
         if answer and b'"decision"' in bytes(answer):
-            from tessera.features.queue.parking import (
-                review_authors,  # deferred: only a verdict on a review needs it
-            )
+            from tessera.queue.parking import review_authors  # deferred: only a verdict on a review needs it
 
             review_authors.refuse_in_client(msgspec.json.decode(answer))
         waits = sum([_seconds(fields[name]) for name in _WAITS if name in fields])

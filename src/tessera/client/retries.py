@@ -8,10 +8,10 @@ from typing import Final
 import msgspec
 from msgspec import Raw, Struct
 
+from tessera.api.operations import Row
 from tessera.client.error_responses import ServiceTooOld, UploadRefused
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
-from tessera.surface import Row
 
 RETRIES: Final = 6
 

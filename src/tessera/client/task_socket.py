@@ -12,9 +12,9 @@ from typing import Any, BinaryIO
 import msgspec
 from msgspec import Raw, Struct
 
+from tessera.api.operations import SURFACE
 from tessera.core.errors import Unavailable, from_problem
 from tessera.core.system.socket_paths import socket_address
-from tessera.surface import SURFACE
 
 
 class SocketReply(Struct, frozen=True, omit_defaults=True):

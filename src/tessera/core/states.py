@@ -1,6 +1,6 @@
 """Tables of the allowed state transitions for tasks, and for messages between agents.
 
-`features/queue/state/tasks.py` is the only module that writes task states, and it checks every transition
+`queue/state/tasks.py` is the only module that writes task states, and it checks every transition
 against `TASK`. Attempting a transition that is not in the table is a bug in the caller.
 `docs/reference/states.md` is generated from the tables.
 

@@ -15,6 +15,7 @@ from types import FrameType
 from typing import Any, Concatenate, Final, Generic, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from tessera import models
+from tessera.api.typed_arguments import QueueSettings
 from tessera.core.locations.store_urls import Where
 from tessera.durable.base_app import BaseApp
 from tessera.durable.base_task import BaseTask
@@ -31,7 +32,6 @@ from tessera.durable.running.handler import TaskHandler
 from tessera.durable.running.self_check import check_python
 from tessera.durable.stored.credentials import task_packages
 from tessera.library import Tessera
-from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import Worker, monitoring, outages
 from tessera.worker.shutdown import APP_GRACE_SECONDS, EXIT_SECONDS, Shutdown
 

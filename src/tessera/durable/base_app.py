@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tessera import models
+from tessera.api.typed_arguments import QueueSettings
 from tessera.core.limits import SECOND_US
 from tessera.core.locations.store_urls import Where
 from tessera.core.loggers import get_logger
@@ -25,7 +26,6 @@ from tessera.durable.deploying.targets import SettingName, Settings
 from tessera.durable.streams.reader import Poller
 from tessera.durable.validation.hints import module_name
 from tessera.library import Tessera
-from tessera.library.typed_arguments import QueueSettings
 from tessera.worker import slots
 
 log = get_logger("tessera")

@@ -25,9 +25,9 @@ from tessera.durable.declaring.options import CallOptions
 from tessera.durable.handle import Handle, refuse_in_task
 from tessera.durable.stored import results
 from tessera.durable.validation import values
-from tessera.features.queue.state import titles
-from tessera.features.triage.full_pages import full_page
 from tessera.library import Tessera
+from tessera.monitoring.triage.full_pages import full_page
+from tessera.queue.state import titles
 
 if TYPE_CHECKING:
     from tessera.durable.deploying.app_transaction import AppTransaction

@@ -14,6 +14,9 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
+from tessera.changes import stored
+from tessera.changes.calls import CALL, CALL_KIND, CHECK_KIND, CORRECTION, JSON_BLOCK, Call, call_in
+from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TaskFailed
 from tessera.core.names import SWARM_QUEUE
@@ -22,23 +25,6 @@ from tessera.durable.context import TaskContext, current_context
 from tessera.durable.running.await_guard import GuardedCall
 from tessera.durable.running.interception import interceptor
 from tessera.durable.validation import values
-from tessera.features.user_tasks import stored
-from tessera.features.user_tasks.calls import (
-    CALL,
-    CALL_KIND,
-    CHECK_KIND,
-    CORRECTION,
-    JSON_BLOCK,
-    Call,
-    call_in,
-)
-from tessera.features.user_tasks.names import (
-    LANDING_KIND,
-    LANDING_QUEUE_SUFFIX,
-    RETURNED,
-    WORK_FIELDS,
-    derived_id,
-)
 from tessera.worker.outcomes import Failed
 
 T = TypeVar("T")

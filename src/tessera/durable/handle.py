@@ -12,6 +12,7 @@ from typing import Any, Final, Generic, Literal, TypeVar
 import msgspec
 
 from tessera import models
+from tessera.api.steps import step_key
 from tessera.core.documents.plain_json import plain_json
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.limits import PAGE_MAX, SECOND_US
@@ -26,7 +27,6 @@ from tessera.durable.scheduling.loop_hooks import current_run
 from tessera.durable.stored import results
 from tessera.durable.streams.reader import Stream
 from tessera.durable.streams.responses import respond
-from tessera.library.steps import step_key
 from tessera.worker import Failed
 from tessera.worker.outages import Outage
 

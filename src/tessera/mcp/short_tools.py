@@ -22,12 +22,12 @@ import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType, structs
 
 from tessera import models
+from tessera.api.operations import SURFACE
 from tessera.core.errors import TesseraError
 from tessera.mcp import tool_results
 from tessera.mcp.declarations import Declaration, Result, by_name
 from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, catalog, internal, problem
 from tessera.mcp.tool_schemas import input_schema, output_schema, shortened
-from tessera.surface import SURFACE
 
 LEASE_BYTES_MAX: Final = 8_000  # for all parts together; Codex shows 12,000 characters of a result
 CHUNK_BYTES: Final = 8_000  # default chunk size of the `read` tool

@@ -11,17 +11,17 @@ from typing import Any, Final, get_args
 
 import msgspec
 
+from tessera.api.operations import SURFACE, Row
 from tessera.core.canonical_json import request_json
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.limits import TOOL_WAIT_SECONDS_MAX
 from tessera.core.purposes import RESERVED_FIELDS
-from tessera.features.queue.reading import waitable
 from tessera.mcp import tool_results, tool_texts
 from tessera.mcp.declarations import Declaration, Result, hints
 from tessera.mcp.redacted_errors import redact_errors
 from tessera.mcp.tool_schemas import input_schema, output_schema, tagged_output_schema
 from tessera.models import Claim, ClaimAnswer, Empty, Lease, Model, decode
-from tessera.surface import SURFACE, Row
+from tessera.queue.reading import waitable
 
 _REPEATABLE: Final = frozenset({"heartbeat", "submit"})  # idempotent
 _DESTRUCTIVE: Final = frozenset({"cancel"})  # irreversible

@@ -61,7 +61,7 @@ LocksOf = Callable[[Any], Iterable[Lock]]  # receives a request, or a statement'
 class Hints(Struct, frozen=True):
     """Rules for which rows to lock and prefetch for an operation, on PostgreSQL or Cloudflare D1.
 
-    Subpackages such as `tessera.features.queue` each declare the rules for their own operations. A wrong
+    Subpackages such as `tessera.queue` each declare the rules for their own operations. A wrong
     prefetch wastes a read but never changes a result.
     """
 

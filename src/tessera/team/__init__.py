@@ -1,1 +1,1 @@
-"""The agents that a user runs, as a team: what each agent's MCP server does besides passing on calls."""
+"""Agents that work as one team: those in the user's terminals, and those that Tessera starts."""

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Any
 
 from tessera import models
+from tessera.changes.calls import CALL_KIND, CHECK_KIND, CORRECTION, call_in
+from tessera.changes.names import LANDING_KIND
 from tessera.core.canonical_json import json_text
 from tessera.core.documents.plain_json import plain_json
-from tessera.features.user_tasks.calls import CALL_KIND, CHECK_KIND, CORRECTION, call_in
-from tessera.features.user_tasks.names import LANDING_KIND
 from tessera.testing.functions import fake_call
 from tessera.worker import Context, Failed, Worker
 

@@ -16,9 +16,9 @@ import msgspec
 from msgspec.structs import replace
 
 from tessera.core.runtime import Runtime
-from tessera.features.inbox import delivery, facts
-from tessera.features.inbox.entries import Entry
 from tessera.library import Tessera
+from tessera.queue.inbox import delivery, facts
+from tessera.queue.inbox.entries import Entry
 from tessera.storage.app_connections import Exchange, Visibility, is_sqlalchemy
 from tessera.storage.port import Engine, Transaction
 from tessera.testing.transactions import watch

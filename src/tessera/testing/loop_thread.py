@@ -8,10 +8,10 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
-from tessera.app import LocalTransport
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.features.upkeep.backup import Keeper
 from tessera.library import Tessera
+from tessera.maintenance.backup import Keeper
+from tessera.opening import LocalTransport
 from tessera.storage.port import Verb
 from tessera.storage.sqlite.loop_engine import LoopEngine
 

@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
-from tessera.app import LocalTransport, open
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
+from tessera.opening import LocalTransport, open
 
 
 @dataclass

@@ -15,8 +15,8 @@ from msgspec import Struct
 
 from tessera.core.errors import IdempotencyConflict
 from tessera.core.failures.account_errors import AccountError, Signal, diagnose
-from tessera.features.queue.models import Lease
 from tessera.library import Tessera
+from tessera.queue.models import Lease
 
 # Fallback model names. Codex never names its model, and Claude Code names none if no model responded.
 CLAUDE: Final = "claude"

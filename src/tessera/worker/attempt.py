@@ -17,7 +17,7 @@ from tessera.core.canonical_json import canonical, receipt_hash
 from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import OUTPUT_BYTES_MAX, SECOND_US
 from tessera.core.names import ERROR_CAUSE
-from tessera.features.queue.models import Lease, Receipt
+from tessera.queue.models import Lease, Receipt
 from tessera.worker import activity, children, django_db, error_text, guarded_tasks, lease_state, reports
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context

@@ -20,14 +20,14 @@ from typing import Any, Final
 
 import msgspec
 
+from tessera.api.json_to_python import with_values
 from tessera.client import AsyncTessera
 from tessera.client.error_responses import Intercepted
 from tessera.core import errors
 from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.limits import SUBMITS_PER_BATCH_MAX
 from tessera.core.network import trace_context
-from tessera.features.queue.models import Lease
-from tessera.library.json_to_python import with_values
+from tessera.queue.models import Lease
 from tessera.worker.free_slots import Slot
 
 BYTES_MAX: Final = 256 << 10  # too small to exceed the service's limit on arrays and objects in a body

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tessera.worker.reports import log
 
 

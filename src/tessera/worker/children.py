@@ -11,7 +11,7 @@ from tessera.client import AsyncTessera
 from tessera.core.errors import TaskFailed
 from tessera.core.limits import LEASE_OUTPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
 from tessera.core.names import FAILED_CHILDREN
-from tessera.features.queue.models import Lease, Outcome
+from tessera.queue.models import Lease, Outcome
 from tessera.worker.outcomes import Failed
 
 

@@ -21,8 +21,8 @@ from tessera.core.limits import TRANSCRIPT_ENTRY_BYTES_MAX
 from tessera.core.system.child_process import ChildProcess
 from tessera.core.system.temporary_directories import sweep
 from tessera.core.text.safe_text import shortened
-from tessera.features.queue.models import Lease
 from tessera.library import Tessera
+from tessera.queue.models import Lease
 from tessera.worker import error_text, reports
 from tessera.worker.agent_accounts import AgentAccount
 from tessera.worker.agent_runs import AgentRun, record_job

@@ -10,13 +10,13 @@ from pathlib import PurePath
 from typing import Final
 
 from tessera.agent_programs import program_of
+from tessera.api.briefing.sections import indented, section
 from tessera.core.errors import NotFound
 from tessera.core.limits import PAGE_MAX, QUESTIONS_WITH_LEASE_MAX
 from tessera.core.operations.paging import all_items
-from tessera.features.queue.leasing.handover import NOTES_WITH_LEASE_MAX
-from tessera.features.queue.models import Instructions, Lease, Note, Outcome, Question
 from tessera.library import Tessera
-from tessera.library.briefing.sections import indented, section
+from tessera.queue.leasing.handover import NOTES_WITH_LEASE_MAX
+from tessera.queue.models import Instructions, Lease, Note, Outcome, Question
 from tessera.worker.context import Context
 
 # The command may have a prompt of its own, such as "Translate this:", which must not apply to the notes.

@@ -8,8 +8,8 @@ import msgspec
 
 from tessera.core.errors import Forbidden, NotFound, RateLimited, ScopeDenied, Unavailable
 from tessera.core.purposes import INTERRUPTED_AT
-from tessera.features.queue.models import Lease
 from tessera.library import Tessera
+from tessera.queue.models import Lease
 from tessera.worker.outcomes import Park, Release
 
 POSTPONE_SECONDS: Final = 5

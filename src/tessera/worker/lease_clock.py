@@ -12,7 +12,7 @@ from typing import Final
 
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 
 # The safety margin on a deadline is `MARGIN_PART` of the heartbeat interval, up to this maximum.
 MARGIN_SECONDS_MAX: Final = 1.0

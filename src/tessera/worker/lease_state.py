@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from tessera.core.limits import RECLAIM_SECONDS_MAX, SECOND_US
 from tessera.core.times.timestamps import instant_us
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 
 HEARTBEAT_SECONDS_MIN: Final = 0.2
 PROGRESS_SECONDS: Final = 1.0  # minimum interval between heartbeats that carry progress

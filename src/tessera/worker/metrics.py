@@ -14,7 +14,7 @@ from typing import Final
 
 from prometheus_client import REGISTRY, CollectorRegistry, Gauge, Histogram, MetricsHandler
 
-from tessera.service.endpoints.prometheus import LOOPBACK_NAMES
+from tessera.core.network.proxies import LOOPBACK_NAMES
 from tessera.worker import reports, slots
 
 STUCK: Final = "tessera_worker_stuck"

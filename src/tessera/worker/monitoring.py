@@ -8,7 +8,7 @@ import threading
 from contextlib import ExitStack
 
 from tessera.core import runtime, settings
-from tessera.service.telemetry.request_log import LogFormatter
+from tessera.core.log_format import LogFormatter
 
 started = threading.Event()  # set once the worker's app, if it has one, is loaded
 

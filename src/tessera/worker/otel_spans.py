@@ -9,7 +9,7 @@ from opentelemetry import trace
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from tessera.core.names import VERSION
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tessera.worker.reports import FAILED, LOST
 
 

@@ -6,10 +6,10 @@ from typing import Any, BinaryIO
 
 import msgspec
 
+from tessera.api.operations import SURFACE
 from tessera.client.error_responses import UploadRefused
 from tessera.client.retries import repeatable
 from tessera.library import Door, Tessera
-from tessera.surface import SURFACE
 from tessera.worker.batches import TRANSIENT_ERRORS
 from tessera.worker.context import Context
 from tessera.worker.lease_state import DELIVERY_US_MAX

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from tessera.core.errors import TesseraError
 from tessera.core.loggers import get_logger
-from tessera.features.queue.models import Lease, Receipt
+from tessera.queue.models import Lease, Receipt
 
 log = get_logger("tessera.worker")
 

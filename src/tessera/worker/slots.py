@@ -30,8 +30,8 @@ from tessera.core.limits import (
 from tessera.core.network.trace_context import carrying, current
 from tessera.core.runtime import Runtime
 from tessera.core.task_addresses import RECIPIENT
-from tessera.features.queue.models import Announced, Counts, Empty, Lease, Leases, QueueCounts
 from tessera.library import Tessera
+from tessera.queue.models import Announced, Counts, Empty, Lease, Leases, QueueCounts
 from tessera.worker import arrivals
 from tessera.worker.activity import has_too_many_threads
 from tessera.worker.attempt import Attempt, Handler, is_async

@@ -14,20 +14,20 @@ from typing import Any, BinaryIO, Final
 
 from msgspec import structs
 
-from tessera.app import LocalTransport, decode_operation
+from tessera.access.grants import Caller
+from tessera.api.operations import SURFACE
 from tessera.client import AsyncTessera
 from tessera.client.asynchronous import async_transport
 from tessera.client.synchronous import HttpTransport
 from tessera.core.errors import Unauthorized
 from tessera.core.limits import LARGE_BATCH_MIN
 from tessera.core.names import LEASE_KEEPERS
-from tessera.features.access.grants import Caller
-from tessera.features.queue.claiming.submit_and_claim import BehindWaitingClaims
-from tessera.features.queue.models import Empty, SubmitAndClaim
-from tessera.features.queue.reading import waitable
 from tessera.library import Door, Tessera
+from tessera.opening import LocalTransport, decode_operation
+from tessera.queue.claiming.submit_and_claim import BehindWaitingClaims
+from tessera.queue.models import Empty, SubmitAndClaim
+from tessera.queue.reading import waitable
 from tessera.storage.port import FileLoopWrites, LoopWrites, NotifyingLoopWrites, Verb
-from tessera.surface import SURFACE
 
 THREADS: Final = 4  # for reads and disk syncs; a store has no more read connections than this
 SERVICE_BATCH_MIN: Final = 4  # from this size, a service gains from working on one batch beside the worker

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from tessera.client import AsyncTessera
 from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
-from tessera.features.queue.models import Lease
 from tessera.library import Tessera
+from tessera.queue.models import Lease
 from tessera.worker import activity, error_text
 from tessera.worker.attempt import SHUTDOWN_SECONDS, TIMED_OUT, Attempt
 from tessera.worker.batches import HeartbeatBatcher

@@ -14,12 +14,12 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
-from tessera.app import open as open_store
 from tessera.core.errors import TesseraError
 from tessera.core.limits import WORKER_CHARS_MAX
 from tessera.core.locations.store_urls import Where
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
+from tessera.opening import open as open_store
 from tessera.worker import monitoring, outages, store_access
 from tessera.worker.attempt import Handler
 from tessera.worker.reports import Listener, Log, Report, log

@@ -16,7 +16,7 @@ from tessera.durable.deploying import side_calls
 from tessera.errors import Forbidden, IdempotencyConflict, InvalidRequest, NotFound, Unauthorized
 from tessera.storage.postgres.dsn import Dsn
 from tessera.storage.postgres.pool import Busy, Use
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.durable.app_connections import ASYNCHRONOUS, AWKWARD, DJANGO, SYNCHRONOUS, outputs
 from tests.support.waiting import until
 
@@ -95,7 +95,7 @@ def test_a_connection_that_returns_text_as_bytes(echo, dsn):
 
 
 def test_djangos_first_call_takes_the_only_pooled_connection(echo, dsn, new_interpreters):
-    script = f"import tessera.app; tessera.app.open = None{DJANGO}"
+    script = f"import tessera.opening; tessera.opening.open = None{DJANGO}"
     with pgbouncer(dsn, default_pool_size=1) as pooled:
         subprocess.run([sys.executable, "-c", script, pooled], check=True)
     assert outputs(echo) == ["100%"]

@@ -14,7 +14,7 @@ import psycopg
 import tessera
 from conformance.backends.pgbouncer import pgbouncer
 from tessera.core.states import ENDED
-from tessera.testing_postgres import Server
+from tessera.testing.postgres import Server
 from tests.durable.web_apps.projects import PROGRAMS, django_project, environment, run
 from tests.support.waiting import until
 

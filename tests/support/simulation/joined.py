@@ -11,17 +11,17 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 
-from tessera.bridge.rules import queue_rule
 from tessera.core.limits import SECOND_US
 from tessera.messages import Mail
-from tessera.team.leases.agent_session import AgentSession
-from tessera.team.leases.lease_tokens import LeaseTokens
-from tessera.team.sessions import own_agent
-from tessera.team.sessions.conversation import Conversation, Host
-from tessera.team.sessions.joined_session import Team
-from tessera.team.sessions.joining import Joining
-from tessera.team.teammate import Teammate
-from tessera.team.tools import tool_sets
+from tessera.team.joined.leases.agent_session import AgentSession
+from tessera.team.joined.leases.lease_tokens import LeaseTokens
+from tessera.team.joined.sessions import own_agent
+from tessera.team.joined.sessions.conversation import Conversation, Host
+from tessera.team.joined.sessions.joined_session import Team
+from tessera.team.joined.sessions.joining import Joining
+from tessera.team.joined.teammate import Teammate
+from tessera.team.joined.tools import tool_sets
+from tessera.team.waking.rules import queue_rule
 from tessera.wake.reporting.presence import Member, Presence, Process, Route, RunningBridge
 from tessera.wake.sessions.session import Session
 from tests.support.simulation.loops import ScheduledLoop

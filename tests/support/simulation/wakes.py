@@ -8,8 +8,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from tessera.bridge.loop import Bridge
-from tessera.bridge.rules import Rule, queue_rule
+from tessera.team.waking.loop import Bridge
+from tessera.team.waking.rules import Rule, queue_rule
 from tessera.wake import states
 from tessera.wake.endpoints.protocol import ALIVE, Liveness
 from tessera.wake.errors import NoService

@@ -114,7 +114,7 @@ class Home:
 
     def trust_worktree(self, name: str) -> set[str]:
         """Record the answer to Claude Code's trust dialog for a worktree. Return the new entries."""
-        code = "from tessera.core.runtime import *; from tessera.swarm.git.repository import *\n"
+        code = "from tessera.core.runtime import *; from tessera.repository.git.repository import *\n"
         code += "print(Repository(Path(), real_runtime()).clone.areas[0])"
         keys = {f"{self.run('python', '-c', code).strip()}/worktrees/{name}"}
         settings = json.loads((self.path / ".claude.json").read_text())

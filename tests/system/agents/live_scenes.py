@@ -12,7 +12,7 @@ import pytest
 
 import tessera
 from tessera.library import Tessera
-from tessera.swarm.runners.live import listing
+from tessera.team.agents.live import listing
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Refuse, Say, Script, Steps, long_turn, report, say

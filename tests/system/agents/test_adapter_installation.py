@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tessera.core.errors import InvalidRequest
-from tessera.swarm.processes import npm_packages
+from tessera.repository.processes import npm_packages
 
 
 @pytest.fixture

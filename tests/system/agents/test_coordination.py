@@ -7,7 +7,7 @@ import pytest
 
 import tessera
 from tessera.wake.client import Client
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.system.agents.homes import TESSERA, Home
 from tests.system.agents.scripts import Call, Say, document
 from tests.system.agents.terminals import Terminal

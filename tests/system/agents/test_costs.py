@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.core.times.timestamps import rfc3339
-from tessera.swarm.git.checkout import Checkout
+from tessera.repository.git.checkout import Checkout
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Refuse, Say, Steps

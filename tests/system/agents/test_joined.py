@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 import tessera
-from tests.service.running import serving
+from tests.server.running import serving
 from tests.system.agents.homes import Home, kill
 from tests.system.agents.scripts import Call, Say, document
 from tests.system.agents.terminals import Terminal

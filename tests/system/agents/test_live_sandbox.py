@@ -10,8 +10,8 @@ import psutil
 import pytest
 
 import tessera
-from tessera.swarm.runners.live import listing
-from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS
+from tessera.team.agents.live import listing
+from tests.support.team.sandbox_scenario import RUNTIME_PROGRAMS
 from tests.system.agents.homes import Home, kill
 from tests.system.agents.live_scenes import Swarm, set_sandbox
 from tests.system.agents.model import Model

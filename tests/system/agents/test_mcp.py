@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import tessera
-from tests.service.running import RunningService, serving
+from tests.server.running import RunningService, serving
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Script, park, split, work

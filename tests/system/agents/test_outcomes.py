@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 import tessera
-from tessera.swarm.runners.turns import outages
+from tessera.team.agents.turns import outages
 from tests.system.agents.homes import Home
 from tests.system.agents.live_scenes import Swarm
 from tests.system.agents.model import Model

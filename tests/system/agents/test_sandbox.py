@@ -9,9 +9,9 @@ from contextlib import suppress
 import pytest
 
 import tessera
-from tessera.swarm.blockers import NEEDS_ANSWER
+from tessera.repository.blockers import NEEDS_ANSWER
 from tests.support.long_runs import LONG
-from tests.swarm.sandbox_scenario import RUNTIME_PROGRAMS
+from tests.support.team.sandbox_scenario import RUNTIME_PROGRAMS
 from tests.system.agents import model_names, ordinary_user, project_settings
 from tests.system.agents.homes import Home
 from tests.system.agents.own_homes import PROGRAMS

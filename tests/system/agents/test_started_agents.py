@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from tessera.changes.names import TEAM_QUEUE
 from tessera.core.task_addresses import recipient_of
-from tessera.features.user_tasks.names import TEAM_QUEUE
 from tests.system.agents import homes, tool_calls
 from tests.system.agents.leads import Team
 from tests.system.agents.scripts import Call, Refuse, Say, Steps, say

@@ -169,7 +169,7 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
         assert store.verify().findings == []
 
 
-@pytest.mark.slow  # `swarm/test_calls.py` covers follow-ups with the scripted agent
+@pytest.mark.slow  # `team/agents/test_calls.py` covers follow-ups with the scripted agent
 @pytest.mark.parametrize("program", ["claude", "codex"])
 def test_follow_ups_and_corrections_resume_the_conversation(own_home: Home, program: str) -> None:
     """Each request is charged once, and a read-only call sees earlier work but leaves nothing."""

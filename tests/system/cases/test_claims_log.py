@@ -9,17 +9,17 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tessera.claims.claim_message import decode
+from tessera.claims.models import ChunkInfo
+from tessera.claims.winner import winners
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.limits import INTEGER_MAX, TOPIC_MESSAGE_BYTES_MAX
-from tessera.features.lite.claim_message import decode
-from tessera.features.lite.models import ChunkInfo
-from tessera.features.lite.winner import winners
 from tessera.library import Tessera
 from tessera.testing import World
-from tests.features.lite.hedera_stand_in import Network, running
-from tests.features.lite.log_helpers import message, rows
-from tests.features.lite.on_network import store_on, topic_of
-from tests.features.lite.workspace_helpers import ROLE, claims, fresh, messages, put, set_up_workspace, won
+from tests.claims.hedera_stand_in import Network, running
+from tests.claims.log_helpers import message, rows
+from tests.claims.on_network import store_on, topic_of
+from tests.claims.workspace_helpers import ROLE, claims, fresh, messages, put, set_up_workspace, won
 
 pytestmark = pytest.mark.external
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump
 from tests.system.cases.crashable_store import crash_snapshot

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.claims.models import Claimed, NoTasks, Rejected
+from tessera.claims.winner import winners
 from tessera.core.errors import NotFound
-from tessera.features.lite.models import Claimed, NoTasks, Rejected
-from tessera.features.lite.winner import winners
 from tessera.library import Tessera
 from tessera.testing import World
-from tests.features.lite.workspace_helpers import (
+from tests.claims.workspace_helpers import (
     ROLE,
     Steps,
     agents_key,

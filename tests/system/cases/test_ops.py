@@ -13,14 +13,14 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.errors import StaleLease, TesseraError, Unavailable
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.models import AskCounts, Claim, DefineQueue, Submit, TaskSpec
 from tessera.models import Raw
+from tessera.queue.models import AskCounts, Claim, DefineQueue, Submit, TaskSpec
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.migrate import migrations
-from tessera.surface import SURFACE
 from tessera.testing import World, die_at
 from tests.support.harness import StoreHarness
 from tests.support.raw_sql import open_sqlite

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from tessera.features.queue.models import Receipt, TaskView
+from tessera.queue.models import Receipt, TaskView
 from tests.support.harness import StoreHarness
 from tests.support.refusals import dump, refused
 from tests.system.cases.races import rounds, run_concurrently

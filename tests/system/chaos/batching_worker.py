@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from tessera.client.asynchronous import AsyncHttpTransport
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tessera.worker import Context, Failed, Park, Release, Report, Split, Worker
 from tessera.worker.reports import Log
 from tests.system.chaos.worker import PARK_SECONDS, QUEUE

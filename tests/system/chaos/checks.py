@@ -10,8 +10,8 @@ from conformance.audit import audit
 from conformance.backend import Backend
 from conformance.bench import Bench
 from conformance.receipts import receipt
-from tessera.features.queue.models import Event
 from tessera.library import Tessera
+from tessera.queue.models import Event
 from tests.system.chaos.deployment import Deployment
 from tests.system.chaos.worker import QUEUE, TALLIES, TALLY
 

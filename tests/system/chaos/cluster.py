@@ -15,8 +15,8 @@ from typing import Any
 import psutil
 import psycopg
 
-from tessera.testing_postgres import SETTINGS as DEFAULT_SETTINGS
-from tessera.testing_postgres import Server, on_database
+from tessera.testing.postgres import SETTINGS as DEFAULT_SETTINGS
+from tessera.testing.postgres import Server, on_database
 from tests.support.waiting import until
 
 DATABASE = "tessera"

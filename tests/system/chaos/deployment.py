@@ -11,7 +11,7 @@ from itertools import count
 from pathlib import Path
 
 import tessera
-from tessera.features.queue.models import Event
+from tessera.queue.models import Event
 from tests.system.chaos.cluster import Cluster
 from tests.system.chaos.failover_client import FailoverClient
 from tests.system.chaos.nodes import Node, Worker

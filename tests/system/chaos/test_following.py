@@ -10,8 +10,8 @@ from itertools import pairwise
 from pathlib import Path
 
 import tessera
-from tessera.features.queue.models import Event
 from tessera.library import Tessera
+from tessera.queue.models import Event
 
 NODES, EVENTS = (8, 110_000) if os.environ.get("TESSERA_LONG") == "1" else (4, 2_000)
 TIMEOUT_SECONDS = 900

@@ -14,10 +14,10 @@ import pytest
 import tessera
 from tessera.core.errors import Unauthorized, Unavailable
 from tessera.core.runtime import real_runtime
-from tessera.features.queue.models import Lease, Receipt
 from tessera.library import Tessera
-from tessera.testing_postgres import database
-from tests.service.running import FOREVER_SECONDS, BackgroundCall, serving, with_limits
+from tessera.queue.models import Lease, Receipt
+from tessera.testing.postgres import database
+from tests.server.running import FOREVER_SECONDS, BackgroundCall, serving, with_limits
 from tests.storage.verified_store import LOCK_LOG
 from tests.support.waiting import until
 from tests.system.chaos.faults import TERMINATE_BACKENDS

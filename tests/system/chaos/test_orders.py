@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 import tessera
-from tessera.features.data.records.models import RecordVersion
-from tessera.features.queue.models import Receipt
+from tessera.data.records.models import RecordVersion
 from tessera.library import Tessera
+from tessera.queue.models import Receipt
 from tests.system.race.concurrency import run_concurrently
 
 ROUNDS = 200 if os.environ.get("TESSERA_LONG") == "1" else 15

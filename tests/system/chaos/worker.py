@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from tessera.core.errors import NotFound, StaleLease, TesseraError, VersionConflict
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tests.system.chaos.failover_client import FailoverClient, outcome_is_unknown
 
 QUEUE = "storm"

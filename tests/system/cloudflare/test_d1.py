@@ -14,10 +14,10 @@ import pytest
 
 import tessera
 from benchmarks import d1 as costs
-from tessera.app import LocalTransport
 from tessera.core.errors import InvalidRequest, Unavailable
 from tessera.core.runtime import real_runtime
 from tessera.library import Tessera
+from tessera.opening import LocalTransport
 from tessera.storage.d1 import copying, guards
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.engine import D1Engine, opened

@@ -11,8 +11,8 @@ import pytest
 import tessera
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime, real_runtime
-from tessera.features.queue.models import Lease
 from tessera.library import Tessera
+from tessera.queue.models import Lease
 from tessera.storage.d1 import worker
 from tessera.storage.d1.engine import D1Engine
 from tessera.storage.d1.statements import RESULT_BYTES_MAX, prepared

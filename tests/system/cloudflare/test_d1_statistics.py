@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.features.statistics import rollup
-from tests.features.statistics.recounting import check_moving_claimed_tasks, check_workload
+from tessera.monitoring.statistics import rollup
+from tests.monitoring.statistics.recounting import check_moving_claimed_tasks, check_workload
 from tests.system.cloudflare.databases import SECRET, Databases
 
 pytestmark = pytest.mark.slow

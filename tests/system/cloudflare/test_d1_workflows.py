@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.features.workflows import details
+from tessera.monitoring.workflows import details
 from tessera.testing import World
-from tests.features.workflows.job_checks import check_a_job_is_read_from_each_task
-from tests.features.workflows.workflow_queries import read, workflow
-from tests.service.pages.every_page import check_lifetime, signed_in
-from tests.service.pages.retried_tasks import check_counts
+from tests.monitoring.workflows.job_checks import check_a_job_is_read_from_each_task
+from tests.monitoring.workflows.workflow_queries import read, workflow
+from tests.server.pages.every_page import check_lifetime, signed_in
+from tests.server.pages.retried_tasks import check_counts
 from tests.support.harness import StoreHarness
 from tests.system.cloudflare.databases import SECRET, Databases
 

@@ -16,8 +16,8 @@ import pytest
 
 from conformance.service.paths import LOOKS, WRITES
 from tessera.core.limits import BLOB_BYTES_MAX
-from tests.service.running import HOST, BackgroundCall, RunningService, serving
-from tests.service.stream_client import StreamClient, last_seq
+from tests.server.running import HOST, BackgroundCall, RunningService, serving
+from tests.server.stream_client import StreamClient, last_seq
 from tests.system.cloudflare.workers import ROOT, Worker, Workers
 
 SECRET = "the secret of the edge"

@@ -14,7 +14,7 @@ from typing import Final
 
 import pytest
 
-from tests.service import running
+from tests.server import running
 
 from .workers import ROOT, Worker, Workers
 

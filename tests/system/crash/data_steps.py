@@ -6,7 +6,7 @@ import io
 from typing import Any
 
 import tessera
-from tests.features.search.scene import index
+from tests.search.scene import index
 from tests.support import raw_sql
 from tests.system.crash.resumable_script import ResumableScript
 

@@ -10,7 +10,7 @@ from typing import Any
 import tessera
 from tessera.core.names import EVENT_TYPES
 from tessera.core.states import CHILDREN, DEAD, DEPENDENCIES, DONE, ENDED, INPUT, LEASED, STATES, WAITING
-from tessera.features.upkeep.verify import verify
+from tessera.maintenance.verify import verify
 from tessera.storage.sqlite.readers import query_file
 from tessera.testing import World
 from tests.support import raw_sql

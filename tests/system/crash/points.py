@@ -9,9 +9,9 @@ import tessera
 
 SOURCE = Path(tessera.__file__).parent
 SEPARATELY_TESTED_PACKAGES = (
-    "features/erasure/",
-    "features/lite/",
-    "features/retention/",
+    "erasure/",
+    "claims/",
+    "retention/",
     "messages/",
     "wake/",
 )

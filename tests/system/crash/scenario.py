@@ -12,7 +12,7 @@ from typing import Any
 if __name__ == "__main__":
     sys.path.insert(0, str(Path(__file__).parents[3]))
 
-from tests.features.alerts.rules import poll_once
+from tests.monitoring.alerts.rules import poll_once
 from tests.support import raw_sql
 from tests.system.crash.data_steps import DataSteps
 

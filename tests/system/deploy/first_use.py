@@ -58,7 +58,7 @@ def run_the_pipeline(host: Host, url: str, key: str) -> None:
 
 def browse(url: str, key: str, task_id: str) -> None:
     """Open the board in Chromium, sign in, and open a task."""
-    from tests.service.browser.conftest import chromium, sign_in, visit  # slow to import
+    from tests.server.browser.conftest import chromium, sign_in, visit  # slow to import
 
     with chromium() as browser:
         page = browser.new_page(base_url=url)

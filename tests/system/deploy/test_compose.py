@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tessera.testing_postgres import programs
+from tessera.testing.postgres import programs
 from tests.system.deploy.first_use import (
     PIPELINE,
     browse,

@@ -12,16 +12,16 @@ import msgspec
 import pytest
 
 import tessera
-from tessera.bridge.loop import Bridge
 from tessera.core.credentials import key_files
 from tessera.core.runtime import real_runtime
-from tessera.features.alerts.details import Dead, Question, Stalled
 from tessera.mcp import late_calls
 from tessera.mcp.tool_catalog import internal
+from tessera.monitoring.alerts.details import Dead, Question, Stalled
+from tessera.team.waking.loop import Bridge
 from tests.cli.conftest import Cli
-from tests.features.alerts.receiver import Receiver
-from tests.features.alerts.rules import poll_once, written
-from tests.service.running import serving
+from tests.monitoring.alerts.receiver import Receiver
+from tests.monitoring.alerts.rules import poll_once, written
+from tests.server.running import serving
 
 ROOT = Path(__file__).parents[3]
 DAY = 86_400

@@ -6,10 +6,10 @@ from functools import partial
 
 import pytest
 
+from tessera.api.operations import SURFACE
 from tessera.core.canonical_json import canonical
 from tessera.core.errors import InvalidRequest
-from tessera.service.http.request_parsing import Headers, params_from_body
-from tessera.surface import SURFACE
+from tessera.server.http.request_parsing import Headers, params_from_body
 from tests.support.work import peak_bytes, python_steps
 
 MIB = 1 << 20

@@ -8,7 +8,7 @@ import pytest
 
 import tessera
 from tessera.core.canonical_json import receipt_hash
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.support.raw_sql import open_sqlite
 
 

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
-from tessera.app import LocalTransport
 from tessera.client.asynchronous import AsyncHttpTransport
 from tessera.client.synchronous import HttpTransport
+from tessera.opening import LocalTransport
 from tessera.worker.store_access import LoopTransport
 
 

@@ -15,7 +15,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 import tessera
-from tests.service.browser.conftest import chromium
+from tests.server.browser.conftest import chromium
 from tests.support.waiting import until
 
 ROOT = Path(__file__).parents[3]

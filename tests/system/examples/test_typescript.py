@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.service.openapi.document import document, text
-from tests.service.running import HOST, RunningService, serving
+from tessera.server.openapi.document import document, text
+from tests.server.running import HOST, RunningService, serving
 from tests.support.waiting import until
 from tests.system.pages.terminal import follow
 

@@ -8,7 +8,7 @@ from rich.console import Console
 
 from examples.stdlib_swarm.views import open_view
 from examples.stdlib_swarm.watch import Snapshot
-from tessera.features.queue.models import QueueCounts
+from tessera.queue.models import QueueCounts
 
 
 def look(seconds: float, done: int, news: list[str] | None = None) -> Snapshot:

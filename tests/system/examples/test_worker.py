@@ -12,7 +12,7 @@ from examples.stdlib_swarm.plan import REPORT, plan_for
 from examples.stdlib_swarm.work import WAVE, act
 from examples.stdlib_swarm.worker import create_worker
 from tessera.core.errors import Forbidden
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tessera.worker import Split
 
 SwarmOn = Callable[..., Any]

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 from tests.support.machine_pauses import watching_for_pauses
 from tests.support.postgres_roles import owner_of
 from tests.support.waiting import until

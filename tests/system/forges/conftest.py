@@ -7,11 +7,11 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from tests.swarm.conftest import project
-from tests.swarm.forges.fixtures import make_team
-from tests.swarm.forges.gitea import Gitea, running
-from tests.swarm.forges.proxy import LossyProxy
-from tests.swarm.forges.team import Team
+from tests.repository.forges.fixtures import make_team
+from tests.repository.forges.gitea import Gitea, running
+from tests.repository.forges.proxy import LossyProxy
+from tests.repository.forges.team import Team
+from tests.support.team.fixtures import project
 from tests.system.agents.conftest import shared_model
 from tests.system.agents.homes import Home
 from tests.system.agents.model import Model

@@ -18,10 +18,10 @@ from click.testing import CliRunner
 
 import tessera
 from tessera.cli.main import main
-from tessera.swarm.blockers import NEEDS_ANSWER
-from tests.swarm.forges.proxy import LossyProxy
-from tests.swarm.forges.serving import Server
-from tests.swarm.forges.team import Team
+from tessera.repository.blockers import NEEDS_ANSWER
+from tests.repository.forges.proxy import LossyProxy
+from tests.repository.forges.serving import Server
+from tests.repository.forges.team import Team
 from tests.system.agents.homes import Home
 from tests.system.agents.scripts import Call, Say, Script, Steps, say
 from tests.system.agents.waiting import TIMEOUT_SECONDS

@@ -14,17 +14,18 @@ import tessera
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import real_runtime
 from tessera.core.times.timestamps import instant_us
-from tessera.swarm import config, lander
-from tessera.swarm.forges.connect import open_forge
-from tessera.swarm.landing import turns
-from tessera.swarm.poller import Mirror
-from tessera.swarm.spec import WorkerSpec
-from tessera.swarm.supervisor.workers import agent_worker
+from tessera.landing.merging import turns
+from tessera.landing.poller import Mirror
+from tessera.repository import config
+from tessera.repository.forges.connect import open_forge
+from tessera.repository.spec import WorkerSpec
+from tessera.team.supervisor import lander
+from tessera.team.supervisor.workers import agent_worker
 from tessera.worker import Worker
-from tests.swarm.forges.github.server import HOURLY_LIMIT
-from tests.swarm.forges.github.team import GitHubTeam
-from tests.swarm.project import Project
-from tests.swarm.shell_swarm import Reporter
+from tests.repository.forges.github.server import HOURLY_LIMIT
+from tests.repository.forges.github.team import GitHubTeam
+from tests.support.team.project import Project
+from tests.support.team.shell_swarm import Reporter
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from tests.swarm.forges.team import Json, Team
+from tests.repository.forges.team import Json, Team
 
 LABEL = "agent"
 GREETING, LIMIT, COLOURS, MANUAL, PARSER = range(1, 6)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import tessera
 from tessera.core.runtime import Runtime
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.support.long_runs import LONG
 from tests.system.cloudflare.databases import Databases
 

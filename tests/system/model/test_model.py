@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from tessera.surface import SURFACE
+from tessera.api.operations import SURFACE
 from tests.support.operation_records import RECORDS
 from tests.system.model.coverage import MODELLED, OTHER, WORKFLOW
 from tests.system.model.engines import Sqlite

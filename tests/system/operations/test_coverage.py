@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tessera.api.operations import SURFACE
 from tessera.core.errors import REGISTRY
-from tessera.surface import SURFACE
 from tests.support.operation_records import RECORDS
 from tests.support.refusals import ELSEWHERE, EVERY_VERB
 

@@ -11,10 +11,10 @@ from typing import Any
 import msgspec
 import pytest
 
+from tessera.api.operations import SURFACE
 from tessera.core.errors import TesseraError
 from tessera.core.limits import DAY_SECONDS
 from tessera.storage.sqlite import purge
-from tessera.surface import SURFACE
 from tests.support.harness import StoreHarness
 from tests.support.operation_records import RECORDS
 from tests.support.raw_sql import open_sqlite

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from tessera.api.operations import SURFACE
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import PAGE_MAX
 from tessera.core.models import ListNames
-from tessera.surface import SURFACE
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
 

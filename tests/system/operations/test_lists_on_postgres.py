@@ -9,10 +9,10 @@ import pytest
 
 import tessera
 from tessera.testing import World
-from tests.features.handover import test_handover as handover
-from tests.features.triage import test_triage as triage
-from tests.features.triage.single_attempts import one_attempt  # noqa: F401
-from tests.features.user_tasks import test_board as board
+from tests.changes import test_board as board
+from tests.monitoring.triage import test_triage as triage
+from tests.monitoring.triage.single_attempts import one_attempt  # noqa: F401
+from tests.queue.handover import test_handover as handover
 from tests.support.harness import StoreHarness
 
 test_finds_tasks_by_each_filter = triage.test_finds_tasks_by_each_filter

@@ -15,16 +15,16 @@ import apsw
 import pytest
 
 import tessera
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.errors import TesseraError
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.models import Claim, DefineQueue, Lease, Submit, TaskSpec
 from tessera.models import Raw
+from tessera.queue.models import Claim, DefineQueue, Lease, Submit, TaskSpec
 from tessera.storage.port import LoopWrites
 from tessera.storage.sqlite import wal
 from tessera.storage.sqlite.loop_engine import LoopEngine
 from tessera.storage.sqlite.thread_engine import DirectEngine
-from tessera.surface import SURFACE
 from tests.support.long_runs import cases
 from tests.support.raw_sql import open_sqlite
 from tests.system.powercut.disk import DiskTrace

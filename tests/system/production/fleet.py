@@ -11,7 +11,7 @@ from pathlib import Path
 import tessera
 from tessera.core.errors import Unavailable
 from tessera.testing import serving
-from tessera.testing_postgres import Server
+from tessera.testing.postgres import Server
 from tests.support import raw_sql
 
 ROOT = Path(__file__).parents[3]

@@ -16,7 +16,7 @@ from typing import Any
 
 import tessera
 from tessera.core.errors import TesseraError
-from tessera.features.queue.models import Event
+from tessera.queue.models import Event
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
 TIMEOUT_SECONDS = 60  # a barrier or process that takes longer is stuck

@@ -10,7 +10,7 @@ import pytest
 
 import tessera
 from tessera.core.limits import SECOND_US
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tessera.testing import World
 from tests.support.long_runs import LONG
 from tests.system.crash.invariants import assert_consistent

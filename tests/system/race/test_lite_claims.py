@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.claims.models import Claimed, NoTasks
+from tessera.claims.running_hash import GENESIS, entity, nanoseconds, running_hash
+from tessera.claims.winner import winners
 from tessera.core.errors import Unavailable
-from tessera.features.lite.models import Claimed, NoTasks
-from tessera.features.lite.running_hash import GENESIS, entity, nanoseconds, running_hash
-from tessera.features.lite.winner import winners
 from tessera.testing import serving
-from tests.features.lite.workspace_helpers import assert_sound, claims, log_rows, put, set_up_workspace
+from tests.claims.workspace_helpers import assert_sound, claims, log_rows, put, set_up_workspace
 from tests.system.race.concurrency import LONG
 
 TASKS = 1_000 if LONG else 200

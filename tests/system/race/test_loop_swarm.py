@@ -15,14 +15,14 @@ from typing import Any
 import pytest
 
 import tessera
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.canonical_json import receipt_hash, strict_json
 from tessera.core.errors import InvalidState, StaleLease, TesseraError
 from tessera.core.models import decode
 from tessera.core.names import EVENT_NUMBER
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
 from tessera.storage.sqlite.loop_engine import LoopEngine
-from tessera.surface import SURFACE
 from tests.support.raw_sql import open_sqlite
 
 CALLERS = 300

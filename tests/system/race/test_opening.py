@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 import tessera
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
 from tessera.core.errors import Unavailable
 from tessera.core.runtime import real_runtime
-from tessera.features.access.grants import OWNER
-from tessera.features.queue.models import AskCounts
+from tessera.queue.models import AskCounts
 from tessera.storage.sqlite.loop_engine import LoopEngine
-from tessera.surface import SURFACE
 from tests.support.long_runs import LONG
 from tests.system.crash.invariants import assert_consistent
 from tests.system.race import closing

@@ -11,7 +11,7 @@
 #     pg_dump --no-owner --no-privileges --inserts DSN | grep -v '^\\' > DIRECTORY/NAME.sql
 #     tar --sort=name --owner=0 --group=0 --numeric-owner -C DIRECTORY -cJf tests/system/released/VERSION.tar.xz .
 set -euo pipefail
-agent=$(realpath "$(dirname "$0")/../../swarm/scripted_agent.py")
+agent=$(realpath "$(dirname "$0")/../../support/team/scripted_agent.py")
 mkdir -p "$1/answers" && cd "$1" && here=$PWD
 export XDG_STATE_HOME=$here/xdg-state
 id() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }

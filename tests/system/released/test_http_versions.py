@@ -10,7 +10,7 @@ import pytest
 import tessera
 from tessera.core.names import API_VERSION, VERSION
 from tessera.errors import NotFound, Unavailable
-from tests.service.running import HOST, serving
+from tests.server.running import HOST, serving
 from tests.support.last_release import released_source
 
 pytestmark = pytest.mark.costly

@@ -8,7 +8,7 @@ import tessera
 from tessera.core.runtime import real_runtime
 from tessera.storage.d1.database import Database
 from tessera.storage.d1.statements import BoundStatement
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.support import raw_sql
 from tests.system.cloudflare.databases import Databases
 

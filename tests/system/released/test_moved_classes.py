@@ -37,7 +37,7 @@ def report(context: tessera.SyncTaskContext) -> list:
     except Exception as error:
         raised = type(error)
     context.receive(str)
-    from tessera.features.alerts.webhook_channel import NotDelivered
+    from tessera.monitoring.alerts.webhook_channel import NotDelivered
     return [counts == tessera.models.QueueCounts(done=7), raised is NotDelivered]
 
 handle = report.options(task_id="t").enqueue() if is_old else report.handle("t")

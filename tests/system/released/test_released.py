@@ -19,10 +19,10 @@ from msgspec.structs import replace
 
 import tessera
 from tessera import messages
-from tessera.bridge.loop import Bridge
-from tessera.bridge.rules import load_rules
 from tessera.cli.main import main
 from tessera.messages.json_rows import Partial, Since
+from tessera.team.waking.loop import Bridge
+from tessera.team.waking.rules import load_rules
 from tessera.testing import World
 from tessera.wake.replay import replay
 from tests.system.released.fixtures import VERSIONS, load_dump, thorough

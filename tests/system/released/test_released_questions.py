@@ -11,11 +11,11 @@ import pytest
 
 import tessera
 from tessera import Tessera
-from tessera.swarm.permissions.rules import Request
-from tessera.swarm.runners.permissions import standing_permissions
-from tessera.swarm.runners.permissions.approvals import Approvals
+from tessera.repository.permissions.rules import Request
+from tessera.team.agents.permissions import standing_permissions
+from tessera.team.agents.permissions.approvals import Approvals
 from tessera.testing import World
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.system.cloudflare.databases import Databases
 from tests.system.released.fixtures import HERE, unpack
 from tests.system.released.questions import scenario

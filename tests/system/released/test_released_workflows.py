@@ -19,9 +19,9 @@ import tessera
 from tessera import Tessera
 from tessera.cli.main import main
 from tessera.models import Lease
-from tessera.swarm.runners.launching.programs import TESSERA
-from tests.swarm.conftest import fork_python  # noqa: F401
-from tests.swarm.project import AGENT, IDENTITY
+from tessera.team.agents.launching.programs import TESSERA
+from tests.support.team.fixtures import fork_python  # noqa: F401
+from tests.support.team.project import AGENT, IDENTITY
 from tests.system.released.fixtures import VERSIONS, load_dump, relocate, thorough
 
 pytestmark = [pytest.mark.empty_database, pytest.mark.costly]

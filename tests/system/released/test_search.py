@@ -7,8 +7,8 @@ import sys
 import pytest
 
 import tessera
-from tests.features.search.scene import index, indexed, refs, unindexed
 from tests.mcp.store_urls import url  # noqa: F401
+from tests.search.scene import index, indexed, refs, unindexed
 from tests.support.last_release import released_source
 from tests.system.released.fixtures import VERSIONS, load_dump
 

@@ -88,7 +88,7 @@ def test_code_names_decisions_that_exist() -> None:
     assert pages.keys() - {name.partition("#")[0] for name in named} == {"README.md"}
 
 
-@pytest.mark.parametrize("package", ["features/lite", "messages", "wake"])
+@pytest.mark.parametrize("package", ["claims", "messages", "wake"])
 def test_package_readme_lists_every_module(package: str) -> None:
     """A package's README lists all of its modules."""
     folder = ROOT / "src" / "tessera" / package

@@ -29,10 +29,10 @@ ACCEPTED = {
     "tessera.client.asynchronous.AsyncClient.__getattr__",
     "tessera.client.asynchronous.AsyncTessera.__getattr__",
     "tessera.client.synchronous.Client.__getattr__",
-    "tessera.features.search.models.SearchHits.coverage",
-    "tessera.features.upkeep.models.Exported.format_needed",
-    "tessera.library.export.ExportMethods.export_entries",
-    "tessera.library.tessera.Tessera.__getattr__",
+    "tessera.search.models.SearchHits.coverage",
+    "tessera.maintenance.models.Exported.format_needed",
+    "tessera.api.export.ExportMethods.export_entries",
+    "tessera.api.tessera.Tessera.__getattr__",
 }
 IMPORT = re.compile(r"\b(?:from tessera[\w.]* import (?:\([^)]*\)|[\w, *]+)|import tessera(?:\.\w+)+)")
 
@@ -64,7 +64,7 @@ def public_modules(module: griffe.Module) -> Iterator[griffe.Module]:
 def has_lost_no_public_base(change: griffe.Breakage) -> bool:
     """Return True if the bases that Griffe reports as removed are Tessera's own mixins, or remain."""
     return change.kind is griffe.BreakageKind.CLASS_REMOVED_BASE and all(
-        base.canonical_path.startswith("tessera.library.")
+        base.canonical_path.startswith(("tessera.api.", "tessera.library."))
         or issubclass(resolve_name(change.obj.path), resolve_name(base.canonical_path))
         for base in change.old_value
     )
@@ -153,4 +153,4 @@ def test_internal_imports_are_found() -> None:
     text = (
         "import tessera.core\n  from tessera import (\n App,\n app)\nfrom tessera.worker.slots import A as B"
     )
-    assert internal_imports(text) == ["tessera.core", "tessera.app", "tessera.worker.slots.A"]
+    assert internal_imports(text) == ["tessera.core", "tessera.opening", "tessera.worker.slots.A"]

@@ -17,7 +17,7 @@ from markdown_it import MarkdownIt
 from playwright.sync_api import Page, expect
 
 from docs import website
-from tests.service.browser.conftest import chromium
+from tests.server.browser.conftest import chromium
 
 pytestmark = pytest.mark.external
 

@@ -24,20 +24,21 @@ BANNED = {
     # Only entry points choose a clock: commands, a process's set-up, and the defaults of the public API.
     r"\breal_runtime\b": (
         "tessera/cli/",
-        "swarm/on_demand/main.py",
-        "swarm/on_demand/models.py",
-        "swarm/on_demand/repair.py",
-        "swarm/on_demand/verify.py",
-        "swarm/supervisor/worker_process.py",
+        "team/on_demand/main.py",
+        "team/on_demand/models.py",
+        "team/on_demand/repair.py",
+        "team/on_demand/verify.py",
+        "team/supervisor/worker_process.py",
         "worker/monitoring.py",
         "core/runtime.py",
-        "tessera/app.py",
+        "tessera/opening.py",
+        "server/entry_points.py",
         "client/asynchronous.py",
         "client/synchronous.py",
         "messages/mail.py",
         "worker/worker.py",
         "testing/loop_thread.py",
-        "testing_postgres.py",
+        "testing/postgres.py",
     ),
     r"^\s*(import|from) (time|random|secrets|uuid|datetime)\b": (
         "core/runtime.py",
@@ -88,7 +89,7 @@ BANNED = {
         "d1/reads.py",
         "d1/statements.py",
         "sqlite/purge.py",
-        "testing_postgres.py",
+        "testing/postgres.py",
     ),
 }
 
@@ -119,8 +120,8 @@ def test_every_module_follows_the_rules() -> None:
 def test_a_violation_is_found(line: str) -> None:
     docstring = '"""A docstring may mention real_runtime(), and select words from SQL."""'
 
-    assert list(_violations("/swarm/new.py", docstring)) == []
-    assert len(list(_violations("/swarm/new.py", f"{docstring}\n{line}"))) == 1
+    assert list(_violations("/team/new.py", docstring)) == []
+    assert len(list(_violations("/team/new.py", f"{docstring}\n{line}"))) == 1
 
 
 @pytest.mark.costly
@@ -155,7 +156,7 @@ def test_a_change_to_an_execution_is_found(line: str, is_change: bool) -> None:
 
 def test_every_statement_is_used() -> None:
     """Every SQL statement is used by a feature. An operation or field of the same name does not count."""
-    interfaces = {"cli", "client", "library", "models.py", "service", "mcp", "surface.py"}
+    interfaces = {"api", "cli", "client", "mcp", "models.py", "server"}
     source = "".join(
         path.read_text(encoding="utf-8")
         for path in PACKAGE.rglob("*.py")

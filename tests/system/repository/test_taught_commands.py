@@ -24,22 +24,22 @@ TAUGHT = TOPIC_COMMANDS.union(*MAIN_COMMANDS.values())
 REPLACED = {"tasks send", "tasks requeue"}  # subcommands of a taught group
 SOURCE_EXCEPTIONS = {
     # Text for agents, and the API reference.
-    "bridge/rules.py": {"guide"},
+    "team/waking/rules.py": {"guide"},
     "cli/workers/steering.py": {"notes"},
-    "swarm/runners/prompts/lessons.py": {"documents"},
-    "swarm/runners/agent_tools/tools_scope.py": {"documents", "reflex"},
-    "service/http/builtin_routes.py": {"guide", "openapi"},
+    "team/agents/prompts/lessons.py": {"documents"},
+    "team/agents/agent_tools/tools_scope.py": {"documents", "reflex"},
+    "server/http/builtin_routes.py": {"guide", "openapi"},
     # Patterns for permission rules, which are not hints.
-    "team/ask_rules.py": {"accept", "resume", "review"},
+    "team/setup/ask_rules.py": {"accept", "resume", "review"},
     # The next step after a low-level command.
     "cli/lite/views.py": {"submit"},
     "cli/tasks/commands.py": {"cancel"},
     "cli/tasks/views.py": {"heartbeat", "submit"},
-    "features/data/files/buckets.py": {"buckets"},
+    "data/files/buckets.py": {"buckets"},
     # Only these commands page through a history that is too long for `logs`.
     "cli/tasks/history.py": {"notes", "questions"},
     # Only this command shows a worker's expired leases.
-    "library/attention.py": {"workers"},
+    "monitoring/attention.py": {"workers"},
 }
 # Guides about stored files, and those whose examples act as a worker by hand.
 GUIDE_EXCEPTIONS = {

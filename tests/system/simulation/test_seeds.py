@@ -53,7 +53,7 @@ def accept_stale_tokens(patch):
         if task.state != LEASED:
             raise StaleLease
 
-    patch.setattr("tessera.features.queue.leasing.leases.require_live", require_live)
+    patch.setattr("tessera.queue.leasing.leases.require_live", require_live)
 
 
 def forget_the_last_step(patch):
@@ -67,7 +67,7 @@ def forget_the_last_step(patch):
 
 
 def forget_idempotency_keys(patch):
-    patch.setattr("tessera.features.queue.finishing.submit._results", lambda tx, keys: {})
+    patch.setattr("tessera.queue.finishing.submit._results", lambda tx, keys: {})
 
 
 def skip_the_grace_period(patch):
@@ -85,7 +85,7 @@ def believe_a_proxy(patch):
 
 def never_remind(patch):
     patch.setattr(
-        "tessera.bridge.sent_wakes.Wake.allows_another",
+        "tessera.team.waking.sent_wakes.Wake.allows_another",
         lambda wake, tasks, _: not wake.undone(tasks) and wake.state != "pending",
     )
 

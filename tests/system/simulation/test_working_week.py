@@ -10,13 +10,13 @@ import pytest
 
 from tessera.cli.mcp.set_up_plans import CRASHES_MAX
 from tessera.core.task_addresses import recipient_of, sender_of
-from tessera.team.leases import heartbeats
-from tessera.team.sessions import joining
-from tessera.team.task_wakes import JOINED_WAKES_MAX
+from tessera.team.joined.leases import heartbeats
+from tessera.team.joined.sessions import joining
+from tessera.team.joined.task_wakes import JOINED_WAKES_MAX
 from tests.support import long_runs
 from tests.support.simulation.cluster import simulated
 from tests.support.simulation.joined import Machine
-from tests.team.joined_agents import needs_attention
+from tests.team.joined.joined_agents import needs_attention
 
 MINUTE = 60
 HOUR = 3_600

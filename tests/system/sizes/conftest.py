@@ -9,7 +9,7 @@ import pytest
 
 import tessera
 from tessera.testing import World
-from tessera.testing_postgres import database
+from tessera.testing.postgres import database
 from tests.system.cloudflare.databases import Databases
 from tests.system.sizes.queue_fixture import QueueFixture
 from tests.system.sizes.table import ENGINES, LONG

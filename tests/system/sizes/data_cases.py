@@ -6,16 +6,16 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+from tessera.access.models import NAMES_PER_GRANT_MAX
+from tessera.claims.models import ACCOUNTS_PER_ROLE_MAX, CAPABILITIES_MAX, ROLES_PER_AGENT_MAX, Claimed
+from tessera.claims.recover_claims import CLAIMS_PER_RECOVERY_MAX
 from tessera.core import limits
-from tessera.features.access.models import NAMES_PER_GRANT_MAX
-from tessera.features.alerts import node_role, stored_alerts
-from tessera.features.alerts.detection import DetectorState, detect
-from tessera.features.alerts.rules_file import Channel, Rule, Rules
-from tessera.features.lite.models import ACCOUNTS_PER_ROLE_MAX, CAPABILITIES_MAX, ROLES_PER_AGENT_MAX, Claimed
-from tessera.features.lite.recover_claims import CLAIMS_PER_RECOVERY_MAX
 from tessera.library import Tessera
+from tessera.monitoring.alerts import node_role, stored_alerts
+from tessera.monitoring.alerts.detection import DetectorState, detect
+from tessera.monitoring.alerts.rules_file import Channel, Rule, Rules
 from tessera.testing import temporary_store
-from tests.features.lite.workspace_helpers import ROLE, Steps, next_of, put, set_up_workspace
+from tests.claims.workspace_helpers import ROLE, Steps, next_of, put, set_up_workspace
 from tests.system.sizes.queue_fixture import QUEUE_SETTINGS, QueueFixture, chunks, nonzero
 from tests.system.sizes.table import case
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from tessera.api.operations import SURFACE
 from tessera.errors import InvalidRequest
-from tessera.surface import SURFACE
 from tests.system.sizes import bulk_cases, data_cases, task_cases  # noqa: F401 - importing them registers their cases
 from tests.system.sizes.queue_fixture import QueueFixture
 from tests.system.sizes.table import CASES, ENGINES, Case

@@ -8,8 +8,8 @@ import click
 
 from tessera.cli.common.options import opened
 from tessera.core.locations.store_urls import resolve_store_url
-from tessera.features.triage.agent_list import AgentList, only_name
-from tessera.team import known_agents
+from tessera.monitoring.triage.agent_list import AgentList, only_name
+from tessera.team.joined import known_agents
 from tessera.wake import addressing
 from tessera.wake.client import Client
 from tessera.wake.paths import state_directory

@@ -17,7 +17,7 @@ from tessera.cli.common import options
 from tessera.core.errors import TesseraError
 
 if TYPE_CHECKING:
-    from tessera.features.queue.models import Question
+    from tessera.queue.models import Question
 
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "yes", "y", "approve"), True),

@@ -19,13 +19,13 @@ import msgspec
 from tessera.agent_programs import marker_in
 from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.text.safe_text import one_line
-from tessera.swarm import config
-from tessera.swarm.git import state_directory
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.git.clone import content_of
-from tessera.swarm.init import edits
-from tessera.swarm.init.edits import Edits
-from tessera.swarm.sandbox.sandbox import Sandbox, SandboxUnavailable
+from tessera.repository import config
+from tessera.repository.git import state_directory
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.git.clone import content_of
+from tessera.repository.sandbox.sandbox import Sandbox, SandboxUnavailable
+from tessera.team.setup import edits
+from tessera.team.setup.edits import Edits
 from tessera.team.started import unsafe_settings
 from tessera.team.started.unsafe_settings import Unsafe
 

@@ -52,7 +52,7 @@ def _log(path: str) -> None:
     import logging
 
     from tessera.core import runtime, settings
-    from tessera.service.telemetry.request_log import LogFormatter
+    from tessera.core.log_format import LogFormatter
 
     if settings.for_worker(os.environ).log != "json":
         report(path)

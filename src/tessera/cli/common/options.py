@@ -151,7 +151,7 @@ def opened(
         from tessera.client import Client
 
         return Client(url, key, **given(retries=retries))
-    from tessera.app import LocalTransport, open, open_for_command
+    from tessera.opening import LocalTransport, open, open_for_command
 
     if not makes:
         _require_store(url, of_agents=of_agents)
@@ -168,8 +168,8 @@ def _require_store(url: str, *, of_agents: bool) -> None:
     Set `of_agents` for commands that manage coding agents. The error then suggests running `tessera team`, as
     it also does for a missing `tessera.db` next to a `swarm.toml`.
     """
-    from tessera.app import existing
     from tessera.core.locations.store_urls import file_of
+    from tessera.opening import existing
 
     try:
         existing(url)
@@ -487,7 +487,7 @@ class Priority(click.ParamType[int]):
         try:
             return int(value)
         except ValueError:
-            from tessera.swarm.plans.vocabulary import priority_of
+            from tessera.plans.vocabulary import priority_of
 
             number = priority_of(value)
         if number is None:

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import click
 
-from tessera.swarm.plans import doubts
-from tessera.swarm.plans.model import Item, Plan
+from tessera.plans import doubts
+from tessera.plans.model import Item, Plan
 
 
 def settled(plan: Plan, stored: Callable[[], set[Item]]) -> Plan:

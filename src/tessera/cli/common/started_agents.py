@@ -22,7 +22,7 @@ from tessera.core.runtime import real_runtime
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.library.attention import Finding
+    from tessera.monitoring.attention import Finding
     from tessera.team.started.restarts import Restarts
     from tessera.team.started.stalls import Situation
 
@@ -117,8 +117,8 @@ class Watch(ExitStack):
 
     def _store(self) -> Tessera:
         """Open the store as the supervisor does, because the command's own key may not see the team."""
-        from tessera.app import existing, open_for_command
         from tessera.core.locations.store_urls import is_service
+        from tessera.opening import existing, open_for_command
         from tessera.team.started.records import Records
 
         with self._lock:

@@ -17,8 +17,8 @@ from tessera.core.states import state_word
 from tessera.core.text.safe_text import shortened, visible
 
 if TYPE_CHECKING:
-    from tessera.features.triage.models import FoundTask
     from tessera.library import Tessera
+    from tessera.monitoring.triage.models import FoundTask
 
 _CANDIDATES_MAX: Final = 10
 _GENERATED: Final = re.compile("t_[0-9a-f]{32}|(delegated|do)-[0-9a-f]{12}")
@@ -73,7 +73,7 @@ def expand(store: Tessera, prefix: str) -> str:
 
 def _plan_items(store: Tessera, key: str) -> list[FoundTask]:
     """Return the newest task of each plan item that has the setting `id=key`, or the number `key`."""
-    from tessera.swarm.plans import lookup
+    from tessera.plans import lookup
 
     try:
         return [

@@ -18,7 +18,7 @@ from tessera.core.errors import Forbidden
 from tessera.core.limits import PAGE_MAX
 from tessera.core.purposes import is_for_person
 from tessera.core.task_addresses import sender_of
-from tessera.team import ask_rules
+from tessera.team.setup import ask_rules
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

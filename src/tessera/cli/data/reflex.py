@@ -45,7 +45,7 @@ def learn(store: Tessera, emit: Any, key: str, trigger: str, step: Any, expected
     Example:
       tessera reflex learn rotate-keys "rotate the signing keys" '{"run": "make rotate"}'
     """
-    from tessera.features.data.recall.terms import parse
+    from tessera.data.recall.terms import parse
 
     if not parse(trigger):
         raise InvalidRequest("TRIGGER: describe the situation in words, such as 'the build is failing'")

@@ -8,12 +8,12 @@ from typing import Any
 import click
 
 from tessera import models
+from tessera.changes import steering
+from tessera.changes.rounds import Round
 from tessera.cli.common import answers, options
 from tessera.core.errors import InvalidState
 from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
-from tessera.library.user_tasks import steering
-from tessera.library.user_tasks.rounds import Round
 
 _QUESTION = click.argument("question_id", metavar="QUESTION")
 _TEXT = click.argument("text", type=options.TEXT)
@@ -143,7 +143,7 @@ def answer(store: Tessera, emit: Any, question_id: str, answer: Any, worker: str
       tessera questions answer q_0198c2 Apache-2.0 --worker ann
     """
     from tessera.cli.common.user_decisions import require_right_to_answer
-    from tessera.team.calling_agent import calling_agent
+    from tessera.team.joined.calling_agent import calling_agent
 
     require_right_to_answer(store, question_id)
     answer = answers.resolve(answer, lambda: [store.question(question_id)])
@@ -195,7 +195,7 @@ def always(store: Tessera, emit: Any, queue: str | None) -> None:
     Example:
       tessera questions always
     """
-    from tessera.swarm.runners.permissions import standing_permissions as standing
+    from tessera.team.agents.permissions import standing_permissions as standing
 
     emit(models.Questions(standing.granted(store, queue), None))
 
@@ -215,7 +215,7 @@ def revoke(store: Tessera, emit: Any, question_id: str) -> None:
       tessera questions revoke q_0198c2
     """
     from tessera.cli.handover.views import Revocation
-    from tessera.swarm.runners.permissions import standing_permissions as standing
+    from tessera.team.agents.permissions import standing_permissions as standing
 
     revoked = standing.revoke(store, question_id)
     emit(Revocation(question_id, bool(revoked)), models.Questions(revoked, None))

@@ -108,7 +108,7 @@ def secret(store: Tessera, emit: Any, workspace_id: str) -> None:
     Example:
       tessera lite secret ws_acme > ws_acme.secret
     """
-    from tessera.features.lite.models import WorkspaceSecret
+    from tessera.claims.models import WorkspaceSecret
 
     emit(WorkspaceSecret(workspace_id, store.workspace_secret(workspace_id)))
 
@@ -128,7 +128,7 @@ def verifier(language: str) -> None:
     from importlib.resources import files
 
     name = {"python": "verify_topic.py", "javascript": "verify_topic.mjs"}[language]
-    click.echo((files("tessera.features.lite") / "verifiers" / name).read_bytes(), nl=False)
+    click.echo((files("tessera.claims") / "verifiers" / name).read_bytes(), nl=False)
 
 
 @click.command()
@@ -144,6 +144,6 @@ def topic(store: Tessera, emit: Any) -> None:
     Example:
       tessera lite topic
     """
-    from tessera.features.lite.models import MadeTopic
+    from tessera.claims.models import MadeTopic
 
     emit(MadeTopic(store.make_topic()))

@@ -50,7 +50,7 @@ def progress() -> Iterator[ProgressCallback]:
 @contextmanager
 def _existing(url: str) -> Iterator[Tessera]:
     """Open an existing store. Never create one."""
-    from tessera.app import existing, open_for_command
+    from tessera.opening import existing, open_for_command
 
     existing(url)
     with open_for_command(url) as store:
@@ -208,7 +208,7 @@ def new_epoch(url: str, emit: Any, yes: bool) -> None:
     Example:
       tessera new-epoch --store postgresql://tessera@db.example.com/tessera
     """
-    from tessera.app import existing
+    from tessera.opening import existing
 
     existing(url)
     if not yes and sys.stdin.isatty():
@@ -229,9 +229,9 @@ def upgrade_store(url: str) -> None:
     Example:
       tessera upgrade-store
     """
-    from tessera.app import LocalTransport, existing
-    from tessera.features.data.recall import backfill
-    from tessera.features.search import indexing
+    from tessera.data.recall import backfill
+    from tessera.opening import LocalTransport, existing
+    from tessera.search import indexing
     from tessera.storage.operations import run_steps
 
     existing(url)

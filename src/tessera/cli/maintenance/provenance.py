@@ -12,11 +12,11 @@ import click
 
 from tessera.cli.common import options
 from tessera.core.text.safe_text import visible
-from tessera.swarm.git.state_directory import signing_directory
+from tessera.repository.git.state_directory import signing_directory
 
 if TYPE_CHECKING:
-    from tessera.swarm.attestation.statement import Run
-    from tessera.swarm.attestation.verification import Signed, Verification
+    from tessera.landing.provenance.statement import Run
+    from tessera.landing.provenance.verification import Signed, Verification
 
 _METHODS = {
     "merge-queue": "by the merge queue",
@@ -43,7 +43,7 @@ def signing_key(emit: options.Body, rotate: bool, pem: bool) -> None:
     Example:
       tessera signing-key >> team-keys.txt
     """
-    from tessera.swarm.attestation import dsse, keys
+    from tessera.landing.provenance import dsse, keys
 
     key = dsse.public_key(keys.secret(rotate=rotate))
     options.report(
@@ -58,7 +58,7 @@ def verify(revision: str, keys: Sequence[str], url: str | None, emit: options.Bo
 
     Return True if every commit passed. If `url` is given, also compare the records with that store.
     """
-    from tessera.swarm.attestation import verification
+    from tessera.landing.provenance import verification
 
     with nullcontext() if url is None else options.opened(url, None, makes=False) as store:
         result = verification.verify(Path.cwd(), revision, keys, store)

@@ -126,7 +126,7 @@ def run(store: Tessera, emit: Any) -> None:
     Example:
       tessera retention run
     """
-    from tessera.features.retention.models import Removed
+    from tessera.retention.models import Removed
 
     emit(Removed(removed=store.remove_expired(), more=False))
 
@@ -212,4 +212,4 @@ def verifier(language: str) -> None:
     from importlib.resources import files
 
     name = {"python": "verify_receipt.py", "javascript": "verify_receipt.mjs"}[language]
-    click.echo((files("tessera.features.retention") / "verifiers" / name).read_bytes(), nl=False)
+    click.echo((files("tessera.retention") / "verifiers" / name).read_bytes(), nl=False)

@@ -13,14 +13,14 @@ from msgspec.structs import replace
 import tessera
 from tessera.core.errors import InvalidRequest, TesseraError
 from tessera.core.locations.store_urls import DEFAULT_STORE
-from tessera.features.upkeep.models import Advice, Diagnosis
-from tessera.swarm import blockers, config
-from tessera.swarm.dependencies import blocked
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.git.command import GitError
-from tessera.swarm.lifecycle.tasks import queue_for
-from tessera.swarm.sandbox import choice
-from tessera.swarm.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable
+from tessera.landing.dependencies import blocked
+from tessera.landing.lifecycle.tasks import queue_for
+from tessera.maintenance.models import Advice, Diagnosis
+from tessera.repository import blockers, config
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.git.command import GitError
+from tessera.repository.sandbox import choice
+from tessera.repository.sandbox.sandbox import TURN_OFF, Sandbox, SandboxUnavailable
 
 _BLOCKAGES_MAX: Final = 5
 

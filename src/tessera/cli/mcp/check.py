@@ -11,8 +11,8 @@ def find_problem(url: str, key: str | None) -> str | None:
 
     Return a description of the problem and its fix, or None if there is no problem.
     """
-    from tessera.app import existing
     from tessera.core.locations.store_urls import is_service
+    from tessera.opening import existing
 
     try:
         if not is_service(url):

@@ -12,8 +12,8 @@ from typing import Final
 from tessera.agent_programs.record import table
 from tessera.core.documents.agent_files import json_object, text_of, with_json
 from tessera.core.errors import InvalidRequest
-from tessera.team.ask_rules import CLAUDE_FILE, PATTERNS
-from tessera.team.set_up_record import Before
+from tessera.team.setup.ask_rules import CLAUDE_FILE, PATTERNS
+from tessera.team.setup.set_up_record import Before
 
 FILE: Final = CLAUDE_FILE
 # These apply even in the default mode, where a model approves commands, and when permissions are bypassed.

@@ -149,8 +149,8 @@ def install(
 
 def _swarm_root() -> Path:
     """Return the root of the current checkout. Raise `InvalidRequest` unless it has a valid `swarm.toml`."""
-    from tessera.swarm import config
-    from tessera.swarm.git.checkout import Checkout
+    from tessera.repository import config
+    from tessera.repository.git.checkout import Checkout
 
     root = Checkout(Path.cwd()).root
     config.read(root / config.FILE)
@@ -205,7 +205,7 @@ def stdio(
     from tessera.cli.common.started_agents import Watch
     from tessera.cli.mcp.stdio import serve
     from tessera.mcp.tool_server import form
-    from tessera.team.launch import Launch
+    from tessera.team.joined.launch import Launch
 
     chosen = form(wide=tools == "all", short=flags["short"], joined=bool(queues))
     if not queues:  # a joined agent's `Starter` watches instead, with the environment of its terminal

@@ -20,12 +20,13 @@ from tessera.core.errors import Forbidden, NotFound, ScopeDenied, TesseraError, 
 from tessera.core.locations.worktree_owner import is_agents_process
 from tessera.core.loggers import get_logger
 from tessera.core.models import decode
-from tessera.mcp import delegate_tools, stdio
+from tessera.mcp import stdio
 from tessera.mcp.declarations import Declaration, Offer, Result, find, listing
+from tessera.team.lead import blocking_tools
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.mcp.delegation import Progress
+    from tessera.team.lead.blocking_delegation import Progress
 
 POLL_SECONDS: Final = 1.0
 KEY_NAME: Final = "delegating agent"
@@ -38,8 +39,8 @@ def serve(directory: Path, url: str, key: str | None) -> None:
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     with Session(directory, url, key) as session:
         offer = Offer(
-            delegate_tools.INSTRUCTIONS,
-            lambda: listing(delegate_tools.TOOLS),
+            blocking_tools.INSTRUCTIONS,
+            lambda: listing(blocking_tools.TOOLS),
             lambda _, name, arguments: session.call(name, arguments),
         )
         asyncio.run(stdio.serve(offer))
@@ -66,7 +67,7 @@ class Session(ExitStack):
         """Call a tool and return its result or error. Raise `UnknownTool` if the tool is unknown."""
         from tessera.mcp.tool_catalog import problem
 
-        tool = find(delegate_tools.TOOLS, name)
+        tool = find(blocking_tools.TOOLS, name)
         clock = asyncio.get_running_loop().time
         try:
             request: Any = decode(strict_json(arguments), tool.request)
@@ -84,8 +85,8 @@ class Session(ExitStack):
 
     def store(self) -> Tessera:
         """Return the store as the tools use it: with a valid key that covers only the swarm's queues."""
-        from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX
-        from tessera.swarm import config
+        from tessera.changes.names import LANDING_QUEUE_SUFFIX
+        from tessera.repository import config
 
         queues = config.read(self._directory / config.FILE).queues
         with suppress(Unauthorized):
@@ -111,8 +112,8 @@ class Session(ExitStack):
         return self._restricted
 
     def _run(self, tool: Declaration, request: Any) -> Progress:
-        from tessera.library.git_history.reader import reader_of
-        from tessera.mcp.delegation import Delegation
+        from tessera.changes.git_history.reader import reader_of
+        from tessera.team.lead.blocking_delegation import Delegation
 
         if is_agents_process():  # it could otherwise multiply its budget
             raise Forbidden("a swarm's agent cannot use these tools", next="Do the work, or use `split`.")
@@ -122,9 +123,9 @@ class Session(ExitStack):
             return tool.function(delegation, request)
 
     def _open(self) -> Tessera:
-        from tessera.app import open
-        from tessera.swarm.git.checkout import Checkout
-        from tessera.swarm.supervisor import default_store
+        from tessera.opening import open
+        from tessera.repository.git.checkout import Checkout
+        from tessera.team.supervisor import default_store
 
         url = default_store.find(Checkout(self._directory), self._url)
         if "://" not in url and not Path(url).exists():
@@ -133,8 +134,8 @@ class Session(ExitStack):
 
     def _is_running(self, store: Tessera) -> bool:
         """Return True if `tessera up` runs in the checkout, or if a shared store has a live worker."""
-        from tessera.swarm.git.checkout import CONTROL_DIRECTORY
-        from tessera.swarm.supervisor.processes import LOCK
+        from tessera.repository.git.checkout import CONTROL_DIRECTORY
+        from tessera.team.supervisor.processes import LOCK
         from tessera.wake.system.processes import started
 
         # Testing the lock itself could make a concurrent `tessera up` fail.

@@ -16,7 +16,7 @@ from tessera.cli.mcp import claude_permission, config_files
 from tessera.core.documents.agent_files import text_of
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
-from tessera.team.set_up_record import CHECKOUT_FILES, Installed, checkouts
+from tessera.team.setup.set_up_record import CHECKOUT_FILES, Installed, checkouts
 
 EXCLUDED_FILES: Final = {**CHECKOUT_FILES, "claude": claude_permission.FILE}
 

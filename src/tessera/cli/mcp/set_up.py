@@ -13,7 +13,7 @@ from tessera.cli.mcp import set_up_plans
 from tessera.cli.mcp.config_files import start_command
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations import repository_store
-from tessera.team import set_up_record
+from tessera.team.setup import set_up_record
 
 _NEXT: Final = """\
 This repository is set up. Start or restart an agent in it, and add a task from another terminal:

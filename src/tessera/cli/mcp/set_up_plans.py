@@ -22,7 +22,7 @@ from tessera.core.limits import LEASE_SECONDS_MAX
 from tessera.core.locations import repository_store
 from tessera.core.locations.store_paths import DEFAULT_STORE, is_file, path_of
 from tessera.core.models import decode
-from tessera.team import set_up_record
+from tessera.team.setup import set_up_record
 from tessera.wake.gita import gita_entries, gita_registry
 
 CRASHES_MAX: Final = 5  # with this setting, a sleeping laptop or a reboot costs a task no attempt

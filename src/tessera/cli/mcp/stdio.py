@@ -23,8 +23,8 @@ from tessera.mcp.declarations import Caller, Offer, Result
 
 if TYPE_CHECKING:
     from tessera.mcp.tool_catalog import Tool
-    from tessera.team.conversations import Conversations
-    from tessera.team.launch import Launch
+    from tessera.team.joined.conversations import Conversations
+    from tessera.team.joined.launch import Launch
 
 log = get_logger("tessera.mcp")
 JOIN_SECONDS: Final = 0.5  # after the start, so that the imports for joining do not delay the handshake
@@ -57,7 +57,7 @@ async def _serve(launch: Launch, held: bool) -> None:
     @cache
     def conversations() -> Conversations:
         from tessera.core.runtime import real_runtime
-        from tessera.team.conversations import Conversations
+        from tessera.team.joined.conversations import Conversations
 
         return Conversations(launch, lambda key: partial(execute, key), real_runtime())
 
@@ -122,7 +122,7 @@ class _Local:
     """
 
     def __init__(self, url: str, key: str | None) -> None:
-        from tessera.app import LocalTransport
+        from tessera.opening import LocalTransport
 
         self._store = tessera.open(url, key=key)
         if isinstance(self._store.door, LocalTransport):
@@ -133,8 +133,8 @@ class _Local:
 
         Polling is needed because this process is not notified when another process changes the store.
         """
-        from tessera.app import POLL_SECONDS
-        from tessera.features.queue.reading import waitable
+        from tessera.opening import POLL_SECONDS
+        from tessera.queue.reading import waitable
 
         clock = asyncio.get_running_loop().time
         until = clock() + waitable.seconds(tool.ask(arguments)[0])

@@ -7,7 +7,7 @@ from typing import Final
 
 from tessera.agent_programs.record import table
 from tessera.core.documents.json_editing import edited
-from tessera.team.ask_rules import OPENCODE_SHELLS, PATTERNS
+from tessera.team.setup.ask_rules import OPENCODE_SHELLS, PATTERNS
 
 _ASKS: Final = dict.fromkeys(PATTERNS, "ask")
 

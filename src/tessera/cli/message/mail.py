@@ -81,7 +81,7 @@ def send(
       git diff | tessera message send dev4.reviewer --subject 'the diff' --idempotency-key diff-7
     """
     from tessera.cli.message import team
-    from tessera.team import mail_recipients
+    from tessera.team.joined import mail_recipients
 
     if (to is None) == (to_id is None):
         raise click.UsageError("pass exactly one of TO and --to-id")

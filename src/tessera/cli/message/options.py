@@ -94,7 +94,7 @@ def expanded(mail: Mail, name: str) -> str:
         mail.shown(name)
         return name
     from tessera.cli.common import agent_names
-    from tessera.team import mail_recipients
+    from tessera.team.joined import mail_recipients
 
     return mail_recipients.of_agent(mail, name, None, agent_names.nearby()) or name
 

@@ -12,10 +12,10 @@ from tessera.cli.common.options import hint
 from tessera.cli.message import options, views, wake
 from tessera.core.errors import NotFound
 from tessera.core.text.safe_text import visible
-from tessera.features.triage.agent_list import NAMES_SHOWN_MAX
 from tessera.messages import AgentId, Mail, threads
-from tessera.team import mail_recipients, user_address
-from tessera.team.calling_agent import calling_agent
+from tessera.monitoring.triage.agent_list import NAMES_SHOWN_MAX
+from tessera.team.joined import mail_recipients, user_address
+from tessera.team.joined.calling_agent import calling_agent
 
 
 @click.command()

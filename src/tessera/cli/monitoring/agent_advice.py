@@ -11,8 +11,8 @@ from msgspec.structs import replace
 import tessera
 from tessera.cli.monitoring.agents import Agents
 from tessera.core.errors import TesseraError
-from tessera.features.upkeep.models import Advice, Diagnosis
-from tessera.library.agent_reasons import Reason
+from tessera.maintenance.models import Advice, Diagnosis
+from tessera.monitoring.agent_reasons import Reason
 
 
 def added_to(diagnosis: Diagnosis, url: str) -> Diagnosis:

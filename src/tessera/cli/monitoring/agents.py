@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING
 from tessera.core.errors import TesseraError
 from tessera.core.locations import repository_store
 from tessera.core.runtime import real_runtime
-from tessera.library.agent_reasons import AgentReasons, Reason
-from tessera.team import known_agents, set_up_record
-from tessera.team.set_up_record import Installed
+from tessera.monitoring.agent_reasons import AgentReasons, Reason
+from tessera.team.joined import known_agents
+from tessera.team.setup import set_up_record
+from tessera.team.setup.set_up_record import Installed
 from tessera.wake.paths import state_directory
 from tessera.wake.reporting.presence import Member, Presence, RunningBridge, store_id
 

@@ -13,8 +13,8 @@ from tessera.core.limits import SECOND_US
 from tessera.core.times.durations import format_duration
 
 if TYPE_CHECKING:  # importing these at run time would slow down every other command
-    from tessera.features.alerts.rules_file import Rules
-    from tessera.features.alerts.trial_messages import Trial
+    from tessera.monitoring.alerts.rules_file import Rules
+    from tessera.monitoring.alerts.trial_messages import Trial
 
 
 class RuleShown(Struct, frozen=True):
@@ -90,7 +90,7 @@ def alert(response: models.Alert) -> Renderable:
 @view
 def rules(response: RulesShown) -> Renderable:
     """Show a table of rules and a table of channels."""
-    from tessera.features.alerts.rules_file import NEVER
+    from tessera.monitoring.alerts.rules_file import NEVER
 
     rows = (
         (

@@ -83,7 +83,7 @@ def rules(emit: Any, file: str) -> None:
       tessera alerts rules --alerts alerts.toml
     """
     from tessera.cli.monitoring.alert_views import shown
-    from tessera.features.alerts.rules_file import read_rules
+    from tessera.monitoring.alerts.rules_file import read_rules
 
     emit(shown(read_rules(file)))
 
@@ -103,8 +103,8 @@ def test(emit: Any, file: str, channels: tuple[str, ...]) -> None:
     """
     from tessera.cli.monitoring.alert_views import Trials
     from tessera.core.runtime import real_runtime
-    from tessera.features.alerts.rules_file import read_rules
-    from tessera.features.alerts.trial_messages import trials
+    from tessera.monitoring.alerts.rules_file import read_rules
+    from tessera.monitoring.alerts.trial_messages import trials
 
     rules = read_rules(file)
     if unknown := [name for name in channels if name not in rules.channels]:

@@ -198,9 +198,9 @@ def costs(
 
 def _show_unmeasured(store: Tessera, found: models.Costs, **filters: Any) -> None:
     """Name the joined agents, and the workers of the newest matching tasks that have reported no usage."""
+    from tessera.changes.names import helper_queues
     from tessera.cli.tasks.waiting_hints import agents_of
     from tessera.core.text.safe_text import one_line
-    from tessera.features.user_tasks.names import helper_queues
 
     own_queues = helper_queues(swarm_queues(store, None))  # landing a change calls no model
     tasks = store.find_tasks(limit=PAGE_MAX, **options.given(**filters)).tasks

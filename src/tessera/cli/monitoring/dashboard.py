@@ -12,6 +12,14 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct, structs
 
 from tessera import models
+from tessera.changes.names import (
+    LANDING_QUEUE_SUFFIX,
+    LIMITS_QUEUE,
+    POLLING_QUEUE_SUFFIX,
+    helper_queues,
+    with_landings,
+)
+from tessera.changes.problems import Kind, kind_of
 from tessera.cli.common import started_agents, text_layout
 from tessera.cli.common.table_fitting import wrapped
 from tessera.cli.common.text_layout import (
@@ -36,22 +44,15 @@ from tessera.core.system.host_name import host_name
 from tessera.core.text.money import amount_text, total_text
 from tessera.core.text.safe_text import visible
 from tessera.core.times.timestamps import instant_us, rfc3339
-from tessera.features.triage.agent_list import AgentList
-from tessera.features.user_tasks.names import (
-    LANDING_QUEUE_SUFFIX,
-    LIMITS_QUEUE,
-    POLLING_QUEUE_SUFFIX,
-    helper_queues,
-    with_landings,
-)
-from tessera.features.user_tasks.problems import Kind, kind_of
-from tessera.library import Tessera, attention
-from tessera.library.agent_reasons import AgentReasons
-from tessera.library.attention import Finding, Problem, age, short
+from tessera.library import Tessera
+from tessera.monitoring import attention
+from tessera.monitoring.agent_reasons import AgentReasons
+from tessera.monitoring.attention import Finding, Problem, age, short
+from tessera.monitoring.triage.agent_list import AgentList
 
 if TYPE_CHECKING:
-    from tessera.swarm.dependencies.blocked import Monitor
-    from tessera.swarm.supervisor.report import Report
+    from tessera.landing.dependencies.blocked import Monitor
+    from tessera.team.supervisor.report import Report
 
 STATUS_ROWS_MAX: Final = 10  # per section of `tessera status`
 JOB_TASKS_MAX: Final = 10  # the most urgent ones of each job, besides the tasks above them

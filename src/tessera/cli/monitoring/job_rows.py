@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import structs
 
+from tessera.changes.problems import description_in
 from tessera.cli.common import options, text_layout
 from tessera.cli.monitoring.rows import Row, Section
 from tessera.cli.tasks import retries
@@ -14,7 +15,6 @@ from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line, shortened
-from tessera.features.user_tasks.problems import description_in
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
@@ -33,8 +33,8 @@ def read(store: Tessera, limit: int, task_id: str | None = None) -> list[TeamJob
         return []
     if not found:
         return []
-    from tessera.library.git_history import jobs
-    from tessera.library.git_history.reader import reader_of
+    from tessera.changes.git_history import jobs
+    from tessera.changes.git_history.reader import reader_of
 
     return [jobs.checked(job, reader_of(Path.cwd())) for job in found]
 
@@ -48,7 +48,7 @@ def show_job(store: Tessera, task_id: str) -> None:
 def show_parts(store: Tessera, task_id: str) -> bool:
     """Print a task's parts, unless the command was given `--json`. Return True if any is unfinished."""
     for job in () if options.wants_json() else read(store, SHOWN_TASKS_MAX, task_id):
-        from tessera.features.workflows.jobs import UNFINISHED
+        from tessera.monitoring.workflows.jobs import UNFINISHED
 
         current = retries.current(store, store.task(task_id)).task_id
         if parts := [structs.replace(task, depth=0) for task in job.tasks if task.parent_id == current]:
@@ -72,7 +72,7 @@ def section(job: TeamJob) -> Section:
 
 
 def _row(task: TeamTask) -> Row:
-    from tessera.features.user_tasks.reviews.verdicts import COMMIT_CHARS_SHOWN
+    from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN
 
     branch = "  " * (task.depth - 1) + "└ " if task.depth else ""
     cost = measured_text(

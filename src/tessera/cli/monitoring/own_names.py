@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 
 from msgspec import structs
 
+from tessera.changes.names import LIMITS_QUEUE, helper_queues
 from tessera.cli.monitoring.rows import Row
-from tessera.features.user_tasks.names import LIMITS_QUEUE, helper_queues
-from tessera.library.attention import Problem
+from tessera.monitoring.attention import Problem
 
 
 class OwnNames:

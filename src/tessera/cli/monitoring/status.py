@@ -33,7 +33,7 @@ def status(store: Tessera, emit: Any) -> None:
       tessera status --json | jq -r '.attention[].command'
     """
     from tessera.cli.monitoring.dashboard import read_dashboard
-    from tessera.swarm.roots import root_of
+    from tessera.repository.roots import root_of
 
     url = click.get_current_context().params["url"]
     dashboard = read_dashboard(

@@ -11,23 +11,23 @@ from pathlib import Path
 
 from msgspec import structs
 
+from tessera.changes.names import LIMITS_QUEUE, with_landings
+from tessera.changes.stored import Awaited, waiting_text
 from tessera.cli.common.text_layout import Text, moment
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section
 from tessera.cli.monitoring.swarm_state import SwarmState
 from tessera.core.times.timestamps import rfc3339
-from tessera.features.user_tasks.names import LIMITS_QUEUE, with_landings
-from tessera.features.user_tasks.stored import Awaited, waiting_text
+from tessera.landing.dependencies import task_status
+from tessera.landing.dependencies.blocked import Blockage, Monitor, summarize
+from tessera.landing.dependencies.task_status import UserTask
+from tessera.landing.lifecycle.listing import read_title
 from tessera.library import Tessera
-from tessera.library.attention import Finding, Problem, age, short
-from tessera.swarm.dependencies import task_status
-from tessera.swarm.dependencies.blocked import Blockage, Monitor, summarize
-from tessera.swarm.dependencies.task_status import UserTask
-from tessera.swarm.git.checkout import CONTROL_DIRECTORY
-from tessera.swarm.lifecycle.listing import read_title
-from tessera.swarm.runners.live import listing
-from tessera.swarm.supervisor import last_run, lock_file, report, reported, summary
-from tessera.swarm.supervisor.advice import Advice
-from tessera.swarm.supervisor.report import Report, Run
+from tessera.monitoring.attention import Finding, Problem, age, short
+from tessera.repository.git.checkout import CONTROL_DIRECTORY
+from tessera.team.agents.live import listing
+from tessera.team.supervisor import last_run, lock_file, report, reported, summary
+from tessera.team.supervisor.advice import Advice
+from tessera.team.supervisor.report import Report, Run
 
 
 def read(
@@ -130,7 +130,7 @@ def _idle_session(entry: listing.Entry) -> Row:
 
 def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) -> Iterator[Finding]:
     """Name the command that ends each account's pause, unless a stall of the team does."""
-    from tessera.swarm.runners.agent_limits import accounts
+    from tessera.team.agents.agent_limits import accounts
 
     for account, (until_us, _) in accounts.account_pauses(store).items():
         command = accounts.end_command(account)
@@ -139,8 +139,8 @@ def _account_remedies(store: Tessera, now_us: int, stalls: Sequence[Finding]) ->
 
 
 def _paused_accounts(store: Tessera, now_us: int) -> Iterator[Row]:
-    from tessera.swarm.runners.agent_limits import accounts
-    from tessera.swarm.runners.turns import outages
+    from tessera.team.agents.agent_limits import accounts
+    from tessera.team.agents.turns import outages
 
     for account, (until_us, reason) in accounts.account_pauses(store).items():
         if until_us > now_us:

@@ -9,8 +9,8 @@ from msgspec import Struct
 
 if TYPE_CHECKING:
     from tessera.cli.monitoring.rows import Row, Section
-    from tessera.library.attention import Finding, Problem
-    from tessera.swarm.supervisor.report import Report
+    from tessera.monitoring.attention import Finding, Problem
+    from tessera.team.supervisor.report import Report
 
 
 class SwarmState(Struct, frozen=True):

@@ -11,12 +11,12 @@ from msgspec import Struct
 from tessera.cli.monitoring.rows import ROWS_MAX, Row, Section
 from tessera.core.credentials.redaction import redact
 from tessera.core.locations.default_catalog import default_catalog
-from tessera.library.attention import Finding, advice, short
+from tessera.monitoring.attention import Finding, advice, short
 
 if TYPE_CHECKING:
     from tessera import models
-    from tessera.features.triage.agent_list import AgentList
-    from tessera.library.team_report import TeamReport
+    from tessera.monitoring.team_report import TeamReport
+    from tessera.monitoring.triage.agent_list import AgentList
 
 
 class JoinedAgent(Struct, frozen=True):
@@ -52,7 +52,7 @@ def unread_mail() -> Iterator[Finding]:
     """Yield the user's unread mail as one problem, if there is any."""
     if not os.path.exists(default_catalog()):
         return
-    from tessera.team import user_address
+    from tessera.team.joined import user_address
 
     if messages := user_address.unread_or_nothing():
         *earlier, latest = messages

@@ -31,7 +31,7 @@ def top(store: Tessera) -> None:
     """
     from tessera.cli.common import text_layout
     from tessera.cli.monitoring.dashboard import read_dashboard
-    from tessera.swarm.roots import root_of
+    from tessera.repository.roots import root_of
 
     root = root_of(Path.cwd())
     url = click.get_current_context().params["url"]

@@ -14,6 +14,8 @@ import click
 from rich.console import Console, ConsoleDimensions
 from rich.text import Text
 
+from tessera.changes import steering
+from tessera.changes.names import with_landings
 from tessera.cli.common import render, text_layout
 from tessera.cli.common.text_layout import Group, Renderable
 from tessera.cli.common.user_decisions import require_right_to_answer
@@ -29,13 +31,11 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import PAGE_MAX, SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import shortened, visible
-from tessera.features.triage.full_pages import full_page
-from tessera.features.user_tasks.names import with_landings
+from tessera.landing.dependencies.blocked import Monitor
 from tessera.library import Tessera
-from tessera.library.user_tasks import steering
-from tessera.swarm.dependencies.blocked import Monitor
-from tessera.swarm.open_session import open_session
-from tessera.swarm.runners.agent_limits import approvals
+from tessera.monitoring.triage.full_pages import full_page
+from tessera.team.agents.agent_limits import approvals
+from tessera.team.open_session import open_session
 
 REFRESH_US: Final = 2 * SECOND_US  # between refreshes
 BACKOFF_FACTOR: Final = 5  # after a slow refresh, wait this many times its duration

@@ -109,7 +109,7 @@ def resume(store: Tessera, emit: Any, name: str) -> None:
       tessera unpause builds
       tessera queues resume builds
     """
-    from tessera.library.attention import timed_pause
+    from tessera.monitoring.attention import timed_pause
 
     _report_state(emit, store.resume_queue(name))
     if pause := timed_pause(store, name):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tessera import models
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, view
-from tessera.features.schedules.slots import described
+from tessera.queue.schedules.slots import described
 
 
 @view

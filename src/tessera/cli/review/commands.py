@@ -12,8 +12,8 @@ import click
 from tessera.cli.common import options
 
 if TYPE_CHECKING:
+    from tessera.changes.reviews.verdicts import Decision
     from tessera.cli.review.lookup import Decided, Pending
-    from tessera.features.user_tasks.reviews.verdicts import Decision
     from tessera.library import Tessera
 
 _LINE_COMMENT: Final = re.compile(r"(.+?):(-?[1-9][0-9]{0,8}):\s*(\S.*)", re.DOTALL)
@@ -162,7 +162,7 @@ def decide(
     worker: str | None = None,
 ) -> Decided:
     """Record a verdict on a review, given the values of `verdict_options`."""
-    from tessera.features.user_tasks.reviews.verdicts import Comment, Verdict
+    from tessera.changes.reviews.verdicts import Comment, Verdict
 
     pending.require_commit(commit)
     lines = tuple(Comment(match[1], int(match[2]), match[3]) for match in comments)
@@ -185,9 +185,9 @@ def accept(store: Tessera, emit: Any, task_id: str, refuse: bool) -> None:
     Example:
       tessera accept fix-parser
     """
+    from tessera.changes.acceptance import ACCEPT, REFUSE
     from tessera.cli.common.user_decisions import require_right_to_answer
     from tessera.cli.review import lookup
-    from tessera.features.user_tasks.acceptance import ACCEPT, REFUSE
 
     question_id = lookup.acceptance_of(store, task_id).question_id
     require_right_to_answer(store, question_id)

@@ -11,17 +11,17 @@ from typing import Final
 
 from msgspec import Struct
 
+from tessera.changes import acceptance
+from tessera.changes.related_tasks import steps_of
+from tessera.changes.reviews import questions
+from tessera.changes.reviews.verdicts import Review, Verdict, review_in
 from tessera.cli.common.user_decisions import require_right_to_answer
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
 from tessera.core.purposes import Purpose
-from tessera.features.queue.models import Question
-from tessera.features.user_tasks import acceptance
-from tessera.features.user_tasks.related_tasks import steps_of
-from tessera.features.user_tasks.reviews import questions
-from tessera.features.user_tasks.reviews.verdicts import Review, Verdict, review_in
+from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.library import Tessera
-from tessera.swarm import blockers
-from tessera.swarm.lifecycle import tasks as landing_tasks
+from tessera.queue.models import Question
+from tessera.repository import blockers
 
 COMMIT_CHARS_MIN: Final = 7
 

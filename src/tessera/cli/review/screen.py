@@ -10,6 +10,8 @@ import click
 from rich.console import Console, Group
 from rich.text import Text
 
+from tessera.changes.reviews import display
+from tessera.changes.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Decision, Verdict
 from tessera.cli.common import render
 from tessera.cli.monitoring.terminal_keys import Keys
 from tessera.cli.monitoring.top_screen import Window
@@ -17,15 +19,6 @@ from tessera.cli.review import views
 from tessera.cli.review.lookup import Pending
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import visible
-from tessera.features.user_tasks.reviews import display
-from tessera.features.user_tasks.reviews.verdicts import (
-    APPROVE,
-    REJECT,
-    REQUEST_CHANGES,
-    Comment,
-    Decision,
-    Verdict,
-)
 from tessera.library import Tessera
 
 KEY_SECONDS: Final = 0.25  # the longest time until a resize is noticed

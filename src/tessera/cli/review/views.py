@@ -6,12 +6,12 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
+from tessera.changes.reviews import display, highlighting
+from tessera.changes.reviews.diffs import Diff, File
+from tessera.changes.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Renderable, Text, view
 from tessera.cli.review.lookup import Decided, Entries, Pending
-from tessera.features.user_tasks.reviews import display, highlighting
-from tessera.features.user_tasks.reviews.diffs import Diff, File
-from tessera.features.user_tasks.reviews.verdicts import APPROVE, REJECT, REQUEST_CHANGES, Comment, Review
 
 _STYLES: Final = {"added": "green", "removed": "red", "hunk": "cyan", "note": "dim", "context": ""}
 _ESCAPE_STYLE: Final = "bold reverse"

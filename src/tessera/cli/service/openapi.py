@@ -15,6 +15,6 @@ def openapi() -> None:
     Example:
       tessera openapi > openapi.json
     """
-    from tessera.service.openapi import document
+    from tessera.server.openapi import document
 
     click.echo(document.text(), nl=False)

@@ -72,10 +72,10 @@ def serve(
       TESSERA_LOG                     log format: text or json (text)
       TESSERA_LOG_REQUESTS            requests to log: all or errors (all)
     """
-    from tessera import app
     from tessera.cli.service.wake_metrics import wake_gauges
     from tessera.core.locations.store_urls import resolve_store_url
-    from tessera.team import user_address
+    from tessera.server import entry_points
+    from tessera.team.joined import user_address
 
     if (tls_cert is None) != (tls_key is None):
         raise InvalidRequest("--tls-cert and --tls-key must be used together")
@@ -84,7 +84,7 @@ def serve(
     click.get_current_context().with_resource(new_stores.reported(in_log=True))
     watch = started_agents.Watch(resolve_store_url(settings["store"]))
     click.get_current_context().with_resource(watch)
-    app.serve(
+    entry_points.serve(
         started=(lambda _: None) if link_only and is_terminal else click.echo,
         tls=files,
         insecure=insecure,

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from tessera.service.telemetry.metrics import Gauge
+from tessera.server.telemetry.metrics import Gauge
 from tessera.wake import Client, WakeError
 from tessera.wake.paths import socket_path
 

@@ -7,18 +7,18 @@ from typing import Any, get_args
 
 import click
 
+from tessera.changes.reviews.verdicts import Decision
 from tessera.cli.common import answers, options, text_layout
 from tessera.cli.review import commands as reviews
 from tessera.cli.review import lookup, views
 from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.text.safe_text import shortened, visible
-from tessera.features.user_tasks.reviews.verdicts import Decision
+from tessera.landing.lifecycle.listing import read_title
 from tessera.library import Tessera
-from tessera.library.attention import answer_command
 from tessera.models import Question, Questions
-from tessera.swarm.blockers import all_open_questions
-from tessera.swarm.lifecycle.listing import read_title
+from tessera.monitoring.attention import answer_command
+from tessera.repository.blockers import all_open_questions
 
 
 @click.command()
@@ -69,7 +69,7 @@ def answer(
             emit(pending, wire=views.document(pending))
     elif given:
         from tessera.cli.common.user_decisions import require_right_to_answer
-        from tessera.team.calling_agent import calling_agent
+        from tessera.team.joined.calling_agent import calling_agent
 
         require_right_to_answer(store, asked.question_id)
         value = answers.resolve(given[0], lambda: [asked])

@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 from msgspec.structs import replace
 
+from tessera.api.queue_results import TaskResult, result_of
 from tessera.cli.common import answer_text, options, text_layout
 from tessera.cli.common.command_lines import command
 from tessera.cli.tasks.waiting_hints import blocking_question, describe_blockage, why_unfinished
@@ -18,7 +19,6 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import ENDED_STATES
 from tessera.core.text.safe_text import visible
 from tessera.library import Tessera
-from tessera.library.queue_results import TaskResult, result_of
 from tessera.models import TaskView
 
 REASON_SECONDS: Final = 2  # between checks of why a task waits; an idle worker claims it sooner

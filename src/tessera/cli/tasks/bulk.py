@@ -23,8 +23,8 @@ from tessera.core.operations.paging import all_items, all_pages
 from tessera.core.text.safe_text import visible
 
 if TYPE_CHECKING:
-    from tessera.features.triage.models import FoundTask
     from tessera.library import Tessera
+    from tessera.monitoring.triage.models import FoundTask
 
 DEFAULT_REASON: Final = "no reason given"
 SAMPLE: Final = 5  # tasks shown before a bulk change
@@ -118,7 +118,7 @@ def requeue_many(
       tessera retry --error timeout --dry-run
       tessera tasks requeue --state cancelled
     """
-    from tessera.library.user_tasks.steering import return_to_leads
+    from tessera.changes.steering import return_to_leads
 
     copy = copy or from_step is not None
     if copy or message is not None:
@@ -172,7 +172,7 @@ def requeue_many(
             options.hint("The changed steps will run again, and repeat their effects and costs.")
         return_to_leads(store, {*result.requeued.values()})
         if result.requeued and store.questions(open=True, limit=1).questions:
-            from tessera.swarm.dependencies import blocked
+            from tessera.landing.dependencies import blocked
 
             blocked.resume(store)  # workers do this too, but only if they have an admin key
         return result
@@ -181,9 +181,9 @@ def requeue_many(
 
 
 def _redo(store: Tessera, emit: Any, task_id: str, message: str) -> None:
+    from tessera.changes.steering import redo
     from tessera.cli.workers.steering import person, start_advice
-    from tessera.features.queue.models import Enqueued
-    from tessera.library.user_tasks.steering import redo
+    from tessera.queue.models import Enqueued
 
     new_id = redo(store, task_id, message, person())
     emit(Enqueued(new_id))
@@ -209,7 +209,7 @@ def cancel_many(store: Tessera, emit: Any, reason: str | None, is_all: bool, **s
     Example:
       tessera tasks cancel --queue builds --state queued --reason "the branch is gone"
     """
-    from tessera.library.user_tasks.cancelling import Canceller
+    from tessera.changes.cancelling import Canceller
 
     given = options.given(**selection)
     selects = any(value is not False and str(value).strip() for name, value in given.items() if name != "yes")
@@ -482,7 +482,7 @@ def _confirmed_matches(
     yes: bool,
 ) -> list[str]:
     """Preview the matching and `extra` tasks, ask for confirmation in a terminal, and return their ids."""
-    from tessera.features.triage.full_pages import full_page
+    from tessera.monitoring.triage.full_pages import full_page
 
     now = store.counts().as_of  # the user does not confirm tasks that change after this
     searches = [{"until": now, **search} for search in searches]

@@ -329,7 +329,7 @@ def cancel(store: Tessera, emit: Any, task_id: str, reason: str | None, reason_o
       tessera cancel t_0198c2
       tessera cancel t_0198c2 "no longer needed"
     """
-    from tessera.library.user_tasks.cancelling import Canceller
+    from tessera.changes.cancelling import Canceller
 
     reasons = [each for each in (reason, reason_option) if each is not None]
     if len(reasons) > 1:

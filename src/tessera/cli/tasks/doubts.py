@@ -37,7 +37,7 @@ def doubts(
     import msgspec
 
     from tessera.cli.common.task_ids import expand
-    from tessera.library.doubts import all_doubted, dismiss_all
+    from tessera.monitoring.doubts import all_doubted, dismiss_all
 
     now = store.counts().as_of
     named = {store.task(expand(store, each), follow=True).task_id for each in task_ids}

@@ -209,7 +209,7 @@ def enqueue(
 
 
 def _recipient(store: Tessera, to: str) -> str:
-    from tessera.team import user_address
+    from tessera.team.joined import user_address
 
     if not to.strip():
         raise click.BadParameter("the name is empty", param_hint="'--to'")

@@ -61,8 +61,8 @@ def describe(tasks: Iterable[FileTask], emit: Callable[[Any], None] | None) -> N
 
 
 def _validated(entry: FileTask) -> FileTask:
-    from tessera.features.queue.creating.enqueue import validate
-    from tessera.features.queue.models import TaskSpec
+    from tessera.queue.creating.enqueue import validate
+    from tessera.queue.models import TaskSpec
 
     try:
         validate(decode(strict_json(entry.task), TaskSpec))
@@ -89,7 +89,7 @@ class Sender:
         return [entry.stored_id or next(task_ids) for entry in batch]
 
     def _enqueue(self, batch: list[EncodedTask]) -> list[str]:
-        from tessera.features.queue.models import EnqueuedBatchElsewise
+        from tessera.queue.models import EnqueuedBatchElsewise
 
         body = b'{"tasks":[%s]}' % b",".join([entry.body for entry in batch])
         try:

@@ -28,7 +28,7 @@ from tessera.core.text.text_decoding import NotText
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.swarm.plans.model import Plan
+    from tessera.plans.model import Plan
 
 
 class FileImport:
@@ -55,7 +55,7 @@ class FileImport:
             and format != RECORDS
             and Path(self._name).is_dir()
         ):
-            from tessera.swarm.plans import reading
+            from tessera.plans import reading
 
             self._add_plan(reading.read(Path(self._name), format, encoding))
             return

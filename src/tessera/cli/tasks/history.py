@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from tessera import models
+from tessera.changes.related_tasks import REQUEUES_MAX
 from tessera.cli.common import answer_text, text_layout
 from tessera.cli.common.text_layout import Renderable, Text
 from tessera.cli.handover.views import progress_text
@@ -22,7 +23,6 @@ from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.states import state_word
 from tessera.core.task_addresses import addresses_of
 from tessera.core.text.safe_text import visible
-from tessera.features.user_tasks.related_tasks import REQUEUES_MAX
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

@@ -10,18 +10,18 @@ from tessera.cli.common import options
 from tessera.core.errors import TesseraError
 
 if TYPE_CHECKING:
-    from tessera.features.queue.models import TaskView
     from tessera.library import Tessera
+    from tessera.queue.models import TaskView
 
 
 def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
     """Return why tasks must not be retried, by id, if their issues have newer tasks."""
-    from tessera.features.user_tasks.names import POLLING_QUEUE_SUFFIX
+    from tessera.changes.names import POLLING_QUEUE_SUFFIX
 
     found = {}
     with suppress(TesseraError):  # the command reports its own result
         if any(queue.name.endswith(POLLING_QUEUE_SUFFIX) for queue in store.queues()):
-            from tessera.swarm.lifecycle.origin import replacement_of
+            from tessera.landing.lifecycle.origin import replacement_of
 
             for task_id in task_ids:
                 if newer := replacement_of(store, task_id):
@@ -31,8 +31,8 @@ def replaced(store: Tessera, task_ids: Sequence[str]) -> dict[str, str]:
 
 def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
     """Return the id of the later round or landing at which each coding task has stopped, if there is one."""
-    from tessera.features.user_tasks.names import with_landings
-    from tessera.swarm.lifecycle.resolution import State, resolve
+    from tessera.changes.names import with_landings
+    from tessera.landing.lifecycle.resolution import State, resolve
 
     found = {}
     with suppress(TesseraError):  # the command reports its own result
@@ -48,7 +48,7 @@ def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
 
 def own_id(store: Tessera, task_id: str, dead: str) -> str:
     """Return the user's own id for `task_id` if retrying that retries the task `dead`, or else `dead`."""
-    from tessera.features.user_tasks.names import original_id
+    from tessera.changes.names import original_id
 
     own = original_id(task_id)
     return own if own != dead and failed_parts(store, [own]).get(own) == dead else dead
@@ -56,7 +56,7 @@ def own_id(store: Tessera, task_id: str, dead: str) -> str:
 
 def is_internal(task: TaskView) -> bool:
     """Return True if a swarm has written a task's input, which then means little to its user."""
-    from tessera.features.user_tasks.names import LANDING_QUEUE_SUFFIX, PLAN_ID_PREFIX, original_id
+    from tessera.changes.names import LANDING_QUEUE_SUFFIX, PLAN_ID_PREFIX, original_id
 
     is_round = original_id(task.task_id) != task.task_id
     return is_round or task.queue.endswith(LANDING_QUEUE_SUFFIX) or task.task_id.startswith(PLAN_ID_PREFIX)
@@ -64,7 +64,7 @@ def is_internal(task: TaskView) -> bool:
 
 def hint_at_redo(store: Tessera, dead: Iterable[str]) -> None:
     """Suggest `tessera retry TASK -m COMMENT` for the first of some dead tasks that is a coding agent's."""
-    from tessera.library.user_tasks.steering import is_coding_task
+    from tessera.changes.steering import is_coding_task
 
     if task_id := next((each for each in dead if is_coding_task(store, each)), None):
         options.hint(f'To tell the agent what to do differently: tessera retry {task_id} -m "COMMENT"')
@@ -75,10 +75,10 @@ def next_step(store: Tessera, task_id: str, action: str) -> str | None:
 
     Return None if there is nothing to suggest, or the task cannot be read.
     """
-    from tessera.features.user_tasks.names import LANDING_KIND
-    from tessera.library.user_tasks.steering import is_coding_task
-    from tessera.swarm.lifecycle.pull_request_state import link_of
-    from tessera.swarm.lifecycle.resolution import State, resolve
+    from tessera.changes.names import LANDING_KIND
+    from tessera.changes.steering import is_coding_task
+    from tessera.landing.lifecycle.pull_request_state import link_of
+    from tessera.landing.lifecycle.resolution import State, resolve
 
     try:
         task = store.task(task_id, follow=True)

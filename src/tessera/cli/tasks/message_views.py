@@ -10,7 +10,7 @@ from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.errors import Forbidden, NotFound
 from tessera.core.limits import MESSAGES_PER_PAGE_MAX
 from tessera.core.names import STOP_MAILBOX
-from tessera.features.queue.waits.models import TaskMessages
+from tessera.queue.waits.models import TaskMessages
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

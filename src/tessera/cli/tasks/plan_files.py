@@ -17,12 +17,12 @@ from tessera.cli.tasks.task_files import TABLES, TaskFile
 from tessera.core import text_tasks
 from tessera.core.errors import InvalidRequest
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
-from tessera.swarm.plans.formats import structured
-from tessera.swarm.plans.formats.structured import github, ralph, records, tables
+from tessera.plans.formats import structured
+from tessera.plans.formats.structured import github, ralph, records, tables
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.swarm.plans.model import Plan
+    from tessera.plans.model import Plan
 
 _TASK_FIELDS: Final = frozenset({"queue", "kind", "brief"})
 _BOX: Final = r"(?:[-*+]|\d+[.)]) \[[ xX]\] "
@@ -67,7 +67,7 @@ def is_plain_list(plan: TaskFile) -> bool:
 
 def read(file: TaskFile, format: str | None, encoding: str | None) -> Plan:
     """Read a plan from an open file, which may be a pipe."""
-    from tessera.swarm.plans import reading
+    from tessera.plans import reading
 
     if file.name != "-" and Path(file.name).is_file():
         return reading.read(Path(file.name), format, encoding)
@@ -95,9 +95,9 @@ def enqueue(
     With `in_words`, items become tasks in words, unless they have the fields of a tracker's export.
     """
     from tessera.cli.common import plan_readings
-    from tessera.swarm.plans import comparison, matching, preview, storing, tasks
-    from tessera.swarm.supervisor.advice import Advice
-    from tessera.swarm.supervisor.reruns import Reruns
+    from tessera.plans import comparison, matching, preview, storing, tasks
+    from tessera.team.supervisor.advice import Advice
+    from tessera.team.supervisor.reruns import Reruns
 
     if "queue" not in defaults:
         raise click.UsageError(f"{name} is a plan ({plan.format}): pass --queue to choose its queue")

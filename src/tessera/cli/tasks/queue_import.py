@@ -20,8 +20,8 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.operations.paging import all_items
 from tessera.core.states import state_word
 from tessera.library import Tessera
-from tessera.library.queue_advice import APP_WORKER, has_app
-from tessera.swarm.plans.model import Plan
+from tessera.monitoring.queue_advice import APP_WORKER, has_app
+from tessera.plans.model import Plan
 
 IDS_SHOWN_MAX: Final = 10
 _PLAN_FIELDS: Final = frozenset({"queue", "kind", "effect_class", "recipient"})

@@ -13,7 +13,7 @@ from tessera.cli.common.command_lines import command
 from tessera.cli.tasks.waiting_hints import start_command
 from tessera.core.errors import TesseraError
 from tessera.core.states import ENDED_STATES, state_word
-from tessera.library import queue_advice
+from tessera.monitoring import queue_advice
 
 if TYPE_CHECKING:
     from tessera.library import Tessera

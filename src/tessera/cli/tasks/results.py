@@ -19,8 +19,8 @@ from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES, STATES
 
 if TYPE_CHECKING:
+    from tessera.api.queue_results import TaskResult
     from tessera.library import Tessera
-    from tessera.library.queue_results import TaskResult
     from tessera.models import TaskView
 
 FORMATS: Final = {".csv": "csv", ".xlsx": "xlsx", ".json": "json", ".jsonl": "json", ".ndjson": "json"}
@@ -194,7 +194,7 @@ def result_of_task(store: Tessera, task: TaskView) -> Iterator[TaskResult]:
     """Yield the task's result, if it has ended."""
     from msgspec.structs import replace
 
-    from tessera.library.queue_results import result_of
+    from tessera.api.queue_results import result_of
 
     if task.state in ENDED_STATES:
         result = result_of(task, None, store.results(task.task_id))
@@ -205,7 +205,7 @@ def _results(
     store: Tessera, queue: str | None, states: Sequence[str], kind: str | None, *, once: bool
 ) -> Iterator[TaskResult]:
     """Yield each task's result, grouped by state and oldest first. With `once`, omit a task's other tries."""
-    from tessera.library.queue_results import results_of
+    from tessera.api.queue_results import results_of
 
     listing = retries.Listing()
     for state in states:

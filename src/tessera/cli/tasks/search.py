@@ -46,7 +46,7 @@ def worker_named(store: Tessera, name: str | None) -> str | None:
     """Return the joined agent, or else the swarm's worker, with a short name. An exact name wins."""
     if name is None or not name.rpartition("-")[2].isdigit() or store.count_tasks(worker=name):
         return name
-    from tessera.features.triage.agent_list import only_name
+    from tessera.monitoring.triage.agent_list import only_name
 
     agents = waiting_hints.agents_of(store).listed
     recent = {task.worker for task in store.find_tasks(limit=PAGE_MAX).tasks if task.worker}
@@ -131,7 +131,7 @@ def find(
 def _search_everything(
     store: Tessera, emit: Any, query: str, limit: int, list_tasks: Callable[[list[models.SearchHit]], None]
 ) -> None:
-    from tessera.features.triage.models import FILTER_CHARS_MAX
+    from tessera.monitoring.triage.models import FILTER_CHARS_MAX
 
     found = best_matches.find(store, query, limit)
     fits_filter = len(query) <= FILTER_CHARS_MAX
@@ -151,7 +151,7 @@ def _list_tasks(
     hits: list[models.SearchHit],
 ) -> None:
     """Print a page of matching tasks, except those that `hits` have already shown."""
-    from tessera.features.triage.full_pages import full_page
+    from tessera.monitoring.triage.full_pages import full_page
 
     search = partial(full_page, store.find_tasks, **filters)
     if options.wants_json():

@@ -7,6 +7,7 @@ from collections.abc import Sized
 from typing import Final
 
 from tessera import models
+from tessera.changes.names import worker_titles
 from tessera.cli.common import text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.cli.tasks.views import shown_state
@@ -14,7 +15,6 @@ from tessera.core.agent_names import agent_name
 from tessera.core.failures.causes import error_summary
 from tessera.core.text.money import NOT_MEASURED, amount_text, total_text
 from tessera.core.text.safe_text import one_line, visible
-from tessera.features.user_tasks.names import worker_titles
 
 NEW_IDS_MAX: Final = 10
 

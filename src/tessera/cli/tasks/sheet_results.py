@@ -12,6 +12,8 @@ from typing import IO, BinaryIO, Final
 
 import msgspec
 
+from tessera.api import queue_results
+from tessera.api.queue_results import TaskResult
 from tessera.cli.common import csv_cells, options
 from tessera.cli.maintenance.commands import progress
 from tessera.cli.tasks import result_formats, retries, sheet_rows, task_tables, workbook_output, worksheets
@@ -24,9 +26,8 @@ from tessera.core.operations.paging import all_pages
 from tessera.core.states import ENDED_STATES, state_word
 from tessera.core.text import terminal_text
 from tessera.core.text.text_decoding import TextReader
-from tessera.features.queue.models import TaskView
-from tessera.library import Tessera, queue_results
-from tessera.library.queue_results import TaskResult
+from tessera.library import Tessera
+from tessera.queue.models import TaskView
 
 _STAYS: Final = re.compile(r"'.*|[-+][\d\s.,%]*", re.DOTALL)  # already escaped, or a number in any locale
 _NO_TEXT: Final = ["", "", "no text", ""]

@@ -22,7 +22,7 @@ from tessera.cli.tasks.task_files import FileTask
 from tessera.cli.tasks.task_tables import Table
 from tessera.core import text_tasks
 from tessera.core.canonical_json import json_text
-from tessera.features.queue.models import TaskView
+from tessera.queue.models import TaskView
 
 _NAME_DIGITS: Final = 4
 _NAMES_MAX: Final = 11  # that fit into a label

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
+from tessera.api.steps import visible_doubts
 from tessera.cli.common import options, text_layout
 from tessera.cli.common.text_layout import Group, Renderable, Text, view
 from tessera.core.credentials.redaction import MARGIN_CHARS, redact
@@ -18,12 +19,11 @@ from tessera.core.step_endings import interruption
 from tessera.core.text.money import total_text
 from tessera.core.text.safe_text import shortened, visible
 from tessera.core.text.terminal_text import reveal_controls
-from tessera.library.steps import visible_doubts
 from tessera.models import Doubt, Doubts, MessageSent, Step, Steps, WorkflowCost
 
 if TYPE_CHECKING:
-    from tessera.features.transcripts.models import StreamEvent
     from tessera.library import Tessera
+    from tessera.queue.transcripts.models import StreamEvent
 
 VALUE_CHARS: Final = 60  # of an input or output in a table
 

@@ -35,8 +35,8 @@ def steps(store: Tessera, emit: Any, task_id: str, with_internal: bool, step: st
       tessera steps t_0198c2 --step summarize
       tessera steps t_0198c2 --json
     """
+    from tessera.api.steps import step_key
     from tessera.cli.tasks import message_views, step_views
-    from tessera.library.steps import step_key
 
     report = step_views.report(store, task_id, with_internal=with_internal)
     if step is None:
@@ -114,8 +114,8 @@ def rerun(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> Non
 
 def run_copy(store: Tessera, emit: Any, task_id: str, from_step: str | None) -> None:
     """Enqueue a copy of a task that reuses its results before `from_step`, and print the copy's id."""
-    from tessera.features.queue.models import Enqueued
-    from tessera.library.steps import step_key
+    from tessera.api.steps import step_key
+    from tessera.queue.models import Enqueued
 
     key = None if from_step is None else step_key(store, task_id, from_step)
     emit(Enqueued(store.rerun(task_id, key)))

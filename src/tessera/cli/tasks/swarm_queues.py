@@ -10,6 +10,6 @@ if TYPE_CHECKING:
 
 def swarm_queues(store: Tessera, only: str | None) -> list[str]:
     """Return the names of the swarms' task queues. With `only`, return at most that one."""
-    from tessera.features.user_tasks.names import with_landings
+    from tessera.changes.names import with_landings
 
     return [name for name in with_landings(store.counts().queues) if only in (None, name)]

@@ -11,9 +11,9 @@ from tessera.cli.tasks.task_tables import Table, fields_among, has_header
 from tessera.cli.tasks.worksheets import SUFFIXES, Worksheet
 from tessera.core.documents.json_documents import DocumentTooLarge, documents
 from tessera.core.text.text_decoding import NotText, TextReader
-from tessera.swarm.plans.formats.structured import github
-from tessera.swarm.plans.formats.structured.unknown import largest_array
-from tessera.swarm.plans.vocabulary import priority_of
+from tessera.plans.formats.structured import github
+from tessera.plans.formats.structured.unknown import largest_array
+from tessera.plans.vocabulary import priority_of
 
 TABLES: Final = (".csv", ".tsv", ".tab", *SUFFIXES)
 # Task fields that apply only in a JSON object that also has a `brief`. In a CSV row they become part of the

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from tessera.changes.names import helper_queues
 from tessera.cli.common import render
 from tessera.cli.tasks import retries
 from tessera.cli.tasks.swarm_queues import swarm_queues
 from tessera.cli.tasks.views import TitledTasks
-from tessera.features.user_tasks.names import helper_queues
 from tessera.models import Overview, TaskLine, TaskView
 
 if TYPE_CHECKING:

@@ -24,7 +24,7 @@ from tessera.core.documents.exact_json import document
 from tessera.core.limits import BRIEF_BYTES_MAX
 from tessera.core.text.safe_text import shortened
 from tessera.core.times.time_parsing import seconds
-from tessera.swarm.plans.vocabulary import priority_of
+from tessera.plans.vocabulary import priority_of
 
 REQUIRED: Final = frozenset({"queue", "kind"})
 FIELDS: Final = REQUIRED | {

@@ -7,14 +7,14 @@ from typing import Any
 
 import click
 
+from tessera.changes import steering
+from tessera.changes.rounds import Round
 from tessera.cli.common import options
 from tessera.cli.workers.steering import person
 from tessera.core.errors import InvalidState
 from tessera.core.names import DEFAULT_MAILBOX
 from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
-from tessera.library.user_tasks import steering
-from tessera.library.user_tasks.rounds import Round
 
 
 @click.command()

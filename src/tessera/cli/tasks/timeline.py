@@ -12,17 +12,17 @@ from typing import Final
 
 from msgspec import Struct, structs
 
+from tessera.changes import related_tasks
 from tessera.cli.common.text_layout import Group, Renderable, Text, moment, view
 from tessera.cli.tasks import step_views, work_outputs
 from tessera.cli.tasks.history import Entry, HistoryReader, TaskHistory, entry_text, heading
 from tessera.core.errors import Forbidden, NotFound, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.states import ENDED_STATES
-from tessera.features.transcripts import display
-from tessera.features.transcripts.models import TranscriptEntry
-from tessera.features.user_tasks import related_tasks
 from tessera.library import Tessera
 from tessera.models import Doubt, TaskView
+from tessera.queue.transcripts import display
+from tessera.queue.transcripts.models import TranscriptEntry
 
 _INDENT: Final = "    "
 # A landing gives up its lease whenever it waits, and is edited to wake it.
@@ -147,7 +147,7 @@ class TimelineReader:
         """
         if landing.state != "ready" or not landing.not_before:
             return
-        from tessera.swarm.lifecycle import pull_request_state as state
+        from tessera.landing.lifecycle import pull_request_state as state
 
         saved = state.read(self._store.handover(landing.task_id).checkpoint)
         link = saved.link if saved and saved.waiting_for else None

@@ -54,7 +54,7 @@ def unread(store: Tessera, sender: str | None, dismiss: bool, as_json: bool) -> 
 
 
 def _ended(store: Tessera, sender: str | None) -> Iterator[SentTask]:
-    from tessera.library.user_tasks.sent_rounds import started_as_now
+    from tessera.changes.sent_rounds import started_as_now
 
     for page in all_pages(store.sent_tasks, sender, PAGE_MAX):
         yield from (task for task in started_as_now(store, page.tasks) if task.state in ENDED_STATES)
@@ -62,8 +62,8 @@ def _ended(store: Tessera, sender: str | None) -> Iterator[SentTask]:
 
 def _newest(store: Tessera, task: SentTask) -> TaskView:
     """Return the task that has the outcome. For a started agent's change, that is its last landing."""
-    from tessera.features.user_tasks.names import TEAM_QUEUES
-    from tessera.library.user_tasks.sent_rounds import chain_of
+    from tessera.changes.names import TEAM_QUEUES
+    from tessera.changes.sent_rounds import chain_of
 
     return chain_of(store, task.task_id).last if task.queue in TEAM_QUEUES else store.task(task.task_id)
 

@@ -7,17 +7,17 @@ from pathlib import Path
 from typing import Final
 
 from tessera import models
+from tessera.changes.names import helper_queues
 from tessera.cli.common import text_layout
 from tessera.cli.tasks.search_views import cost_tables
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
-from tessera.features.user_tasks.names import helper_queues
+from tessera.landing.dependencies.task_status import Status, UserTask
 from tessera.library import Tessera
-from tessera.swarm.dependencies.task_status import Status, UserTask
-from tessera.swarm.roots import root_of
-from tessera.swarm.supervisor import last_run, report, reported, summary
-from tessera.swarm.supervisor.advice import Advice
-from tessera.swarm.supervisor.target_check import COMMIT_CHARS
+from tessera.repository.roots import root_of
+from tessera.team.supervisor import last_run, report, reported, summary
+from tessera.team.supervisor.advice import Advice
+from tessera.team.supervisor.target_check import COMMIT_CHARS
 
 COSTLIEST_MAX: Final = 20
 

@@ -56,7 +56,7 @@ def hint_at_failure(store: Tessera, needed: Iterable[str]) -> None:
 
 def hint_at_kind(store: Tessera, queue: str, kind: str) -> bool:
     """Report it, and return True, if a queue has workers but none of them claims a kind of task."""
-    from tessera.library import queue_advice
+    from tessera.monitoring import queue_advice
 
     if is_unknown := kind in queue_advice.unknown_kinds(store, queue):
         click.echo(f"The task will wait, because {queue_advice.describe_unknown([kind])}.", err=True)
@@ -160,7 +160,7 @@ def why_unfinished(store: Tessera, task: TaskView) -> str:
 
 def _obstacle(store: Tessera, task: TaskView) -> str | None:
     """Return what is known to keep a queued task from starting, or None."""
-    from tessera.library import queue_advice
+    from tessera.monitoring import queue_advice
 
     health = store.health()
     if any(queue.paused for queue in store.queues() if queue.name == task.queue):
@@ -218,7 +218,7 @@ def _why_unclaimed(store: Tessera, task: TaskView) -> str:
 def start_command(store: Tessera, queue: str) -> str:
     """Return the command that starts the right kind of worker for a queue."""
     from tessera.cli.tasks.swarm_queues import swarm_queues
-    from tessera.library.queue_advice import worker_arguments
+    from tessera.monitoring.queue_advice import worker_arguments
 
     if swarm_queues(store, queue):
         return "tessera up"

@@ -11,7 +11,7 @@ from tessera.agent_programs import TESTED
 from tessera.cli.mcp import project_files, set_up_plans
 from tessera.core.errors import InvalidRequest
 from tessera.core.locations.repository_store import Repository
-from tessera.team import set_up_record
+from tessera.team.setup import set_up_record
 
 SERVER: Final = "tessera"
 QUEUE: Final = "jobs"  # for the tasks of agents that are already running

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from tessera.core.locations import repository_store
 from tessera.library import Tessera
-from tessera.swarm.supervisor import consent as consents
-from tessera.swarm.supervisor import processes
 from tessera.team.started import stalls
 from tessera.team.started.records import Records
+from tessera.team.supervisor import consent as consents
+from tessera.team.supervisor import processes
 
 
 def end_supervisor(records: Records) -> None:

@@ -24,20 +24,20 @@ from tessera.core.errors import Forbidden, InvalidRequest
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.library import Tessera
-from tessera.swarm import config
-from tessera.swarm.git import repository as git_repository
-from tessera.swarm.git import state_directory
-from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
-from tessera.swarm.git.clone import content_of
-from tessera.swarm.init import edits
-from tessera.swarm.on_demand import proposals
-from tessera.swarm.runners.launching import missing_access
-from tessera.swarm.sandbox import allowed_hosts
-from tessera.swarm.supervisor import consent as consents
-from tessera.swarm.supervisor import processes, team_service, undo, validation
+from tessera.repository import config
+from tessera.repository.git import repository as git_repository
+from tessera.repository.git import state_directory
+from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.repository.git.clone import content_of
+from tessera.repository.sandbox import allowed_hosts
+from tessera.team.agents.launching import missing_access
+from tessera.team.on_demand import proposals
+from tessera.team.setup import edits
 from tessera.team.started import restarts, stalls
 from tessera.team.started.proposal import Proposal
 from tessera.team.started.records import Consent, Records
+from tessera.team.supervisor import consent as consents
+from tessera.team.supervisor import processes, team_service, undo, validation
 
 _BRANCHES: Final = "landing.branch_per_change"
 _KEPT: Final = f"as you last agreed, because {config.FILE} is missing. To write a new one: tessera init"

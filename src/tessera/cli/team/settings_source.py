@@ -12,12 +12,12 @@ from typing import Final
 from tessera.cli.common.confinement import warn
 from tessera.cli.workers.init import installed_programs
 from tessera.core.errors import InvalidRequest
-from tessera.swarm import config
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.init import detection, edits, sandbox, template
-from tessera.swarm.on_demand import proposals
-from tessera.swarm.supervisor import consent as consents
+from tessera.repository import config
+from tessera.repository.git.checkout import Checkout
+from tessera.team.on_demand import proposals
+from tessera.team.setup import detection, edits, sandbox, template
 from tessera.team.started.records import Consent
+from tessera.team.supervisor import consent as consents
 
 AGENTS_PER_PROGRAM: Final = 3
 
@@ -55,7 +55,7 @@ def find(checkout: Checkout, earlier: Consent | None, programs: list[str], *, no
 
 def _drafted(checkout: Checkout, programs: list[str], *, no_sandbox: bool) -> Source:
     """Return the settings that `tessera init` would write."""
-    from tessera.swarm.init import forge
+    from tessera.team.setup import forge
 
     detected = detection.detect(checkout)
     choices = template.Choices(dict.fromkeys(programs), AGENTS_PER_PROGRAM)

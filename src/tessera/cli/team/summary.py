@@ -11,21 +11,22 @@ from typing import Final
 
 import click
 
+from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE
 from tessera.core.errors import NotFound
 from tessera.core.grouping import group_by
 from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
-from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUE
+from tessera.landing.review import unchecked
 from tessera.library import Tessera
-from tessera.swarm.config import FILE, Agents, Swarm
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.processes import environment, included_files
-from tessera.swarm.review import default_reviewers, unchecked
-from tessera.swarm.runners.costs.allowance import daily_limits, is_subscription
-from tessera.swarm.runners.costs.task_costs import spent_on
-from tessera.swarm.runners.launching import login_kinds
-from tessera.swarm.sandbox import allowed_hosts
-from tessera.swarm.sandbox.sandbox import Sandbox
+from tessera.repository.config import FILE, Agents, Swarm
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.processes import environment, included_files
+from tessera.repository.sandbox import allowed_hosts
+from tessera.repository.sandbox.sandbox import Sandbox
+from tessera.team.agents.costs.allowance import daily_limits, is_subscription
+from tessera.team.agents.costs.task_costs import spent_on
+from tessera.team.agents.launching import login_kinds
+from tessera.team.agents.reviewing import default_reviewers
 from tessera.team.started.records import Records
 
 Rows = dict[str, str]

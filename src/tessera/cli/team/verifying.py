@@ -19,18 +19,18 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
-from tessera.swarm.checks import known_failures
-from tessera.swarm.config import Swarm
-from tessera.swarm.git import state_directory
-from tessera.swarm.git.checkout import HEADS, Checkout
-from tessera.swarm.on_demand import background
-from tessera.swarm.runners.committing.hook_files import HOOKS
-from tessera.swarm.sandbox import allowed_hosts
-from tessera.swarm.supervisor import consent as consents
-from tessera.swarm.verification import in_checkout
-from tessera.swarm.verification.settings_digest import current, digest_of
+from tessera.repository.checks import known_failures
+from tessera.repository.config import Swarm
+from tessera.repository.git import state_directory
+from tessera.repository.git.checkout import HEADS, Checkout
+from tessera.repository.sandbox import allowed_hosts
+from tessera.team.agents.committing.hook_files import HOOKS
+from tessera.team.on_demand import background
 from tessera.team.started.records import Records
 from tessera.team.started.verification import AGREEMENT, Verification
+from tessera.team.supervisor import consent as consents
+from tessera.team.verification import in_checkout
+from tessera.team.verification.settings_digest import current, digest_of
 
 POLL_SECONDS: Final = 0.1
 UNATTENDED_SECONDS: Final = 20  # for which a script waits for the outcome

@@ -40,7 +40,7 @@ def replaced(root: click.Context, words: list[str]) -> list[str]:
 
 
 def _is_store(value: str, line: CommandLine) -> bool:
-    from tessera.app import is_store_file
+    from tessera.opening import is_store_file
 
     if is_service(value):
         return _is_tessera(value, waits=" ".join(line.path) in _WAITING_COMMANDS)

@@ -72,9 +72,9 @@ def bridge(
       tessera wake bridge --queue review
       tessera wake bridge --store work.db --rules wakes.toml
     """
-    from tessera.bridge.loop import Bridge, announced
-    from tessera.bridge.rules import load_rules, queue_rule
     from tessera.core.runtime import real_runtime
+    from tessera.team.waking.loop import Bridge, announced
+    from tessera.team.waking.rules import load_rules, queue_rule
     from tessera.wake.paths import make_private, state_directory
 
     runtime = real_runtime()

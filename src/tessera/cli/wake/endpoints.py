@@ -228,7 +228,7 @@ def detach(
     Example:
       tessera wake detach e_0123456789abcdef
     """
-    from tessera.team.sessions import detaching
+    from tessera.team.joined.sessions import detaching
 
     endpoint_id = agent_names.endpoint(client, endpoint_id)
     if keep_mail or undo:

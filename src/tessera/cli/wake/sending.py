@@ -125,7 +125,7 @@ def _advice_for_agent(name: str, runtime: Runtime) -> str | None:
     That command expects a repository's name. Advice is returned only if `name` matches one of this
     repository's coding agents and no repository has that name. Otherwise the result is None.
     """
-    from tessera.swarm.agent_names import how_to_reach
+    from tessera.team.agent_names import how_to_reach
 
     if user_registry(runtime).paths(name):
         return None

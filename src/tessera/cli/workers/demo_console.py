@@ -17,14 +17,14 @@ from typing import Final
 
 import click
 
+from tessera.changes.reviews.verdicts import APPROVE, REJECT, Decision, Verdict
 from tessera.cli.review import lookup
 from tessera.core.errors import InvalidState, NotFound
-from tessera.features.queue.models import Question
-from tessera.features.user_tasks.reviews.verdicts import APPROVE, REJECT, Decision, Verdict
-from tessera.swarm.demo import agent, scratch
-from tessera.swarm.demo.story import Story, labelled
-from tessera.swarm.runners.launching.programs import TESSERA
-from tessera.swarm.supervisor.processes import Signals
+from tessera.queue.models import Question
+from tessera.team.agents.launching.programs import TESSERA
+from tessera.team.demo import agent, scratch
+from tessera.team.demo.story import Story, labelled
+from tessera.team.supervisor.processes import Signals
 
 PAUSE_SECONDS: Final = 1.0  # after each line
 _COLORS: Final = {"+": "green", "-": "red"}

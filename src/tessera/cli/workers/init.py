@@ -16,10 +16,10 @@ from tessera.core.errors import InvalidRequest
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
-    from tessera.swarm.config import Forge, Swarm
-    from tessera.swarm.git.checkout import Checkout
-    from tessera.swarm.init.detection import Detected
-    from tessera.swarm.init.sandbox import SandboxPlan
+    from tessera.repository.config import Forge, Swarm
+    from tessera.repository.git.checkout import Checkout
+    from tessera.team.setup.detection import Detected
+    from tessera.team.setup.sandbox import SandboxPlan
 
 
 @click.command()
@@ -94,10 +94,10 @@ def init(
       tessera init --agent claude --count 4 --check "make test"
     """
     from tessera.core.runtime import real_runtime
-    from tessera.swarm import config
-    from tessera.swarm.git.checkout import Checkout
-    from tessera.swarm.git.remote import is_configured
-    from tessera.swarm.init import detection, sandbox, template
+    from tessera.repository import config
+    from tessera.repository.git.checkout import Checkout
+    from tessera.repository.git.remote import is_configured
+    from tessera.team.setup import detection, sandbox, template
 
     runtime = real_runtime()
     checkout = Checkout(Path.cwd(), runtime, create_first_commit=not print_only)
@@ -153,7 +153,7 @@ def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge 
 
     If `is_needed` is true, raise `InvalidRequest` unless a code host that uses HTTPS was found.
     """
-    from tessera.swarm.init import forge
+    from tessera.team.setup import forge
 
     found = forge.detect(checkout, remote, os.environ) if remote else None
     if not is_needed or (found and not forge.is_unencrypted(found)):
@@ -172,7 +172,7 @@ def _forge(checkout: Checkout, remote: str | None, *, is_needed: bool) -> Forge 
 
 
 def _token_note(forge: Forge, runtime: Runtime) -> str:
-    from tessera.swarm.forges import tokens
+    from tessera.repository.forges import tokens
 
     try:
         return f"from {tokens.find(forge, os.environ, runtime).source}"
@@ -246,8 +246,8 @@ def _sandbox_note(plan: SandboxPlan) -> str | None:
 
 def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[str]:
     """Yield the problems that the user should fix before running `tessera up`."""
-    from tessera.swarm.review import unchecked
-    from tessera.swarm.runners.launching import missing_access
+    from tessera.landing.review import unchecked
+    from tessera.team.agents.launching import missing_access
 
     yield from missing_access.all_warnings(swarm, checkout, os.environ)
     commands = f"{swarm.workspace.commands} {swarm.landing.tests}".split()

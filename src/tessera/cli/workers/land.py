@@ -71,8 +71,8 @@ def land(
     """
     from tessera.cli.workers import worker_spec
     from tessera.cli.workers.reporter import TerminalReporter, warn
-    from tessera.swarm import lander
-    from tessera.swarm.spec import WorkerSpec
+    from tessera.repository.spec import WorkerSpec
+    from tessera.team.supervisor import lander
 
     try:
         sections = worker_spec.sections(

@@ -14,8 +14,8 @@ from tessera.cli.common import options
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
-    from tessera.swarm.config import Agents, Swarm
-    from tessera.swarm.workspace.workspaces import Workspaces
+    from tessera.repository.config import Agents, Swarm
+    from tessera.repository.workspace.workspaces import Workspaces
 
 INTERRUPTED: Final = 130
 
@@ -77,15 +77,15 @@ def plan(
     from tessera.cli.common.confinement import read_settings
     from tessera.core.errors import InvalidRequest
     from tessera.core.runtime import real_runtime
-    from tessera.swarm import config
-    from tessera.swarm.git.checkout import Checkout
-    from tessera.swarm.planning import drafts, prompt
-    from tessera.swarm.planning.planner import Planner
-    from tessera.swarm.plans import reading
-    from tessera.swarm.runners.costs.allowance import Allowance, is_subscription
-    from tessera.swarm.runners.costs.ledger import Ledger
-    from tessera.swarm.runners.launching.choices import choices_of
-    from tessera.swarm.supervisor.progress import say
+    from tessera.plans import reading
+    from tessera.repository import config
+    from tessera.repository.git.checkout import Checkout
+    from tessera.team.agents.costs.allowance import Allowance, is_subscription
+    from tessera.team.agents.costs.ledger import Ledger
+    from tessera.team.agents.launching.choices import choices_of
+    from tessera.team.planning import drafts, prompt
+    from tessera.team.planning.planner import Planner
+    from tessera.team.supervisor.progress import say
 
     if document is not None:
         goal = prompt.conversion(document.name, reading.text_of(document), goal)
@@ -133,7 +133,7 @@ def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents
     """
     from msgspec.structs import replace
 
-    from tessera.swarm.config import Agents
+    from tessera.repository.config import Agents
 
     first = swarm.agents[0]
     matching = (block for block in swarm.agents if agent in (None, block.runs))
@@ -147,10 +147,10 @@ def _workspaces(root: Path, swarm: Swarm, store: str, runtime: Runtime) -> Works
     It uses the sandbox and environment variables from `swarm.toml`. The setup command is skipped, because the
     planning agent only reads files.
     """
-    from tessera.swarm.config import Workspace
-    from tessera.swarm.git.repository import Repository
-    from tessera.swarm.supervisor.progress import say
-    from tessera.swarm.workspace.workspaces import Workspaces
+    from tessera.repository.config import Workspace
+    from tessera.repository.git.repository import Repository
+    from tessera.repository.workspace.workspaces import Workspaces
+    from tessera.team.supervisor.progress import say
 
     settings = Workspace(env=swarm.workspace.env, caches=swarm.workspace.caches, ports=swarm.workspace.ports)
     workspaces = Workspaces.open(Repository(root, runtime, swarm.landing, say), settings, swarm.sandbox, say)

@@ -12,11 +12,11 @@ import click
 from tessera.cli.common import options
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.errors import InvalidRequest
-from tessera.swarm import config
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.plans import difference
-from tessera.swarm.supervisor import default_store, last_run, plan_record, processes, validation
-from tessera.swarm.supervisor.advice import Advice
+from tessera.plans import difference
+from tessera.repository import config
+from tessera.repository.git.checkout import Checkout
+from tessera.team.supervisor import default_store, last_run, plan_record, processes, validation
+from tessera.team.supervisor.advice import Advice
 
 _UNCHANGED: Final = "No task changes. A finished one runs again only with `tessera retry TASK -m TEXT`."
 

@@ -11,16 +11,13 @@ from typing import NamedTuple
 import click
 from msgspec import structs
 
+from tessera.api.admin_check import is_admin
 from tessera.cli.common import options, plan_readings
 from tessera.cli.workers import plan_prompt
 from tessera.core.errors import InvalidRequest, NotFound, TesseraError
 from tessera.core.runtime import Runtime
-from tessera.features.queue.models import TaskView
 from tessera.library import Tessera
-from tessera.library.admin_check import is_admin
-from tessera.swarm import config
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.plans import (
+from tessera.plans import (
     chosen_order,
     comparison,
     difference,
@@ -33,12 +30,15 @@ from tessera.swarm.plans import (
     storing,
     tasks,
 )
-from tessera.swarm.plans.model import Item, Plan
-from tessera.swarm.supervisor import default_store, plan_record
-from tessera.swarm.supervisor.advice import LINES_MAX, Advice
-from tessera.swarm.supervisor.report import Run
-from tessera.swarm.supervisor.reruns import Reruns
-from tessera.swarm.supervisor.target_check import Target
+from tessera.plans.model import Item, Plan
+from tessera.queue.models import TaskView
+from tessera.repository import config
+from tessera.repository.git.checkout import Checkout
+from tessera.team.supervisor import default_store, plan_record
+from tessera.team.supervisor.advice import LINES_MAX, Advice
+from tessera.team.supervisor.report import Run
+from tessera.team.supervisor.reruns import Reruns
+from tessera.team.supervisor.target_check import Target
 
 
 class Edit(NamedTuple):

@@ -14,14 +14,14 @@ from tessera.cli.workers.key_offer import KeyOffer
 from tessera.cli.workers.plan_files import PlanFile
 from tessera.core.errors import RateLimited, TesseraError, Unavailable
 from tessera.core.text.safe_text import visible
+from tessera.landing.lifecycle.listing import tasks_in
 from tessera.library import Tessera
-from tessera.swarm.config import Swarm
-from tessera.swarm.lifecycle.listing import tasks_in
-from tessera.swarm.plans import difference, preview, reading
-from tessera.swarm.supervisor import plan_record, validation
-from tessera.swarm.supervisor.advice import LINES_MAX, Advice
-from tessera.swarm.supervisor.report import Run
-from tessera.swarm.supervisor.target_check import Target
+from tessera.plans import difference, preview, reading
+from tessera.repository.config import Swarm
+from tessera.team.supervisor import plan_record, validation
+from tessera.team.supervisor.advice import LINES_MAX, Advice
+from tessera.team.supervisor.report import Run
+from tessera.team.supervisor.target_check import Target
 
 KEY: Final = "a"
 

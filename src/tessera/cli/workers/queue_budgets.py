@@ -9,7 +9,7 @@ from typing import Any
 from tessera.cli.workers.worker_spec import AgentFlags, budgets_of
 from tessera.core.runtime import Runtime
 from tessera.library import Tessera
-from tessera.swarm.runners.agent_limits.approvals import Approvals
+from tessera.team.agents.agent_limits.approvals import Approvals
 from tessera.worker import Worker
 from tessera.worker.reports import log
 

@@ -87,10 +87,10 @@ def replay(
 
 @contextmanager
 def _read_only(where: Any, key: str | None, runtime: Runtime) -> Iterator[Tessera]:
-    from tessera.app import existing, open_for_command
     from tessera.core.locations.store_urls import is_d1, is_service, resolve_store_url
     from tessera.durable.deploying.dry_run import ReadOnlyTransport
     from tessera.library import Tessera
+    from tessera.opening import existing, open_for_command
 
     def refuse_upgrade(point: str) -> None:
         if point == "migrate.written" and not is_d1(url):  # only D1 has committed by then

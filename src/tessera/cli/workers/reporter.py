@@ -12,7 +12,7 @@ import click
 
 from tessera.core.errors import TesseraError
 from tessera.core.text.safe_text import shortened, visible
-from tessera.features.queue.models import Lease
+from tessera.queue.models import Lease
 from tessera.worker import Context, Release, Report, reports
 from tessera.worker.attempt import Handler
 from tessera.worker.command_handler import LINE_CHARS, how_holder_ended

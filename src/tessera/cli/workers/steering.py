@@ -7,17 +7,17 @@ from pathlib import Path
 
 import click
 
+from tessera.changes import steering
+from tessera.changes.rounds import Round
 from tessera.cli.common import options
 from tessera.core.errors import Forbidden
 from tessera.core.system.user_name import user_name
 from tessera.library import Tessera
-from tessera.library.user_tasks import steering
-from tessera.library.user_tasks.rounds import Round
 
 
 def start_advice(store: Tessera, task_id: str) -> str:
     """Return a sentence on starting a task's agents, or "" for a lead's task, whose agents start unasked."""
-    from tessera.features.user_tasks.names import TEAM_QUEUES
+    from tessera.changes.names import TEAM_QUEUES
 
     return "" if store.task(task_id).queue in TEAM_QUEUES else " If no agents are running: tessera up"
 
@@ -69,9 +69,10 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
       tessera take-over do-3f9c2a61b07e --done
     """
     from tessera.core.runtime import real_runtime
-    from tessera.swarm import config, intervention
-    from tessera.swarm.git.repository import Repository
-    from tessera.swarm.roots import root_of
+    from tessera.repository import config
+    from tessera.repository.git.repository import Repository
+    from tessera.repository.roots import root_of
+    from tessera.team import intervention
 
     name = person()
     current = Round.newest(store, task_id)
@@ -109,7 +110,7 @@ def try_(store: Tessera, task_id: str) -> None:
     """
     from tessera.core.errors import InvalidState
     from tessera.core.runtime import real_runtime
-    from tessera.swarm import trying
+    from tessera.team import trying
 
     person()
     try:

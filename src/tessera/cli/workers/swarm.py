@@ -15,9 +15,9 @@ from tessera.cli.common import options
 
 if TYPE_CHECKING:
     from tessera.library import Tessera
-    from tessera.swarm.git.checkout import Checkout
-    from tessera.swarm.supervisor.app_workers import AppWorkers
-    from tessera.swarm.supervisor.processes import Signals
+    from tessera.repository.git.checkout import Checkout
+    from tessera.team.supervisor.app_workers import AppWorkers
+    from tessera.team.supervisor.processes import Signals
 
 
 @click.command()
@@ -105,17 +105,17 @@ def up(
     from tessera.cli.common import confinement
     from tessera.cli.workers import plan_apply, plan_files, plan_prompt
     from tessera.cli.workers.watched_plans import WatchedPlans
-    from tessera.swarm import config
-    from tessera.swarm.git.checkout import Checkout
-    from tessera.swarm.git.repository import Repository
-    from tessera.swarm.sandbox.sandbox import Sandbox
-    from tessera.swarm.supervisor import default_store, processes, team_service, units, validation
-    from tessera.swarm.supervisor.advice import Advice
-    from tessera.swarm.supervisor.console import Console
-    from tessera.swarm.supervisor.preflight import Agreement
-    from tessera.swarm.supervisor.report import Run
-    from tessera.swarm.supervisor.target_check import Target
-    from tessera.swarm.supervisor.up import RunningSwarm
+    from tessera.repository import config
+    from tessera.repository.git.checkout import Checkout
+    from tessera.repository.git.repository import Repository
+    from tessera.repository.sandbox.sandbox import Sandbox
+    from tessera.team.supervisor import default_store, processes, team_service, units, validation
+    from tessera.team.supervisor.advice import Advice
+    from tessera.team.supervisor.console import Console
+    from tessera.team.supervisor.preflight import Agreement
+    from tessera.team.supervisor.report import Run
+    from tessera.team.supervisor.target_check import Target
+    from tessera.team.supervisor.up import RunningSwarm
     from tessera.worker.command_handler import store_environment
 
     if tasks is None and (dry_run or apply or sequential or format or encoding or rerun):
@@ -217,7 +217,7 @@ def up(
 def _confirm(ask: Callable[[], bool], signals: Signals, *, drain: bool) -> None:
     """In a terminal, call `ask`. End the command if it returns False or is interrupted."""
     from tessera.cli.workers import plan_prompt
-    from tessera.swarm.supervisor.progress import say
+    from tessera.team.supervisor.progress import say
 
     if not plan_prompt.is_possible():
         return
@@ -235,7 +235,7 @@ def _app_workers(address: str | None, given: str | None, checkout: Checkout) -> 
     import msgspec
 
     from tessera.cli.workers.app_loading import load
-    from tessera.swarm.supervisor.app_workers import AppWorkers
+    from tessera.team.supervisor.app_workers import AppWorkers
 
     app, task = load(address) if address else (None, None)
     if address is None or app is None or (given and task is None):
@@ -296,11 +296,11 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     from tessera.core.errors import TesseraError
     from tessera.core.runtime import real_runtime
     from tessera.core.system.supervised_process import FINISH
-    from tessera.swarm import config
-    from tessera.swarm.dependencies import task_status
-    from tessera.swarm.git.checkout import CONTROL_DIRECTORY, Checkout
-    from tessera.swarm.supervisor import leftovers, processes, reported, team_service, web_ui_key
-    from tessera.swarm.supervisor.undo import clear
+    from tessera.landing.dependencies import task_status
+    from tessera.repository import config
+    from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
+    from tessera.team.supervisor import leftovers, processes, reported, team_service, web_ui_key
+    from tessera.team.supervisor.undo import clear
     from tessera.worker.command_handler import store_environment
 
     runtime = real_runtime()
@@ -354,7 +354,7 @@ def open(store: Tessera, name: str) -> None:
       tessera open do-3f9c2a61b07e
     """
     from tessera.core.runtime import real_runtime
-    from tessera.swarm.open_session import open_session
-    from tessera.swarm.roots import root_of
+    from tessera.repository.roots import root_of
+    from tessera.team.open_session import open_session
 
     open_session(store, root_of(Path.cwd()), name, real_runtime())

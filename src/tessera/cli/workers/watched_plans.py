@@ -16,16 +16,16 @@ from tessera.cli.workers.plan_files import PlanFile
 from tessera.cli.workers.plan_watch import KEY, PlanWatch
 from tessera.core.errors import RateLimited, Unavailable
 from tessera.core.text.safe_text import visible
+from tessera.landing.lifecycle.listing import tasks_in
 from tessera.library import Tessera
-from tessera.swarm.config import Swarm
-from tessera.swarm.git.command import GitError
-from tessera.swarm.git.repository import Repository
-from tessera.swarm.lifecycle.listing import tasks_in
-from tessera.swarm.plans import reading, removed_items
-from tessera.swarm.supervisor import plan_record
-from tessera.swarm.supervisor.advice import Advice
-from tessera.swarm.supervisor.report import Run
-from tessera.swarm.supervisor.target_check import Target
+from tessera.plans import reading, removed_items
+from tessera.repository.config import Swarm
+from tessera.repository.git.command import GitError
+from tessera.repository.git.repository import Repository
+from tessera.team.supervisor import plan_record
+from tessera.team.supervisor.advice import Advice
+from tessera.team.supervisor.report import Run
+from tessera.team.supervisor.target_check import Target
 
 REST_FACTOR: Final = 4  # a long plan, which each landing may tick, takes at most a fifth of the time
 

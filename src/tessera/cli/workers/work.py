@@ -384,7 +384,7 @@ def work(
         )
     else:
         from tessera.cli.workers import worker_spec
-        from tessera.swarm.supervisor.workers import agent_worker
+        from tessera.team.supervisor.workers import agent_worker
 
         spec = worker_spec.for_agents(
             worker_spec.AgentFlags(**agents),

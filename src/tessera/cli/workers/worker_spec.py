@@ -12,8 +12,8 @@ import msgspec
 
 from tessera.cli.common.confinement import read_settings
 from tessera.core.errors import InvalidRequest
-from tessera.swarm import config
-from tessera.swarm.config import (
+from tessera.repository import config
+from tessera.repository.config import (
     ANSWER_WAIT_SECONDS,
     Agents,
     Budget,
@@ -23,8 +23,8 @@ from tessera.swarm.config import (
     Sandbox,
     Workspace,
 )
-from tessera.swarm.git.checkout import Checkout
-from tessera.swarm.spec import WorkerSpec
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.spec import WorkerSpec
 
 
 @dataclass(frozen=True)

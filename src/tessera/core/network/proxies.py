@@ -17,6 +17,7 @@ from tessera.core.errors import InvalidRequest
 from tessera.core.system.install_hints import HOW_TO_GET_SOCKS
 
 SCHEMES: Final = ("http", "https", "socks5", "socks5h")
+LOOPBACK_NAMES: Final = ("127.0.0.1", "localhost")
 
 
 def proxy_for(url: str) -> str | None:

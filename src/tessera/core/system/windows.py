@@ -12,7 +12,7 @@ USE_WSL: Final = (
     " can connect to its service with `tessera.Client` or `tessera.AsyncClient`."
 )
 _POSIX_ONLY: Final = (
-    *("demo", "durable", "messages", "service", "swarm", "testing", "testing_postgres", "wake", "worker"),
+    *("durable", "landing", "messages", "plans", "repository", "server", "team", "testing", "wake", "worker"),
     *("core.locations.service_address", "core.system.disk_sync", "core.system.file_lock"),
     "client.task_socket",
     *("storage.d1", "storage.disk_state", "storage.forks", "storage.postgres", "storage.sqlite"),

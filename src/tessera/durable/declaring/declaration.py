@@ -121,7 +121,7 @@ class Declaration:
 
     def _check_times(self, times: dict[str, Any]) -> None:
         from tessera.core.times.cron_syntax import reject_oversized_steps
-        from tessera.features.schedules.slots import Times, checked  # imported lazily: only schedules need it
+        from tessera.queue.schedules.slots import Times, checked  # imported lazily: only schedules need it
 
         try:
             checked(Times(**times))

@@ -12,7 +12,8 @@ from typing import Any, cast
 import msgspec
 from msgspec.structs import replace
 
-from tessera.app import LocalTransport, decode_operation
+from tessera.access.grants import OWNER, Caller
+from tessera.api.operations import SURFACE
 from tessera.core.documents.model_documents import encode_with_models
 from tessera.core.errors import Unauthorized
 from tessera.core.names import APP_SIGNATURES
@@ -22,14 +23,13 @@ from tessera.durable.declaring import options
 from tessera.durable.declaring.declaration import Declaration
 from tessera.durable.declaring.signatures import Signature, Version, is_listed, version_of
 from tessera.durable.deploying.store_setup import new_queue
-from tessera.features.access.grants import OWNER, Caller
-from tessera.features.inbox import entries
-from tessera.features.inbox.facts import Facts, KnownTask, Wanted, read
-from tessera.features.inbox.prerequisites import Prerequisites
-from tessera.features.queue.models import TaskBatch, TaskSpec
-from tessera.features.queue.state.removed_tasks import packed
+from tessera.opening import LocalTransport, decode_operation
+from tessera.queue.inbox import entries
+from tessera.queue.inbox.facts import Facts, KnownTask, Wanted, read
+from tessera.queue.inbox.prerequisites import Prerequisites
+from tessera.queue.models import TaskBatch, TaskSpec
+from tessera.queue.state.removed_tasks import packed
 from tessera.storage.app_connections import Exchange, Visibility, is_async
-from tessera.surface import SURFACE
 
 
 class AppTransaction:

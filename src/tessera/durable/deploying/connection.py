@@ -6,14 +6,14 @@ import threading
 import weakref
 from urllib.parse import urlsplit
 
-from tessera.app import LocalTransport, app_inbox
-from tessera.app import open as open_store
+from tessera.access.key_lookup import digest
 from tessera.core.locations.store_urls import Where, is_database, path_of, resolve_store_url
 from tessera.core.runtime import Runtime, runtime_of
 from tessera.core.system.fork_detection import after_fork, notice_fork
 from tessera.durable.deploying.side_calls import SideCalls
-from tessera.features.access.key_lookup import digest
 from tessera.library import Tessera
+from tessera.opening import LocalTransport, app_inbox
+from tessera.opening import open as open_store
 from tessera.storage.app_connections import AppInbox
 from tessera.storage.postgres.redacted import shown
 

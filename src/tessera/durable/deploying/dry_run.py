@@ -16,6 +16,8 @@ from typing import Any, BinaryIO, Final
 from msgspec import Struct, structs
 
 from tessera import models
+from tessera.api.operations import SURFACE
+from tessera.api.steps import visible_doubts
 from tessera.core.credentials.redaction import MARK
 from tessera.core.documents.plain_json import InvalidValue
 from tessera.core.errors import NotFound
@@ -28,8 +30,6 @@ from tessera.durable.running.handler import TaskHandler
 from tessera.durable.running.run import run_async, run_sync
 from tessera.durable.running.threads import in_thread
 from tessera.library import Door, Tessera
-from tessera.library.steps import visible_doubts
-from tessera.surface import SURFACE
 from tessera.worker import Context, error_text
 from tessera.worker.batches import HeartbeatBatcher
 from tessera.worker.held_lease import HeldLease, Link

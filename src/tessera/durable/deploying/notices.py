@@ -20,7 +20,7 @@ from tessera.core.errors import TesseraError
 from tessera.core.limits import SECOND_US
 from tessera.core.times.timestamps import instant_us
 from tessera.durable.deploying.connection import Connection
-from tessera.features.queue.parking.input_schema import template
+from tessera.queue.parking.input_schema import template
 from tessera.worker.reports import PARKED, Log, Report, announce
 
 LISTED_MAX: Final = 5  # open questions of a queue, when a worker starts

@@ -29,8 +29,8 @@ from tessera.durable.deploying.targets import (
     Settings,
     command,
 )
-from tessera.features.queue import queue_settings
 from tessera.library import Tessera
+from tessera.queue import queue_settings
 
 log = get_logger("tessera")
 

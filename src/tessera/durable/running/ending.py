@@ -33,7 +33,7 @@ from tessera.durable.running.reactions import unrecovered
 from tessera.durable.running.retry_planner import RetryPlanner
 from tessera.durable.stored.exceptions import text_of
 from tessera.durable.waits.kinds import Children, Wait, describe_brief
-from tessera.features.lineage.retry_plan import PLAN_PREFIX
+from tessera.queue.lineage.retry_plan import PLAN_PREFIX
 from tessera.worker import reports
 from tessera.worker.children import causes
 from tessera.worker.guarded_tasks import as_failure

@@ -13,7 +13,7 @@ from tessera.durable.history import entries as events
 from tessera.durable.history.log import History, Record
 from tessera.durable.running.execution import EFFECTS, Execution
 from tessera.durable.running.reactions import unrecovered
-from tessera.features.lineage.retry_plan import PLAN_PREFIX, Item, split
+from tessera.queue.lineage.retry_plan import PLAN_PREFIX, Item, split
 
 
 class RetryPlanner:

@@ -116,7 +116,7 @@ class _Program:
     def __init__(self, module: str, directory: Path, environ: Mapping[str, str]) -> None:
         self.env = _public(environ)
         self._process = process = subprocess.Popen(  # noqa: S603 - Tessera's own module
-            (sys.executable, "-P", "-m", f"tessera.swarm.on_demand.{module}"),
+            (sys.executable, "-P", "-m", f"tessera.team.on_demand.{module}"),
             cwd=directory,
             env=self.env,
             stdin=subprocess.PIPE,

@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tessera.changes.names import LIMITS_QUEUE, TEAM_QUEUES
 from tessera.core.runtime import Runtime
 from tessera.core.times.timestamps import instant_us
-from tessera.features.user_tasks.names import LIMITS_QUEUE, TEAM_QUEUES
 from tessera.team.started.launching import launch
 from tessera.team.started.records import Records, Start, Supervisor
 from tessera.team.started.stalls import unfinished

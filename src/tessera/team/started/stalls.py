@@ -15,15 +15,15 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUES
+from tessera.changes.problems import Kind, kind_of
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import TesseraError, Unavailable
 from tessera.core.limits import PAGE_MAX
 from tessera.core.locations import checkout_update, repository_store, store_paths
 from tessera.core.operations.paging import all_items
 from tessera.core.task_addresses import recipient_of, team_of
-from tessera.features.user_tasks.names import TEAM_LANDINGS, TEAM_QUEUES
-from tessera.features.user_tasks.problems import Kind, kind_of
-from tessera.library.attention import Finding
+from tessera.monitoring.attention import Finding
 from tessera.team.started.records import TEAM_COMMAND, Records, team_id
 
 if TYPE_CHECKING:

@@ -7,13 +7,13 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from tessera.changes.calls import Call
 from tessera.core.errors import Forbidden, InvalidRequest, InvalidState
 from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store
 from tessera.core.runtime import Runtime
-from tessera.features.triage.agent_list import normalized
-from tessera.features.user_tasks.calls import Call
 from tessera.library import Tessera
+from tessera.monitoring.triage.agent_list import normalized
 from tessera.team.started import models, restarts
 from tessera.team.started.launching import Launcher, list_models, repair
 from tessera.team.started.proposal import Repair

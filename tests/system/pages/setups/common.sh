@@ -21,7 +21,7 @@ repository() {
 scripted_agent() {
     mkdir -p ~/agent
     export PATH=~/agent:$PATH
-    cp "$CHECKOUT/tests/swarm/scripted_agent.py" ~/agent/agent.py
+    cp "$CHECKOUT/tests/support/team/scripted_agent.py" ~/agent/agent.py
     for name in claude claude-agent-acp; do
         cat > ~/agent/$name <<END
 #!/bin/sh

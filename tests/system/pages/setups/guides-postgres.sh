@@ -2,7 +2,7 @@
 tessera enqueue jobs "Summarise the Q2 report"
 coproc env -u PYTHONPATH python -c '
 import sys
-from tessera.testing_postgres import Server
+from tessera.testing.postgres import Server
 
 with Server() as server:
     print(server.folder, server.programs, sep="\n", flush=True)

@@ -9,9 +9,10 @@ import tarfile
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import tessera
 from tessera.swarm.config import Budget
 from tessera.swarm.runners import agent_limits, approvals, task_costs
+
+import tessera
 from tessera.testing import World
 from tessera.worker.agent_runs import AgentRun, record_job
 

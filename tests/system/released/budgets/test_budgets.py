@@ -8,8 +8,8 @@ import pytest
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tessera.swarm.config import Budget
-from tessera.swarm.runners.agent_limits.approvals import Approvals
+from tessera.repository.config import Budget
+from tessera.team.agents.agent_limits.approvals import Approvals
 from tests.system.released.fixtures import unpack
 
 

@@ -20,7 +20,7 @@ from contextlib import chdir
 from pathlib import Path
 
 import tessera
-from tessera.testing_postgres import Server, database
+from tessera.testing.postgres import Server, database
 from tests.system.released.pipelines.driver import finish, opened, run_ready
 from tests.system.released.pipelines.tasks import HOUR, RESULTS, app
 

@@ -14,7 +14,6 @@ import tempfile
 from pathlib import Path
 from unittest import mock
 
-import tessera
 from tessera.features.user_tasks import acceptance, names
 from tessera.features.user_tasks.reviews import questions
 from tessera.library.user_tasks import steering
@@ -25,6 +24,8 @@ from tessera.swarm.permissions.rules import ANSWER_SCHEMA
 from tessera.swarm.pull_requests import rounds
 from tessera.swarm.runners import standing_permissions, task_costs
 from tessera.swarm.runners.agent_limits import approvals, queue_budgets
+
+import tessera
 from tessera.testing import World
 from tests.system.released.questions import scenario
 

@@ -6,8 +6,8 @@ from typing import Any
 from unittest import mock
 
 from tessera import Tessera
-from tessera.swarm.landing import stages
-from tessera.swarm.permissions.rules import Request
+from tessera.landing.merging import stages
+from tessera.repository.permissions.rules import Request
 
 ANSWERS = {
     Request("execute", "make\nin: /etc", directory="/srv"): "allow",

@@ -3,9 +3,9 @@
 import os
 import subprocess
 
-from tessera.swarm.runners.launching.programs import TESSERA
-from tests.swarm.project import AGENT, IDENTITY
-from tests.swarm.started_team import Team
+from tessera.team.agents.launching.programs import TESSERA
+from tests.support.team.project import AGENT, IDENTITY
+from tests.support.team.started_team import Team
 
 STORE = ".git/tessera/tessera.db"
 

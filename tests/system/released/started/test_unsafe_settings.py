@@ -8,9 +8,9 @@ import pytest
 
 import tessera
 from tests.support.last_release import released_source
+from tests.support.team import project
+from tests.support.team.terminal_job import shell_in
 from tests.support.waiting import until
-from tests.swarm import project
-from tests.swarm.terminal_job import shell_in
 from tests.system.released.started.make import delegate
 from tests.system.released.started.repository import STORE, Repository
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 import tessera
-from tessera.swarm.attestation.verification import verify
-from tessera.swarm.runners.launching.programs import TESSERA
-from tests.swarm.project import IDENTITY
+from tessera.landing.provenance.verification import verify
+from tessera.team.agents.launching.programs import TESSERA
+from tests.support.team.project import IDENTITY
 from tests.system.released.fixtures import unpack
 
 HERE = Path(__file__).parent

@@ -1,0 +1,323 @@
+"""`Tessera` methods for durable steps."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+from tessera import models
+from tessera.api.blobs import _joined
+from tessera.core.canonical_json import ordered_json
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.limits import PAGE_DEFAULT, PAGE_MAX
+
+
+class StepMethods:
+    """The methods of `Tessera` that record the results of a task's steps and read them back."""
+
+    _transport: Any
+    _call: Callable[..., Any]
+    _call_raw: Callable[..., Any]
+    _put: Callable[..., Any]
+
+    # Durable steps
+
+    def record_steps(
+        self, task_id: str, fencing_token: int, steps: Iterable[Mapping[str, Any]]
+    ) -> models.StepsRecorded:
+        """Record the results of steps, so that a later attempt can replay them.
+
+        If a step's key is already recorded, the new data is ignored. A step's tokens and cost are included in
+        the store's cost reports.
+
+        A step has these optional fields:
+
+        - `output`: The result, as up to 256 KiB of JSON. It is stored verbatim.
+        - `blobs`: For a larger result, the hashes from `put_step_blob`, instead of `output`.
+        - `kind`: "step", "sleep" or "internal".
+        - `detail`: Up to 8 KiB of JSON metadata.
+        - `input`: The step's arguments, as up to 16,000 characters for people to read.
+        - `permit`: The name that `start_step` was given.
+        - `stream_end`: A dict with the id of a `step` in the stream, and whether it was `stopped`.
+        - `error`, `duration_seconds`, `model`, `input_tokens`, `output_tokens` and `cost_usd`.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            steps: 1 to 100 steps. Each needs a `name`, and a `key` that is unique within the task.
+
+        Returns:
+            A response whose `existing` field lists the keys that were already recorded.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
+        """
+        fields = {"task_id": task_id, "fencing_token": fencing_token, "steps": [dict(step) for step in steps]}
+        recorded: models.StepsRecorded = self._transport.call("record_steps", ordered_json(fields))
+        return recorded
+
+    def steps(
+        self,
+        task_id: str,
+        after: int = 0,
+        limit: int = 100,
+        from_last: str | None = None,
+        *,
+        inputs: bool = False,
+    ) -> models.Steps:
+        """Read one page of a task's steps, in the order in which they were recorded.
+
+        Args:
+            task_id: The task's id.
+            after: The `cursor` of the previous page.
+            limit: The maximum number of items per page, up to 1,000. A page also ends after about 2 MiB.
+            from_last: Start at the step with the greatest key that has this prefix, if there is one.
+            inputs: Include each step's recorded `input`. A page then has at most 100 steps.
+
+        Returns:
+            The `steps`, the `cursor` from which to continue, and whether there are `more`.
+
+        Raises:
+            NotFound: The task does not exist.
+            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
+            Unavailable: A stored step is corrupt.
+        """
+        return self._call(
+            "steps", task_id=task_id, after=after, limit=limit, from_last=from_last, inputs=inputs
+        )
+
+    def doubts(self, task_id: str) -> models.Doubts:
+        """List the steps that kept a result despite a difference, or whose changes or costs may be lost.
+
+        Args:
+            task_id: The task's id.
+
+        Returns:
+            The first 100 `doubts`, and whether there are `more`.
+
+        Raises:
+            NotFound: The task does not exist.
+            Forbidden: The API key is a tenant's (workspace) key and does not hold the task's lease.
+        """
+        return self._call("doubts", task_id=task_id)
+
+    def doubt_groups(self) -> models.DoubtGroups:
+        """Count the tasks with doubts that have not been dismissed, grouped by cause.
+
+        Returns:
+            The `groups`, largest first, and the `count` of tasks.
+        """
+        return self._call("doubt_groups")
+
+    def doubted_tasks(
+        self, cause: str | None = None, limit: int = PAGE_DEFAULT, after: int | None = None
+    ) -> models.DoubtedTasks:
+        """List the tasks with doubts that have not been dismissed, newest first.
+
+        Args:
+            cause: Only the doubts of this group. A page may then be empty although another follows.
+            limit: The maximum number of tasks.
+            after: The previous page's `next`.
+
+        Returns:
+            A page of `tasks`, and the cursor `next` if another follows.
+        """
+        return self._call("doubted_tasks", cause=cause, limit=limit, after=after)
+
+    def dismiss_doubts(
+        self, task_ids: Sequence[str], *, cause: str | None = None, until: str | None = None
+    ) -> list[str]:
+        """Mark the doubts of some tasks as needing no attention. `doubts` still lists them.
+
+        Args:
+            task_ids: The ids of up to 1,000 tasks.
+            cause: Only the doubts of this group.
+            until: Only the doubts that were recorded up to this RFC 3339 time.
+
+        Returns:
+            The ids of the tasks that had such doubts.
+
+        Raises:
+            ScopeDenied: The API key is not an admin key.
+        """
+        return self._call("dismiss_doubts", task_ids=task_ids, cause=cause, until=until).task_ids
+
+    def put_step_blob(self, task_id: str, fencing_token: int, data: bytes) -> str:
+        """Upload one chunk of a large step output.
+
+        Use this when an output is too large for `record_steps`. The chunk is deleted after an hour, unless a
+        recorded step refers to it.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            data: Up to 16 MiB.
+
+        Returns:
+            The chunk's SHA-256 in hex. List it in the step's `blobs` field when calling `record_steps`.
+
+        Raises:
+            NotFound: The task does not exist.
+            StaleLease: The lease has ended or the token is outdated.
+        """
+        blob: models.Blob = self._put("put_step_blob", data, task_id=task_id, fencing_token=fencing_token)
+        return blob.sha256
+
+    def step_blob(self, task_id: str, sha256: str) -> bytes:
+        """Read part of a large step output, as stored by `put_step_blob`, and verify its hash.
+
+        Args:
+            task_id: The task's id.
+            sha256: A hash from a step's `blobs`.
+
+        Returns:
+            The bytes.
+
+        Raises:
+            NotFound: The task does not exist, or does not have the blob.
+            Forbidden: The caller uses a tenant's API key, and the task is not leased to that caller.
+            Unavailable: The stored bytes are corrupt.
+        """
+        return _joined(self._call_raw("step_blob", task_id=task_id, sha256=sha256))
+
+    def record_costs(
+        self,
+        task_id: str,
+        fencing_token: int,
+        costs: Iterable[Mapping[str, Any]] = (),
+        *,
+        hold: str | None = None,
+    ) -> models.StepsRecorded:
+        """Record what steps have spent, even after their lease has ended. This is safe to repeat.
+
+        Args:
+            task_id: The task's id.
+            fencing_token: The token of the lease under which the steps started.
+            costs: Dicts with a `key`, and optionally `model`, `input_tokens`, `output_tokens`, `cost_usd`
+                and `permit`, as for `record_steps`.
+            hold: A permit whose step is still running. It counts for another `heartbeat_seconds`.
+
+        Returns:
+            The keys that were already charged, in `existing`.
+
+        Raises:
+            NotFound: The task does not exist.
+        """
+        rows = [dict(cost) for cost in costs]
+        return self._call("record_costs", task_id=task_id, fencing_token=fencing_token, costs=rows, hold=hold)
+
+    def update_waits(
+        self,
+        task_id: str,
+        fencing_token: int,
+        *,
+        children: Iterable[Mapping[str, Any]] = (),
+        cancel: Iterable[str] = (),
+        groups: Iterable[str] = (),
+        questions: Iterable[Mapping[str, Any]] | None = None,
+        mailboxes: Iterable[Mapping[str, Any]] = (),
+        await_budget: bool = False,
+        await_limit: bool = False,
+        reset_failures: bool = False,
+        suspend: bool = False,
+        wake_in: float | None = None,
+        wake_on_all: bool = False,
+        needs_cleanup: bool = False,
+        traceparent: str | None = None,
+    ) -> models.Waits:
+        """Change what a leased task waits for, and report which waits are over. This is safe to repeat.
+
+        Args:
+            task_id: The leased task's id.
+            fencing_token: The lease's `fencing_token`.
+            children: Up to 1,000 dicts as for `split`, each with a `task_id` and a `group` name. A child that
+                the task already has only moves to that group.
+            cancel: The groups whose unfinished children to cancel. New `children` in them are not created.
+            groups: The groups that the task waits for.
+            questions: All questions that the task waits for, or None to leave them unchanged. Each is a dict
+                with a unique `key`, a `text`, and optionally a JSON `schema` and `expires_in` seconds.
+            mailboxes: The mailboxes that the task waits for. Each is a dict with a `name`, the number of the
+                last message received from it as `after`, and optionally a JSON `schema`.
+            await_budget: With `suspend`, wait only until a person has raised the task's spent budget.
+            await_limit: With `suspend`, also wake the task for its turn in a line that it has joined.
+            reset_failures: Set the task's failure count to 0.
+            suspend: End the lease without counting a failure. The task becomes ready when one of `groups` has
+                no unfinished child, a question is answered, or `wake_in` has passed.
+            wake_in: The longest suspension in seconds, up to 30 days.
+            wake_on_all: Wait for all of `groups` instead of the first.
+            needs_cleanup: Enqueue a clean-up task if the task is cancelled during this suspension.
+            traceparent: The W3C trace context for new children. Default: the current one, or else the task's.
+
+        Returns:
+            The store's time, the state of each of `groups`, the answers to the questions, and the next
+            message of each mailbox.
+
+        Raises:
+            NotFound: The task or a child's queue does not exist.
+            StaleLease: The lease has ended or the token is outdated.
+            InvalidRequest: A child's id belongs to another task, or a schema is invalid.
+            ScopeDenied: A child's `effect_class` allows more side effects than its parent's.
+        """
+        return self._call(
+            "update_waits",
+            task_id=task_id,
+            fencing_token=fencing_token,
+            children=[dict(child) for child in children],
+            cancel=list(cancel),
+            groups=list(groups),
+            questions=None if questions is None else [dict(question) for question in questions],
+            mailboxes=[dict(mailbox) for mailbox in mailboxes],
+            await_budget=await_budget,
+            await_limit=await_limit,
+            reset_failures=reset_failures,
+            suspend=suspend,
+            wake_in=wake_in,
+            wake_on_all=wake_on_all,
+            needs_cleanup=needs_cleanup,
+            traceparent=traceparent,
+        )
+
+    def group_results(
+        self, task_id: str, groups: Iterable[str], after: int = 0, limit: int = 1000
+    ) -> models.GroupResults:
+        """Read one page of the children in some of a task's groups, with their outputs.
+
+        Args:
+            task_id: The parent task's id.
+            groups: Up to 1,000 group names, as given to `update_waits`.
+            after: The `cursor` of the previous page.
+            limit: The maximum number of items per page, up to 1,000. A page of large outputs has fewer.
+
+        Returns:
+            The `children` in order of creation, the `cursor` from which to continue, and whether there are
+            `more`.
+
+        Raises:
+            NotFound: The task does not exist.
+            Forbidden: The API key cannot access a child's queue and does not hold the task's lease.
+        """
+        return self._call("group_results", task_id=task_id, groups=list(groups), after=after, limit=limit)
+
+
+def step_key(store: StepMethods, task_id: str, name: str) -> str:
+    """Return the key of a task's last step with this name or key. Raise `NotFound` if it has none."""
+    keys = []
+    cursor = 0
+    more = True
+    while more:
+        page = store.steps(task_id, after=cursor, limit=PAGE_MAX)
+        keys += [step.key for step in page.steps if step.kind != "internal" and name in (step.name, step.key)]
+        cursor = page.cursor
+        more = page.more
+    if not keys:
+        raise NotFound(f"task {task_id} has no step {name!r}: see `tessera steps {task_id}`")
+    return keys[-1]
+
+
+def visible_doubts(store: StepMethods, task_id: str) -> models.Doubts:
+    """Return a task's doubts, or none if the task is gone or the key may not see its steps."""
+    try:
+        return store.doubts(task_id)
+    except (NotFound, Forbidden):
+        return models.Doubts([], more=False)

@@ -1,0 +1,316 @@
+"""Build the swarm board: a kanban view with one card for each task that the user added."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct, field
+
+from tessera.access.grants import Caller
+from tessera.changes import stored
+from tessera.changes.chains import Chain
+from tessera.changes.loading import CardTask, Loader, by_serial
+from tessera.changes.names import RETURNED, Cause, round_of, short_title
+from tessera.changes.stages import FINAL_STAGES, Position, Stage, Stages
+from tessera.core.agent_names import agent_name
+from tessera.core.documents import lenient
+from tessera.core.errors import NotFound
+from tessera.core.runtime import Runtime
+from tessera.core.states import DONE, ENDED, FAILED
+from tessera.core.task_addresses import ORIGIN
+from tessera.queue.leasing import handover
+from tessera.queue.rows import ProgressRow
+from tessera.storage.port import Transaction
+
+AWAITED_MAX: Final = 3  # dependencies that a card names
+_BRIEF_CHARS_MAX: Final = 100_000  # a longer brief is not read
+_STATES: Final = {
+    Stage.QUEUED: "ready",
+    Stage.LANDED: "done",
+    Stage.UNCHANGED: "done",
+    Stage.RETURNED: "done",
+    Stage.FAILED: "dead",
+    Stage.CANCELLED: "cancelled",
+}
+
+
+class Dependency(Struct, frozen=True):
+    """A task that another one waits for."""
+
+    task_id: str
+    title: str
+    stage: Stage
+
+
+class Issue(Struct, frozen=True):
+    """The forge issue from which a task was created."""
+
+    repository: str
+    number: int
+    url: str
+
+    @property
+    def link(self) -> str | None:
+        """The issue's URL, or None unless it is an HTTP or HTTPS URL."""
+        return stored.Record("", url=self.url).link
+
+
+class _Returned(Struct, frozen=True):
+    causes: tuple[str, ...] = ()
+
+
+class _Brief(Struct, frozen=True):
+    forge_issue: Issue | None = None
+    returned: _Returned = field(default=_Returned(), name=RETURNED)
+
+
+class Card(Struct, frozen=True):
+    """The summary of one user-added task on the swarm's kanban board.
+
+    Attributes:
+        task_id: The id of the original task.
+        last_id: The id of the latest task for this work, such as a retry or the task that merges the branch.
+            That task decides the card's column.
+    """
+
+    task_id: str
+    last_id: str
+    queue: str
+    title: str
+    position: Position
+    waits_for: list[Dependency]
+    agent: str
+    model: str
+    cost_usd: float
+    unpriced: int
+    sent_back: int
+    issue: Issue | None
+    pull_request: stored.Record | None
+    can_retry: bool
+    can_cancel: bool
+    landed: stored.Landed | None
+    worker: str  # the name of a started agent, or else the full name of the agent's worker
+    is_unmeasured: bool  # an agent or a reviewer has worked, but reported no priced usage
+    is_delegated: bool
+
+    @property
+    def worth_reading(self) -> tuple[stored.Excerpt, ...]:
+        """The tests that its landed work changes, removes or skips."""
+        return self.landed.worth_reading if self.landed else ()
+
+
+class AskBoard(Struct, frozen=True):
+    """A request for the swarm's kanban board.
+
+    Each column returns at most `limit` task cards, after skipping `offset`. If `stage` is set, only that
+    column's cards are returned.
+    """
+
+    limit: int
+    queue: str | None = None
+    stage: Stage | None = None
+    offset: int = 0
+
+
+class Board(Struct, frozen=True):
+    """The swarm's kanban board: task cards and counts for each column (`Stage`).
+
+    `is_complete` is false if there were too many tasks to load, so `counts` and `cost_usd` may be too low.
+    """
+
+    queues: list[str]  # of all swarms that the caller can see
+    counts: dict[Stage, int]
+    cards: dict[Stage, list[Card]]
+    cost_usd: float
+    unpriced: int
+    is_complete: bool
+    newest: int  # the highest serial
+    reviews_asked: int  # the tasks in review that wait for a person's verdict in Tessera
+    states: Counter[str]  # the same tasks by the nearest state of a plain task, for headline figures
+
+    @property
+    def total(self) -> int:
+        """The number of tasks on the board, excluding cancelled tasks."""
+        return sum(self.counts.values()) - self.counts[Stage.CANCELLED]
+
+
+def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) -> Board:
+    """Return the kanban board that shows the progress of the agents' tasks.
+
+    `request.queue` limits the board to one swarm's queue. Raise `NotFound` if the caller can see no swarm
+    with that queue.
+    """
+    loader = Loader(tx, caller)
+    if request.queue is not None and request.queue not in loader.queues:
+        raise NotFound(f"no swarm uses the queue {request.queue}; check the queue's name")
+    queues = [request.queue] if request.queue else loader.queues
+    is_complete = not queues or loader.add_queues(queues)
+    stages = Stages(loader)
+    columns: dict[Stage, list[tuple[Chain[CardTask], Position]]] = {stage: [] for stage in Stage}
+    chains = [chain for chain in stages.chains if chain.tasks[0].queue in queues]
+    for chain in chains:
+        position = stages.position(chain)
+        columns[position.stage].append((chain, position))
+    columns[Stage.QUEUED].sort(key=lambda entry: _claim_order(entry[0].last))
+    for stage in FINAL_STAGES:
+        columns[stage].sort(key=lambda entry: -entry[1].since)
+    shown = [
+        entry
+        for stage in ([request.stage] if request.stage else Stage)
+        for entry in columns[stage][request.offset : request.offset + request.limit]
+    ]
+    maker = CardMaker(loader, stages, chains if request.limit else [])
+    cards: dict[Stage, list[Card]] = {stage: [] for stage in Stage}
+    for card in maker.cards(shown):
+        cards[card.position.stage].append(card)
+    counts = {stage: len(entries) for stage, entries in columns.items()}
+    newest = max(loader.steps, default=0)
+    reviews_asked = sum(position.ask is not None for _, position in columns[Stage.IN_REVIEW])
+    states = Counter(
+        "leased" if chain.last.state == "leased" else _STATES.get(stage, "waiting")
+        for stage, entries in columns.items()
+        for chain, _ in entries
+    )
+    return Board(
+        loader.queues,
+        counts,
+        cards,
+        maker.cost_usd,
+        maker.unpriced,
+        is_complete,
+        newest,
+        reviews_asked,
+        states,
+    )
+
+
+class CardMaker:
+    """Builds the task cards of the swarm's kanban board, reading each task's title, agent and cost."""
+
+    def __init__(self, loader: Loader, stages: Stages, chains: Sequence[Chain[CardTask]]) -> None:
+        self._loader = loader
+        self._stages = stages
+        steps = (step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts)
+        self._spending = by_serial(loader.tx, "spending_of_tasks", steps)
+        self.cost_usd: float = sum(row.cost_usd for row in self._spending.values())
+        self.unpriced: int = sum(row.unpriced for row in self._spending.values())
+        self._briefs: dict[int, bytes] = {}  # by serial
+        self.checkpoints: dict[int, stored.Checkpoint] = {}  # of the cards' tasks and landings, by serial
+        self.progress: dict[int, ProgressRow] = {}  # the rows of those checkpoints
+
+    def cards(self, entries: Sequence[tuple[Chain[CardTask], Position]]) -> list[Card]:
+        """Build a `Card` (a task's summary on the kanban board) for each task in `entries`."""
+        tx = self._loader.tx
+        chains = [chain for chain, _ in entries]
+        awaited = [each for _, position in entries for each in position.waits_for[:AWAITED_MAX]]
+        firsts = [chain.tasks[0] for chain in (*chains, *awaited)]
+        described = (*firsts, *(chain.tasks[-1] for chain in chains))
+        rows = by_serial(tx, "short_briefs_of_tasks", described, chars=_BRIEF_CHARS_MAX)
+        self._briefs = {serial: row.text for serial, row in rows.items()}
+        titles = self._titles(firsts)
+        started = [step for chain in chains for step in (*chain.tasks, *chain.landings) if step.row.attempts]
+        workers = {serial: row.worker for serial, row in by_serial(tx, "last_workers", started).items()}
+        self.progress = by_serial(tx, "progress_of_tasks", started)
+        for serial, row in self.progress.items():
+            if saved := lenient.decode(row.checkpoint, stored.Checkpoint):
+                self.checkpoints[serial] = saved
+        return [self._card(chain, position, titles, workers) for chain, position in entries]
+
+    def _card(
+        self, chain: Chain[CardTask], position: Position, titles: dict[str, str], workers: dict[int, str]
+    ) -> Card:
+        first = chain.tasks[0]
+        last = chain.last
+        rounds = max(round_of(step.task_id)[0] for step in chain.tasks)
+        agent = ""
+        model = ""
+        name = ""
+        causes = reversed(self._brief(chain.tasks[-1]).returned.causes)
+        resumed = {rounds - age for age, cause in enumerate(causes) if cause == Cause.RESUMED}
+        worked = (step for step in chain.tasks if round_of(step.task_id)[0] not in resumed)
+        for step in () if position.waits_for else sorted(worked, key=lambda step: step.row.serial):
+            serial = step.row.serial
+            saved = self.checkpoints.get(serial, stored.Checkpoint())
+            spent = self._spending.get(serial)
+            own = step.row.worker or workers.get(serial, "")
+            started = agent_name(own, step.task_id, step.queue)
+            name = started or name
+            worker = own.partition("@")[0]
+            if saved.program or worker:
+                agent = started if started != own else saved.program or worker
+                model = saved.model or (spent.model if spent else "")
+        spending = [self._spending.get(step.row.serial) for step in (*chain.tasks, *chain.landings)]
+        paid = [
+            step for step in chain.tasks if step.row.attempts and round_of(step.task_id)[0] not in resumed
+        ]
+        paid = paid[: -1 if position.waits_for else None] + [
+            step for step in chain.landings if self._is_reviewed(step)
+        ]
+        return Card(
+            task_id=first.task_id,
+            last_id=last.task_id,
+            queue=first.queue,
+            title=titles[first.task_id],
+            position=position,
+            waits_for=[
+                Dependency(
+                    task_id := each.tasks[0].task_id, titles[task_id], self._stages.position(each).stage
+                )
+                for each in position.waits_for[:AWAITED_MAX]
+            ],
+            agent=agent,
+            model="" if model == agent.partition("#")[0] else model,
+            cost_usd=sum(spent.cost_usd for spent in spending if spent),
+            unpriced=sum(spent.unpriced for spent in spending if spent),
+            sent_back=max(0, rounds - len(resumed)),
+            issue=self._brief(first).forge_issue,
+            pull_request=self._pull_request(chain),
+            can_retry=last.row.state in FAILED,
+            can_cancel=last.row.state not in ENDED,
+            landed=chain.outcome if isinstance(chain.outcome, stored.Landed) else None,
+            worker=name,
+            is_unmeasured=any(step.row.serial not in self._spending for step in paid)
+            or any(spent.unpriced for spent in spending if spent),
+            is_delegated=ORIGIN in (first.row.labels or ""),
+        )
+
+    def has_prices(self, chain: Chain[CardTask]) -> bool:
+        """Return True if a task has a cost, or all its model calls were recorded as free."""
+        spending = [
+            row for step in (*chain.tasks, *chain.landings) if (row := self._spending.get(step.row.serial))
+        ]
+        return any(row.cost_usd or not row.unpriced for row in spending)
+
+    def _is_reviewed(self, landing: CardTask) -> bool:
+        saved = self.checkpoints.get(landing.row.serial)
+        return bool(saved and saved.review and saved.review.verdict)
+
+    def _brief(self, step: CardTask) -> _Brief:
+        return lenient.decode(self._briefs.get(step.row.serial), _Brief) or _Brief()
+
+    def _pull_request(self, chain: Chain[CardTask]) -> stored.Record | None:
+        for landing in reversed(chain.landings):
+            saved = self.checkpoints.get(landing.row.serial)
+            if saved and saved.pull_request and saved.pull_request.record.number is not None:
+                return saved.pull_request.record
+            if landing.row.state == DONE:
+                outcome = self._loader.outcomes.get(landing.task_id)
+                if isinstance(outcome, stored.Landed) and outcome.pull_request:
+                    return stored.Record("", url=outcome.pull_request)
+        return None
+
+    def _titles(self, steps: Sequence[CardTask]) -> dict[str, str]:
+        tx = self._loader.tx
+        full = handover.titles_of(tx, sorted({step.row.serial for step in steps})) if steps else {}
+        briefs = {serial: lenient.decode(text, object) for serial, text in self._briefs.items()}
+        return {
+            step.task_id: short_title(full.get(step.row.serial, ""), briefs.get(step.row.serial))
+            or step.task_id
+            for step in steps
+        }
+
+
+def _claim_order(step: CardTask) -> tuple[int, int, str]:
+    return -step.row.priority, step.row.created_at, step.task_id

@@ -1,0 +1,211 @@
+"""The lifecycle of a coding task: the one place that decides what has become of it.
+
+A chain holds a task that the user added and its follow-up tasks. Each round has an agent's task, and then a
+landing that merges or accepts its work. Either can be requeued. The newest round decides the status.
+
+Why: docs/decisions/swarm.md#one-state-machine-follows-a-task
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import cached_property
+from typing import Generic, Protocol, TypeVar
+
+from tessera.changes.calls import CALL_KIND
+from tessera.changes.names import JOIN_KIND, derived_id, next_round_id, round_of
+from tessera.changes.stored import Accepted, Outcome, Refused, SentBack
+from tessera.core.credentials.redaction import redact
+
+
+class Status(StrEnum):
+    """The overall status of a task that the user added. The values appear in a swarm's run summary."""
+
+    LANDED = "landed"
+    MISSING = "not in the target"  # it landed, but git no longer shows it there
+    UNKNOWN = "of unknown outcome"  # after retention, or if its commit has not been fetched
+    UNCHANGED = "finished without changes"
+    RETURNED = "returned to a workflow"  # which has not asked to land it, or not yet to repair it
+    FAILED = "failed"  # including work that could not land
+    BLOCKED = "blocked"
+    WAITING = "waiting"  # for an answer, another task or a pull request
+    TO_DO = "to do"
+    CANCELLED = "cancelled"
+    DISMISSED = "dismissed"
+    REPLACED = "replaced"  # by a later task of the same issue; the summary omits it
+
+
+class Member(Protocol):
+    """A task in a chain: either a user's task or one of its follow-ups, such as its merge task."""
+
+    @property
+    def task_id(self) -> str:
+        """The task's id."""
+
+    @property
+    def queue(self) -> str:
+        """The name of the task's queue."""
+
+    @property
+    def kind(self) -> str:
+        """The task's kind. Merge tasks have the kind "land"."""
+
+    @property
+    def state(self) -> str:
+        """The task's state, such as "ready" or "done"."""
+
+    @property
+    def last_error(self) -> str | None:
+        """The error of the task's last failed attempt."""
+
+
+M = TypeVar("M", bound=Member)
+M_co = TypeVar("M_co", bound=Member, covariant=True)
+
+
+class Records(Protocol[M_co]):
+    """The stored facts from which a chain is built."""
+
+    def lineage(self, task_id: str) -> Sequence[M_co]:
+        """Return a task and its requeues, oldest first, or nothing if the task cannot be read."""
+
+    def outcome(self, landing_id: str) -> Outcome | None:
+        """Return the output of a landing that is done, or None if it is no longer stored."""
+
+    def was_removed(self, task_id: str) -> bool:
+        """Return True if a task is known to have been removed by retention."""
+
+    def is_dismissed(self, task_id: str) -> bool:
+        """Return True if a person has decided not to retry a dead task."""
+
+
+@dataclass(frozen=True)
+class Chain(Generic[M]):
+    """A task that the user added, together with its follow-up tasks."""
+
+    tasks: list[M]  # the original, its requeues and its rework tasks
+    landings: list[M]
+    landing: M | None  # of the newest round
+    outcome: Outcome | None  # of that landing
+    is_dismissed: bool
+    has_expired: bool  # retention has removed the record of how it ended
+
+    @property
+    def last(self) -> M:
+        """The task or landing that decides the status."""
+        return self.landing or self.tasks[-1]
+
+    @cached_property
+    def status(self) -> Status:
+        """The status of the work as a whole. Open questions and git can refine it, as to `BLOCKED`."""
+        match self.last.state, self.outcome:
+            case "cancelled", _:
+                return Status.CANCELLED
+            case "dead", _:
+                return Status.DISMISSED if self.is_dismissed else Status.FAILED
+            case "waiting", _:
+                return Status.WAITING
+            case "done", Refused():
+                return Status.FAILED
+            case "done", None | SentBack() if self.tasks[-1].kind == CALL_KIND and not self.has_expired:
+                return Status.RETURNED
+            case "done", outcome if self.has_expired or not isinstance(outcome, SentBack):
+                return (
+                    Status.LANDED if self.landing and not isinstance(outcome, Accepted) else Status.UNCHANGED
+                )
+        return Status.TO_DO  # also if the next round was enqueued just after the tasks were read
+
+    @property
+    def reason(self) -> str:
+        """Why the work failed, or an empty string."""
+        if isinstance(self.outcome, Refused):
+            return self.outcome.why
+        return redact(self.last.last_error or "") if self.last.state == "dead" else ""
+
+
+def follow(records: Records[M], task_id: str) -> Chain[M] | None:
+    """Follow an agent's task to its newest round. Return None if the task cannot be read.
+
+    A round is enqueued before the previous one ends. Reading in order therefore misses no round, even if
+    `records` reads from a store that is changing.
+    """
+    lineage = records.lineage(task_id)
+    if not lineage:
+        return None
+    tasks: list[M] = []
+    landings: list[M] = []
+    while lineage and lineage[-1] not in tasks:
+        tasks += lineage
+        landing_id = derived_id("land", lineage[-1].task_id)
+        is_done = lineage[-1].state == "done"
+        tries = records.lineage(landing_id) if is_done else ()
+        landings += tries
+        landing = None
+        outcome = None
+        has_expired = is_done and records.was_removed(landing_id)
+        if tries and (landing := tries[-1]).state == "done":
+            outcome = records.outcome(tries[-1].task_id)
+            has_expired = outcome is None
+        # Rounds are named after the requeue that did the first work.
+        named = lineage[0] if round_of(lineage[0].task_id)[0] else lineage[-1]
+        next_id = outcome.sent_back_as if isinstance(outcome, SentBack) else next_round_id(named.task_id)
+        while not (lineage := records.lineage(next_id)) and records.was_removed(next_id):
+            next_id = next_round_id(next_id)
+            has_expired = True
+    is_dismissed = records.is_dismissed((landing or tasks[-1]).task_id)
+    return Chain(tasks, landings, landing, outcome, is_dismissed, has_expired)
+
+
+class Snapshot(Generic[M]):
+    """The `Records` of many tasks, which were loaded together."""
+
+    def __init__(
+        self,
+        members: Sequence[tuple[M, str | None]],
+        outcomes: Mapping[str, Outcome | None],
+        unresolved: Container[str],
+    ) -> None:
+        """Index the loaded tasks.
+
+        Args:
+            members: Each task and landing with the id of its latest requeue, oldest first.
+            outcomes: The outputs of the landings, by id.
+            unresolved: The ids of the dead tasks that have not been dismissed.
+        """
+        self._outcomes = outcomes
+        self._unresolved = unresolved
+        self._members = [task for task, _ in members]
+        self._lineages: dict[str, list[M]] = {}
+        for task, latest in members:
+            self._lineages[task.task_id] = self._lineages.setdefault(latest or task.task_id, [])
+            self._lineages[task.task_id].append(task)
+        self._rounds = {first: number for number, first in sorted(map(round_of, self._lineages))}
+
+    def lineage(self, task_id: str) -> Sequence[M]:
+        return self._lineages.get(task_id, ())
+
+    def outcome(self, landing_id: str) -> Outcome | None:
+        return self._outcomes.get(landing_id)
+
+    def was_removed(self, task_id: str) -> bool:
+        number, first = round_of(task_id)
+        return task_id not in self._lineages and number < self._rounds.get(first, 0)
+
+    def is_dismissed(self, task_id: str) -> bool:
+        return task_id not in self._unresolved
+
+    def chains(self, queues: Container[str], replaced: Container[str]) -> list[Chain[M]]:
+        """Return a chain for each of the user's tasks in `queues`, oldest first.
+
+        `replaced` has the ids of the tasks to omit, because an edit of their plan has superseded them.
+        """
+        found = []
+        counted = set[str]()
+        for task in self._members:  # a task precedes those that continue it
+            is_own = task.queue in queues and task.kind != JOIN_KIND and task.task_id not in replaced
+            if is_own and task.task_id not in counted and (chain := follow(self, task.task_id)):
+                found.append(chain)
+                counted.update(each.task_id for each in chain.tasks)
+        return found

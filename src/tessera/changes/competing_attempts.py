@@ -1,0 +1,95 @@
+"""Follow competing attempts, and drop the others once one has landed.
+
+Why: docs/decisions/team.md#attempts-compete
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from tessera.changes.attempts import DROPPED
+from tessera.changes.calls import call_in
+from tessera.changes.cancelling import Canceller
+from tessera.changes.chains import Chain, Status
+from tessera.changes.rounds import landed_rounds
+from tessera.changes.sent_rounds import chain_of, state_of
+from tessera.core.errors import InvalidState, NotFound
+from tessera.core.states import ENDED_STATES
+from tessera.library import Tessera
+from tessera.models import Lease, TaskView
+
+
+class Attempts:
+    """The attempts among which an agent's task competes. There are none for an ordinary task.
+
+    Attributes:
+        count: How many were delegated.
+        number: The position of the task's own, from 1. It is 0 for an ordinary task, or a copy of an attempt.
+        rivals: The others, unless retention has removed them.
+    """
+
+    def __init__(self, store: Tessera, task: TaskView) -> None:
+        change = call_in(task.brief).change
+        task_ids = change.attempts if change else ()
+        self._store = store
+        self._own: Chain[TaskView] | None = None
+        self.count = len(task_ids)
+        self.number = 0
+        self.rivals: list[Chain[TaskView]] = []
+        for number, task_id in enumerate(task_ids, 1):
+            with suppress(NotFound):
+                chain = chain_of(store, task_id)
+                if any(each.task_id == task.task_id for each in chain.tasks):
+                    self._own = chain
+                    self.number = number
+                else:
+                    self.rivals.append(chain)
+
+    @property
+    def has_won(self) -> bool:
+        """True if the task's own attempt has landed. Its later rounds are ordinary follow-ups."""
+        return self._own is not None and self._has_landed(self._own)
+
+    @property
+    def winner(self) -> Chain[TaskView] | None:
+        """The rival that has landed, if any."""
+        return next(filter(self._has_landed, self.rivals), None)
+
+    @property
+    def has_lost(self) -> bool:
+        """True if another attempt has landed. A cancellation still shows that after the winner's removal."""
+        steps = (*self._own.tasks, *self._own.landings) if self._own else ()
+        was_dropped = any(each.cancel_reason == DROPPED for each in steps)
+        return not self.has_won and (was_dropped or self.winner is not None)
+
+    def drop_rivals(self) -> None:
+        """Cancel the unfinished rivals, and dismiss the failed ones. Their branches are kept."""
+        for chain in self.rivals:
+            with suppress(InvalidState):  # it has ended
+                Canceller(self._store, DROPPED).cancel(chain.last.task_id)
+            if chain.last.state == "dead":
+                self._store.dismiss_tasks([chain.last.task_id])
+
+    def _has_landed(self, chain: Chain[TaskView]) -> bool:
+        return chain.status is Status.LANDED or bool(landed_rounds(self._store, chain))
+
+
+def rivals_of(store: Tessera, lease: Lease) -> set[str]:
+    """Return the ids of all rounds and landings of a leased task's rivals, which are kept from its agent."""
+    rivals = Attempts(store, store.task(lease.task_id)).rivals if call_in(lease.brief).is_attempt else []
+    return {each.task_id for chain in rivals for each in (*chain.tasks, *chain.landings)}
+
+
+def for_dependents(store: Tessera, chain: Chain[TaskView]) -> Chain[TaskView]:
+    """Return `chain`, or, for an attempt that has ended without landing, a rival that has or still may."""
+    if state_of(chain) not in ENDED_STATES:
+        return chain
+    attempts = Attempts(store, chain.tasks[-1])
+    unfinished = (each for each in attempts.rivals if state_of(each) not in ENDED_STATES)
+    return chain if attempts.has_won else attempts.winner or next(unfinished, chain)
+
+
+def drop(store: Tessera, task_id: str) -> None:
+    """Cancel a round or landing of an attempt that has lost."""
+    with suppress(InvalidState):  # the winner's landing has just done so
+        store.cancel(task_id, DROPPED)

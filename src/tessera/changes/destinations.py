@@ -1,0 +1,50 @@
+"""Decide where an API key is offered to add a task in words. The operations enforce the same rules."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.access import grants
+from tessera.access.grants import Caller
+from tessera.changes.names import helper_queues, with_landings
+from tessera.core.names import EFFECT_RANK
+from tessera.core.runtime import Runtime
+from tessera.core.text_tasks import DEFAULT_KIND
+from tessera.queue.rows import QueueRow
+from tessera.storage.port import Transaction
+
+CODING_KIND: Final = "code"
+
+
+class Destinations(Struct, frozen=True):
+    """The queues that a key may add to, each with its tasks' kind, and whether it may create another."""
+
+    kinds: dict[str, str] = {}
+    may_create: bool = False
+
+    def __bool__(self) -> bool:
+        return bool(self.kinds) or self.may_create
+
+
+def destinations(tx: Transaction, runtime: Runtime, caller: Caller, request: None) -> Destinations:
+    """Return where the caller may add a task."""
+    has_effect = caller.effects is None or EFFECT_RANK["read"] in caller.effects
+    if caller.is_viewer or caller.workspace_id is not None or not has_effect:
+        return Destinations()
+    queues: list[QueueRow] = tx.all("all_queues")
+    names = {queue.name for queue in queues}
+    swarms = with_landings(names)
+    closed = helper_queues(swarms) | {queue.name for queue in queues if queue.workspace_id}
+    kinds = {}
+    for name in sorted(names - closed):
+        kind = CODING_KIND if name in swarms else DEFAULT_KIND
+        if grants.sees_queue(caller, name) and _has_kind(caller, kind):
+            kinds[name] = kind
+    has_unused_name = caller.queues is None or not caller.queues <= names
+    return Destinations(kinds, caller.admin and has_unused_name and _has_kind(caller, DEFAULT_KIND))
+
+
+def _has_kind(caller: Caller, kind: str) -> bool:
+    return caller.kinds is None or kind in caller.kinds

@@ -1,0 +1,44 @@
+"""Check the commits of a job's tasks against git, for the trees that commands and the web UI show."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.changes.git_history import landed
+from tessera.changes.git_history.reader import Reader
+from tessera.changes.stored import UNCOMMITTED, Landed
+from tessera.models import TeamJob, TeamTask
+
+MISSING: Final = "missing"  # replaces the stage `landed`
+
+
+def checked(job: TeamJob, git: Reader | None) -> TeamJob:
+    """Return `job` with the commits that have its listed tasks' work today, and with missing work marked."""
+    landings: dict[landed.TaskIds, Landed] = {
+        (commit, task.task_id): Landed(commit, task.branch, "")
+        for task in job.tasks
+        for commit in task.commits
+        if task.branch
+    }
+    verdicts = landed.in_own_branches(git, landings)
+    tasks = [
+        _checked(
+            task, [verdicts.get((commit, task.task_id), landed.Verdict(commit)) for commit in task.commits]
+        )
+        for task in job.tasks
+    ]
+    missing = sum(task.stage == MISSING for task in tasks)
+    counts = Counter(job.counts) + Counter({MISSING: missing}) - Counter(landed=missing)
+    return replace(job, tasks=tasks, counts=dict(counts))
+
+
+def _checked(task: TeamTask, verdicts: list[landed.Verdict]) -> TeamTask:
+    if task.branch.endswith(UNCOMMITTED):
+        return replace(task, commits=[], note=task.note or "In your files, uncommitted")
+    task = replace(task, commits=[verdict.commit for verdict in verdicts if verdict.commit])
+    if verdicts and not verdicts[-1].commit and task.stage == "landed":  # a retry replaces an earlier commit
+        return replace(task, stage=MISSING, note=f"It {verdicts[-1].detail}")
+    return task

@@ -1,0 +1,189 @@
+"""Check whether the work that the store lists as landed is still in its branch. Every report uses this.
+
+Why: docs/decisions/swarm.md#landed-is-checked-against-git
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cache, cached_property, lru_cache
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from tessera.changes.chains import Status
+from tessera.changes.git_history import presence, renames
+from tessera.changes.git_history.presence import Finding, Presence, Wanted
+from tessera.changes.git_history.reader import HEADS, Reader, Unreadable
+from tessera.changes.stored import Landed
+from tessera.core.grouping import group_by
+
+COMMIT_CHARS: Final = 8
+FETCHED_REFS: Final = "refs/tessera/fetched/"  # in the user's repository
+_BRANCHES_MAX: Final = 20  # the newest branches in which work has landed are searched
+TaskIds = tuple[str, ...]  # of a user's task, its requeues and its rounds
+Landings = Mapping[TaskIds, Landed | None]  # None if retention has removed the outcome
+_find = lru_cache(maxsize=_BRANCHES_MAX)(presence.find)  # pages and `top` ask again every few seconds
+
+
+class Verdict(NamedTuple):
+    """Where a task's landed work is.
+
+    Attributes:
+        commit: The branch's commit that has the work, or None if there is none.
+        detail: What git shows instead.
+        is_lost: True if the work is certainly neither in that branch nor in the one in which it landed.
+        is_unknown: True if this repository lacks the evidence, as before a fetch.
+        may_be_edited: True if the branch has a part of the work.
+        moved_to: The branch that has the work, after its own was renamed or deleted.
+    """
+
+    commit: str | None
+    detail: str = ""
+    is_lost: bool = False
+    is_unknown: bool = False
+    may_be_edited: bool = False
+    moved_to: str = ""
+
+    @property
+    def status(self) -> Status:
+        """The status to report for the task."""
+        if self.commit:
+            return Status.LANDED
+        return Status.UNKNOWN if self.is_unknown else Status.MISSING
+
+
+def fetched_ref(remote: str, branch: str) -> str:
+    """Return the local ref that tracks a remote's `branch`. Its reflog lists the earlier tips."""
+    return FETCHED_REFS + hashlib.sha256(f"{remote} {branch}".encode()).hexdigest()[:12]
+
+
+def in_branch(
+    git_dir: Path, branch: str, landings: Landings, remote: str | None = None
+) -> dict[TaskIds, Verdict]:
+    """Look for each task's work in `branch`, which is pushed to `remote`. Raise `Unreadable` if git fails."""
+    applied = _applied(landings)
+    landings = {ids: landed for ids, landed in landings.items() if ids not in applied}
+    search = _Search(Reader(git_dir), remote)
+    findings = search.in_branch(branch, landings) or search.at(search.git.head()[0], landings)
+    origins = search.in_own_branches(
+        {
+            ids: landed
+            for ids, landed in landings.items()
+            if landed and landed.into != branch and findings[ids].commit is None
+        }
+    )
+    return applied | {
+        ids: _verdict(branch, each, findings[ids], origins.get(ids)) for ids, each in landings.items()
+    }
+
+
+def in_own_branches(
+    git: Reader | None, landings: Mapping[TaskIds, Landed], *, is_their_repository: bool = False
+) -> dict[TaskIds, Verdict]:
+    """Look for each task's work in the branch in which it landed. Omit what git cannot show.
+
+    A commit that the repository lacks may have landed in another one, unless `is_their_repository`.
+    """
+    if git is None:
+        return {}
+    verdicts = _applied(landings)
+    committed = [ids for ids in landings if ids not in verdicts]
+    for remote, group in group_by(committed, lambda ids: landings[ids].pushed_to).items():
+        with suppress(Unreadable):
+            search = _Search(git, remote)
+            own = {ids: landings[ids] for ids in group if not remote or search.remote_tip(landings[ids].into)}
+            for ids, (branch, found) in search.in_own_branches(own).items():
+                if is_their_repository or found.presence is not Presence.UNSEEN:
+                    verdict = _verdict(branch, own[ids], found, (branch, found))
+                    verdicts[ids] = verdict._replace(moved_to="" if branch == own[ids].into else branch)
+    return verdicts
+
+
+def _applied(landings: Landings) -> dict[TaskIds, Verdict]:
+    """Return the work that went into the user's files. Git has no record of what they did with it."""
+    return {ids: Verdict(each.landed) for ids, each in landings.items() if each and each.is_uncommitted}
+
+
+def _verdict(
+    branch: str, landed: Landed | None, found: Finding, origin: tuple[str, Finding] | None
+) -> Verdict:
+    """Describe what was `found` in `branch`. `origin` is the result for the branch in which it landed."""
+    if found.presence is Presence.PRESENT:
+        return Verdict(found.commit)
+    if found.commit:
+        return Verdict(None, f"was reverted by {found.commit[:COMMIT_CHARS]}")
+    if landed is None:
+        return Verdict(
+            None, "has no recorded outcome since retention, and no commit names it", is_unknown=True
+        )
+    home, at_home = origin or (landed.into, found if landed.into == branch else Finding(Presence.UNCLEAR))
+    is_elsewhere = at_home.presence is Presence.PRESENT
+    past = f"landed in {home if is_elsewhere else landed.into} as {landed.landed[:COMMIT_CHARS]}"
+    if is_elsewhere:
+        may_be_edited = found.presence is Presence.UNCLEAR
+        return Verdict(None, f"{past}; merge that branch to get it", may_be_edited=may_be_edited)
+    if found.presence is Presence.UNSEEN:
+        return Verdict(None, f"{past}, which this clone does not have", is_unknown=bool(landed.pushed_to))
+    if found.presence is Presence.UNCLEAR:
+        return Verdict(None, f"{past}; {branch} may have an edited version", may_be_edited=True)
+    return Verdict(None, f"{past}, which {branch} does not contain", at_home.presence is Presence.ABSENT)
+
+
+class _Search:
+    """Searches the branches of a repository as they are at its first use."""
+
+    def __init__(self, git: Reader, remote: str | None) -> None:
+        self.git = git
+        self._remote = remote
+        self.remote_tip = cache(self._remote_tip)
+
+    @cached_property
+    def _refs(self) -> dict[str, str]:
+        return self.git.refs(HEADS, *(("refs/remotes/", FETCHED_REFS) if self._remote else ()))
+
+    def at(self, tip: str, landings: Landings) -> dict[TaskIds, Finding]:
+        """Look for work in the history of a commit."""
+        wanted = tuple(Wanted(landed.landed if landed else "", ids) for ids, landed in landings.items())
+        return {each.task_ids: found for each, found in _find(self.git, tip, wanted).items()}
+
+    def in_branch(self, branch: str, landings: Landings) -> dict[TaskIds, Finding]:
+        """Look for pushed work in the remote's branch, and for other work in the local one, if any."""
+        local = self._refs.get(HEADS + branch)
+        remote = self.remote_tip(branch)
+        findings: dict[TaskIds, Finding] = {}
+        is_pushed = {ids: landed is None or bool(landed.pushed_to) for ids, landed in landings.items()}
+        tips = {ids: (remote or local) if is_pushed[ids] else (local or remote) for ids in landings}
+        for tip, group in group_by(landings, tips.get).items():
+            findings |= self.at(tip, {ids: landings[ids] for ids in group}) if tip else {}
+        return findings
+
+    def in_own_branches(self, landings: Mapping[TaskIds, Landed]) -> dict[TaskIds, tuple[str, Finding]]:
+        """Look for work where it has landed. Return the branch's current name with each finding."""
+        results: dict[TaskIds, tuple[str, Finding]] = {}
+        groups = group_by(landings, lambda ids: landings[ids].into)
+        for name, group in list(groups.items())[-_BRANCHES_MAX:]:
+            own = {ids: landings[ids] for ids in group}
+            results |= {ids: (name, found) for ids, found in self.in_branch(name, own).items()}
+            rest = {ids: own[ids] for ids in group if ids not in results or not results[ids][1].commit}
+            for rename in renames.of_name(self.git, name)[-1:] if rest else ():
+                for ids, found in self.in_branch(rename.branch, rest).items():
+                    if found.commit or ids not in results:
+                        results[ids] = rename.branch, found
+            if group[0] not in results:  # the branch was deleted, usually after a merge
+                tip, current = self.git.head()
+                results |= {ids: (current, found) for ids, found in self.at(tip, own).items()}
+        return results
+
+    def _remote_tip(self, branch: str) -> str | None:
+        """Return the remote's branch as Tessera or the user last saw it, whichever was later."""
+        if self._remote is None:
+            return None
+        names = (f"refs/remotes/{self._remote}/{branch}", fetched_ref(self._remote, branch))
+        refs = [ref for ref in names if ref in self._refs]
+        return self._refs[max(refs, key=self._updated_at)] if refs else None
+
+    def _updated_at(self, ref: str) -> int:
+        entry = self.git.run("log", "--walk-reflogs", "-1", "--date=unix", "--format=%gd", ref, "--")
+        return int(entry.rpartition(b"{")[2].rstrip(b"}\n") or 0)

@@ -1,0 +1,56 @@
+"""Recognize problem reports among the questions that a swarm's tasks ask.
+
+A task that is blocked, for example by a failing setup command, tells the user by asking a question. Such a
+question has the purpose `problem` or `dependency`.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from tessera.core.limits import SECOND_US
+from tessera.core.purposes import MISSING_WORK
+from tessera.core.times.timestamps import instant_us
+from tessera.queue.models import Question
+
+ENDING: Final = "\nTessera keeps trying, and continues as soon as this is fixed."
+
+
+class Kind(StrEnum):
+    """What a task is blocked by."""
+
+    CHECKOUT = "checkout"  # the user's uncommitted changes, rebase or diverged branch
+    DEPENDENCY = "dependency"  # such a task is parked instead; see `tessera.landing.dependencies`
+    IDLE = "idle"  # the agent still runs, but has been silent for as many seconds as the subject says
+    MISSING_WORK = MISSING_WORK["kind"]  # the target branch lacks landed work that the task needs
+    PROGRAM = "program"  # the agent's program or command cannot start
+    REMOTE = "remote"
+    SETUP = "setup"  # the worktree, the setup command, a hook or the signer
+    TARGET_FAILS = "target-fails"  # the check fails on the target branch too
+
+
+def kind_of(question: Question) -> Kind | None:
+    """Return the kind of problem that `question` reports, or None if it reports none."""
+    if question.purpose == "problem":
+        return next((kind for kind in Kind if kind == question.subject.get("kind")), Kind.SETUP)
+    return Kind.DEPENDENCY if question.purpose == "dependency" else None
+
+
+def takes_answer(question: Question) -> bool:
+    """Return False for a problem that only closes when its cause is fixed."""
+    return question.purpose != "problem" or kind_of(question) is Kind.TARGET_FAILS
+
+
+def idle_since(question: Question) -> int:
+    """Return when the agent that `question` reports as idle was last active."""
+    seconds = question.subject.get("seconds", "")[:9]
+    return instant_us(question.asked_at) - (int(seconds) * SECOND_US if seconds.isdecimal() else 0)
+
+
+def description_in(text: str) -> tuple[str, str]:
+    """Split the text of a blocked task's question into `(summary, message)`. The summary may be empty."""
+    if not text.endswith(ENDING):
+        return "", text.strip()
+    summary, _, message = text.removesuffix(ENDING).partition("\n")
+    return summary, message

@@ -1,0 +1,194 @@
+"""Data types for a code review: the commit under review, verdicts and line comments."""
+
+from __future__ import annotations
+
+from typing import Any, Final, Literal
+
+from msgspec import Struct
+
+from tessera.changes.reviews import diffs
+from tessera.changes.reviews.display import one_line
+from tessera.core.documents import lenient
+from tessera.core.errors import InvalidRequest
+
+CHECKPOINT_KEY: Final = "review"  # in the checkpoint of a landing
+APPROVE: Final = "approve"
+REJECT: Final = "reject"
+REQUEST_CHANGES: Final = "request-changes"
+COMMENTS_MAX: Final = 100
+COMMENT_CHARS_MAX: Final = 4_000
+COMMIT_CHARS_SHOWN: Final = 12
+NO_CHECK: Final = (
+    "Nothing has tested this change. To land changes without being asked, set `check` under [landing] in"
+    ' swarm.toml to your test command, or to "true" if there are no tests. Then run `tessera team` or'
+    " `tessera up` again."
+)
+
+Decision = Literal["approve", "reject", "request-changes"]
+
+
+class Comment(Struct, frozen=True):
+    """A comment on a line. A negative `line` names a removed line by its number in the old file."""
+
+    file: str
+    line: int
+    text: str
+
+    @property
+    def place(self) -> str:
+        """The file and line, such as "parser.py:12"."""
+        return f"{one_line(self.file)}:{abs(self.line)}{' (removed line)' if self.line < 0 else ''}"
+
+
+class Verdict(Struct, frozen=True):
+    """A reviewer's decision, with its reasons."""
+
+    decision: Decision
+    comment: str = ""
+    comments: tuple[Comment, ...] = ()
+
+    @property
+    def verb(self) -> str:
+        """The decision as a past-tense phrase for display, such as "requested changes"."""
+        return {APPROVE: "approved", REJECT: "rejected", REQUEST_CHANGES: "requested changes"}[self.decision]
+
+    @property
+    def has_reasons(self) -> bool:
+        """True if the verdict has an overall comment or at least one line comment."""
+        return bool(self.comment.strip() or self.comments)
+
+    def validate(self, diff: diffs.Diff, changes: diffs.Diff | None = None) -> None:
+        """Check this verdict against the reviewed `diff`, and the `changes` since an earlier review.
+
+        Raise `InvalidRequest` if a comment is on a line outside the diff, or if a request for changes has no
+        comment.
+        """
+        if self.decision == REQUEST_CHANGES and not self.has_reasons:
+            raise InvalidRequest("a request for changes needs a comment: say what the agent should change")
+        for comment in self.comments:
+            revised = changes.file(comment.file) if changes else None
+            if revised and any(line.new == comment.line for line in revised.lines()):
+                continue
+            file = diff.file(comment.file)
+            if file is None:
+                if len(diff.files) == diff.file_count:
+                    raise InvalidRequest(
+                        f"cannot comment on {comment.place}: the diff does not change that file"
+                    )
+            elif not file.is_omitted and all(line.number != comment.line for line in file.lines()):
+                raise InvalidRequest(
+                    f"cannot comment on {comment.place}: the diff does not show that line. Use a line"
+                    " number in the new file or, for a removed line, its old number with a minus sign"
+                )
+
+
+class Revision(Struct, frozen=True, omit_defaults=True):
+    """What the author has changed since a person's last review.
+
+    The diff's old side exists in no commit, so a comment cannot refer to its removed lines.
+    """
+
+    since: str  # the commit that was reviewed
+    person: str
+    shown_whole: str = ""  # names the files that are compared with the target branch instead
+    packed_diff: str = ""
+
+    @property
+    def diff(self) -> diffs.Diff:
+        """The changes. They are decompressed on each access."""
+        return diffs.unpack(self.packed_diff)
+
+    @property
+    def explanation(self) -> str:
+        """A description of the diff, for the person who reviews it."""
+        whole = f" Conflicting or previously hidden files are compared with the target: {self.shown_whole}."
+        return (
+            f"These are the changes since {self.person} reviewed commit {self.since[:COMMIT_CHARS_SHOWN]}."
+            f"{whole if self.shown_whole else ''} A verdict applies to the whole commit."
+        )
+
+
+class Review(Struct, frozen=True, omit_defaults=True):
+    """The state of one commit's code review. The merge worker saves it between attempts."""
+
+    commit: str
+    branch: str
+    title: str
+    into: str  # the target branch
+    onto: str  # the target's commit that the diff starts from
+    digest: str  # of the complete diff
+    packed_diff: str
+    authors: tuple[str, ...]  # the ids of the user's task and of the tasks that have continued it
+    summary: str = ""  # by the author
+    includes: tuple[str, ...] = ()  # the subjects of other tasks' unlanded commits, which the diff covers
+    is_repeat: bool = False  # a person may have seen an earlier diff of this task
+    reviewer: str = ""  # the agent's program and model
+    verdict: Verdict | None = None  # the agent's
+    failures: int = 0  # of the agent
+    escalation: str = ""  # why a person decides in place of the agent
+    was_asked: bool = False  # a person has to decide, even if the settings change
+    approvers: tuple[str, ...] = ()  # set once the commit may land
+    description: str = ""  # of the task
+    earlier_comments: tuple[str, ...] = ()  # why each earlier round was sent back, oldest first
+    revision: Revision | None = None
+    lacks_check: bool = False  # a person was asked because no check is set, and need not be once one is
+    author: str = ""  # the agent, with its model
+    awaits_check: bool = False  # a person, or a reviewer that was stopped, is asked once the check has passed
+    check: str = ""  # what it has shown, if it ran before a person was asked
+    attempt: str = ""  # such as "1 of 2", if only one of several attempts may land
+
+    @property
+    def facts(self) -> dict[str, str]:
+        """What a person should know before reading the diff, by its label."""
+        facts = {
+            "Attempt": self.attempt and f"{self.attempt}. Approving it drops the others.",
+            "Author": self.author,
+            "Check": self.check,
+            "Reviewer": f"{self.reviewer} {self.verdict.verb}" if self.verdict else "",
+        }
+        return {label: one_line(text) for label, text in facts.items() if text}
+
+    @property
+    def why_person(self) -> str:
+        """Why a person decides, if no setting asks for that."""
+        return f"{self.escalation} {NO_CHECK}".strip() if self.lacks_check else self.escalation
+
+    @property
+    def diff(self) -> diffs.Diff:
+        """The changes under review. They are decompressed on each access."""
+        return diffs.unpack(self.packed_diff)
+
+    @property
+    def why_whole(self) -> str:
+        """A sentence that says why revised work has no `revision`, or an empty string."""
+        if self.revision or not (self.is_repeat or self.earlier_comments):
+            return ""
+        if not self.is_repeat:
+            return "This is the whole diff, because only the reviewer agent has seen the earlier versions."
+        return "This is the whole diff, because no earlier review is available to compare with."
+
+    @property
+    def short_commit(self) -> str:
+        """The abbreviated id of the commit."""
+        return self.commit[:COMMIT_CHARS_SHOWN]
+
+    @property
+    def git_command(self) -> str:
+        """The command that shows the branch's complete changes in the repository."""
+        return f"git diff {self.onto[:COMMIT_CHARS_SHOWN]}...{self.short_commit}"
+
+
+def without_diff(checkpoint: Any) -> Any:
+    """Return a task's saved state (`checkpoint`) for display, without the compressed review diff."""
+    review = review_in(checkpoint)
+    if review is None:
+        return checkpoint
+    saved = checkpoint[CHECKPOINT_KEY]
+    cut = {"packed_diff": "…"}
+    revision = {"revision": saved["revision"] | cut} if review.revision else {}
+    return checkpoint | {CHECKPOINT_KEY: saved | cut | revision}
+
+
+def review_in(checkpoint: Any) -> Review | None:
+    """Return the review in a merge task's saved state (`checkpoint`), or None if it has none."""
+    return lenient.convert(checkpoint, Review, key=CHECKPOINT_KEY)

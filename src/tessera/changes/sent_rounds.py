@@ -1,0 +1,119 @@
+"""Follow a delegated task that a swarm has taken. Its first result is not its end.
+
+The work may still have to land, may go back to an agent, or may be continued with a message.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache, partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.changes.chains import Chain, Status, follow
+from tessera.changes.names import TEAM_QUEUE, with_landings
+from tessera.changes.related_tasks import Lookups
+from tessera.changes.rounds import output_of
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.states import ENDED_STATES
+from tessera.core.task_addresses import RECIPIENT, recipient_of
+from tessera.library import Tessera
+from tessera.models import SentTask, TaskView
+
+_ENDINGS: Final = {
+    Status.LANDED: "done",
+    Status.UNCHANGED: "done",
+    Status.RETURNED: "done",
+    Status.FAILED: "dead",
+    Status.DISMISSED: "dead",
+    Status.CANCELLED: "cancelled",
+}
+
+
+class Rounds:
+    """Gives sent tasks the state of their newest round or landing. The methods block."""
+
+    def __init__(self, store: Callable[[], Tessera]) -> None:
+        self._store = store
+        self._ended: dict[tuple[str, str], SentTask] = {}  # so that unread results cost a poll nothing
+
+    def forget(self) -> None:
+        """Read the ended tasks again next time, because one may have been given another round."""
+        self._ended = {}
+
+    def follow(self, tasks: list[SentTask]) -> list[SentTask]:
+        """Return the tasks as they are now. Each keeps its id."""
+        swarms = cache(lambda: _swarm_queues(self._store()))
+        known = self._ended
+        self._ended = {}
+        followed = []
+        for task in tasks:
+            key = task.task_id, task.since
+            current = task
+            if task.state in ENDED_STATES:
+                current = known.get(key) or (self._newest(task) if task.queue in swarms() else task)
+            if current.state in ENDED_STATES:
+                self._ended[key] = current
+            followed.append(current)
+        return followed
+
+    def _newest(self, task: SentTask) -> SentTask:
+        store = self._store()
+        try:
+            chain = chain_of(store, task.task_id)
+        except NotFound:  # retention has just removed it
+            return task
+        last = chain.last
+        if last.task_id == task.task_id:
+            return task
+        state = state_of(chain)
+        asked = None if state in ENDED_STATES else store.questions(last.task_id, open=True, limit=1).questions
+        labels = {key: value for key, value in task.labels.items() if key != RECIPIENT}
+        return replace(
+            task,
+            queue=last.queue,
+            labels=labels | ({RECIPIENT: to} if (to := recipient_of(last.labels)) else {}),
+            state=state,
+            wait_reason=last.wait_reason,
+            worker=last.worker,
+            since=max(last.updated_at, last.not_before or ""),
+            question_id=asked[0].question_id if asked else None,
+            question=asked[0].question if asked else None,
+            reason=reason_of(chain),
+        )
+
+
+def chain_of(store: Tessera, task_id: str) -> Chain[TaskView]:
+    """Follow a task to its newest round. Raise `NotFound` if it cannot be read."""
+    records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(output_of, store))
+    chain = follow(records, task_id)
+    if chain is None:
+        raise NotFound("this swarm has no task with this id, or retention has removed it")
+    return chain
+
+
+def started_as_now(store: Tessera, tasks: list[SentTask]) -> list[SentTask]:
+    """Return sent tasks, of which those of started agents have the state of their work as a whole."""
+    started = [task for task in tasks if task.queue == TEAM_QUEUE]
+    current = {task.task_id: task for task in Rounds(lambda: store).follow(started)}
+    return [current.get(task.task_id, task) for task in tasks]
+
+
+def state_of(chain: Chain[TaskView]) -> str:
+    """Return the state of a task's work as a whole. Between two rounds, it counts as running."""
+    return _ENDINGS.get(chain.status) or ("leased" if chain.last.state in ENDED_STATES else chain.last.state)
+
+
+def reason_of(chain: Chain[TaskView]) -> str | None:
+    """Return why the work was cancelled, or else its last error."""
+    last = chain.last
+    return last.cancel_reason if last.state == "cancelled" else chain.reason or last.last_error
+
+
+def _swarm_queues(store: Tessera) -> list[str]:
+    """Return the queues whose tasks can have further rounds."""
+    try:
+        return with_landings({queue.name for queue in store.queues()})
+    except (Forbidden, ScopeDenied):
+        return []

@@ -1,0 +1,51 @@
+"""Build the client that logs task claims on Hedera, a public ledger that anyone can audit.
+
+Network connections are opened on first use.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tessera.claims.hedera_mirror import Mirror
+from tessera.claims.ordered_log import OrderedLog
+from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
+from tessera.core.settings import LogSettings
+from tessera.core.system.install_hints import HOW_TO_GET_HEDERA
+
+PUBLIC_MIRRORS: Final = {
+    "mainnet": "https://mainnet-public.mirrornode.hedera.com",
+    "testnet": "https://testnet.mirrornode.hedera.com",
+    "previewnet": "https://previewnet.mirrornode.hedera.com",
+}
+
+
+def log_of(settings: LogSettings, runtime: Runtime) -> OrderedLog:
+    """Return an `OrderedLog` on the Hedera network that `settings` describes.
+
+    Raises `InvalidRequest` if a required setting or Hedera's SDK is missing.
+    """
+    if settings.hedera_account is None or settings.hedera_key_file is None:
+        raise InvalidRequest("a log on Hedera needs TESSERA_HEDERA_ACCOUNT and TESSERA_HEDERA_KEY_FILE")
+    try:
+        from tessera.claims.hedera_log import HederaLog
+        from tessera.claims.hedera_network import Network, parse_network, read_key
+    except ModuleNotFoundError as error:
+        raise InvalidRequest(f"TESSERA_LITE_LOG=hedera needs Hedera's SDK: {HOW_TO_GET_HEDERA}") from error
+    nodes = parse_network(settings.hedera_network)
+    mirror = settings.lite_mirror or PUBLIC_MIRRORS.get(settings.hedera_network)
+    if mirror is None:
+        raise InvalidRequest(
+            "TESSERA_LITE_MIRROR: required for a private Hedera network: set it to the URL of the "
+            "network's read API (mirror node)"
+        )
+    submit = settings.hedera_submit_key_file
+    network = Network(
+        nodes,
+        settings.hedera_account,
+        read_key(settings.hedera_key_file),
+        submit_key=None if submit is None else read_key(submit),
+        fee_hbar_max=settings.hedera_fee_hbar_max,
+    )
+    return HederaLog(network, Mirror(mirror), runtime)

@@ -1,0 +1,177 @@
+"""Finish task claims that were interrupted, for example by a crash.
+
+An agent claims a task by appending a message to a shared log, and the earliest message gets the task.
+Recovery reads the log to learn whether an interrupted claim arrived and came first.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections import Counter
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.access.grants import Caller, require_admin
+from tessera.access.guard import Guarded
+from tessera.claims.claim_message import decode
+from tessera.claims.eligibility import CLAIM_STATES
+from tessera.claims.local_log import LOCAL
+from tessera.claims.models import Proof, Recovered, TopicMessage
+from tessera.claims.ordered_log import OrderedLog
+from tessera.claims.rows import ClaimRow, RoleRow
+from tessera.claims.settle_claim import Settle, Settled, settle_claim
+from tessera.claims.topic_location import is_local_topic, log_for
+from tessera.claims.verify_proofs import verify_proofs
+from tessera.claims.winner import winner
+from tessera.claims.workspace_views import names
+from tessera.core.errors import Unavailable
+from tessera.core.limits import CLAIM_STEPS_SECONDS, SECOND_US
+from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
+from tessera.storage.operations import Operation, ReadStep, VerbStep
+from tessera.storage.port import Transaction
+
+CLAIMS_PER_RECOVERY_MAX: Final = 100
+REQUESTS_PER_SWEEP_MAX: Final = 500
+
+
+class InterruptedClaim(Struct, frozen=True):
+    """An agent's unfinished attempt to claim a task, with what is needed to look up its outcome.
+
+    Attributes:
+        claim: The stored claim, whose outcome has not been recorded.
+        accounts: The accounts trusted to write to the claim log. If empty, only Tessera's own.
+        is_local: True if the claim log is in the store, and False if it is on the Hedera ledger.
+    """
+
+    claim: ClaimRow
+    accounts: list[str]
+    is_local: bool
+
+
+class RecoveryWork(Struct, frozen=True):
+    """What needs cleaning up: task claims cut off by a crash, and expired idempotency records."""
+
+    claims: list[InterruptedClaim]
+    has_expired_requests: bool
+
+
+def recover_claims(request: Nothing, log: OrderedLog = LOCAL) -> Operation[Recovered]:
+    """Resolve task claims that are still unfinished after a minute, for example after a crash.
+
+    Agents claim a task by writing to a shared log. Each unfinished claim is looked up there:
+
+    - If it is the earliest claim on its task, its agent gets the lease. The agent can fetch the
+      lease by retrying with the same idempotency key.
+    - If it is missing, all claims in progress on that task are cancelled, and agents can try again.
+    - If the log cannot be read, or is known to lag, the claim is left for the next run.
+
+    This also deletes expired idempotency records, and checks unverified claims against the log's hashes.
+    """
+    work: RecoveryWork = yield ReadStep(_FIND_WORK, request)
+    outcomes: Counter[int] = Counter()
+    for item in work.claims:
+        topic_log = log_for(log, item.is_local)
+        if topic_log is None:
+            continue
+        try:
+            trusted = item.accounts or [(yield from topic_log.payer())]
+            is_current = yield from topic_log.is_current(item.claim.topic_id, item.claim.after_sequence)
+            rows = yield from _read_contest(topic_log, item.claim, trusted)
+        except Unavailable:
+            continue  # try again in the next recovery run
+        settlement = _settlement(item.claim, rows, trusted)
+        if settlement.proof is None and not is_current:
+            continue
+        settled: Settled = yield VerbStep(settle_claim, settlement)
+        outcomes[settled.state] += 1
+    if work.has_expired_requests:
+        yield VerbStep(_FORGET, request)
+    verified = yield from verify_proofs(log)
+    counted = {name: outcomes[number] for number, name in enumerate(CLAIM_STATES) if number}
+    return Recovered(**counted, verified=verified)
+
+
+def left_behind(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> RecoveryWork:
+    """Find what `recover_claims` must clean up: unfinished claims and expired idempotency records."""
+    require_admin(caller)
+    before = tx.now - CLAIM_STEPS_SECONDS * SECOND_US
+    claims: list[ClaimRow] = tx.all("claims_left_behind", before=before, limit=CLAIMS_PER_RECOVERY_MAX)
+    return RecoveryWork(
+        [_interrupted(tx, claim) for claim in claims], tx.one("request_to_forget", now=tx.now) is not None
+    )
+
+
+def forget_requests(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> None:
+    """Delete a batch of expired idempotency records."""
+    require_admin(caller)
+    any_expired = tx.one("request_to_forget", now=tx.now) is not None
+    runtime.reach("forget_requests.read")
+    if any_expired:
+        tx.write("forget_requests", now=tx.now, limit=REQUESTS_PER_SWEEP_MAX)
+    runtime.reach("forget_requests.written")
+
+
+def _interrupted(tx: Transaction, claim: ClaimRow) -> InterruptedClaim:
+    role: RoleRow = tx.one("role_named", workspace_id=claim.workspace_id, role_id=claim.role_id)
+    is_local = is_local_topic(tx, claim.workspace_id, claim.role_id, claim.topic_id)
+    return InterruptedClaim(claim, names(role.accounts), is_local)
+
+
+def _read_contest(log: OrderedLog, claim: ClaimRow, trusted: list[str]) -> Operation[list[TopicMessage]]:
+    """Read `log` up to the entry for `claim`, to see whether another agent claimed the task first.
+
+    Reading starts after `claim.after_sequence`. If `claim` is not in the log, reading continues to the end.
+    """
+    rows: list[TopicMessage] = []
+    after = claim.after_sequence
+    while page := (yield from log.read(claim.topic_id, after)):
+        for row in page:
+            rows.append(row)
+            if _is_claim_message(claim, row, trusted):
+                return rows
+        after = page[-1].sequence_number
+    return rows
+
+
+def _is_claim_message(claim: ClaimRow, row: TopicMessage, trusted: list[str]) -> bool:
+    """Return True if the log entry `row` matches `claim` and came from a `trusted` account."""
+    return row.payer_account_id in trusted and row.message == claim.message.encode()
+
+
+def _settlement(claim: ClaimRow, rows: list[TopicMessage], trusted: list[str]) -> Settle:
+    """Work out whether `claim` was the first claim on its task, and return the outcome to store.
+
+    The caller reads the shared log until it finds `claim`, and passes the entries as `rows`. If it never
+    found `claim`, the claim is treated as never sent.
+    """
+    message = decode(claim.message.encode())
+    if message is None or not rows or not _is_claim_message(claim, rows[-1], trusted):
+        return Settle(claim.claim_id, None, None)
+    won = winner(rows, trusted, message.task, message.fencing_token)
+    return Settle(claim.claim_id, _proof(rows[-1]), None if won is None else won.claim.claim_id)
+
+
+def _proof(row: TopicMessage) -> Proof:
+    """Build a `Proof` from the position and hash of the log entry `row`.
+
+    The proof's status is `pending` until `verify_proofs` has checked it against the log's hash chain.
+    """
+    first = None if row.chunk_info is None else row.chunk_info.initial_transaction_id
+    return Proof(
+        status="pending",
+        topic_id=row.topic_id,
+        sequence_number=row.sequence_number,
+        consensus_timestamp=row.consensus_timestamp,
+        running_hash=b64encode(row.running_hash).decode(),
+        transaction_id=(
+            f"{row.payer_account_id}@{row.consensus_timestamp}"
+            if first is None
+            else f"{first.account_id}@{first.transaction_valid_start}"
+        ),
+    )
+
+
+_FIND_WORK: Final = Guarded(left_behind)
+_FORGET: Final = Guarded(forget_requests)

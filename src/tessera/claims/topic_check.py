@@ -1,0 +1,136 @@
+"""Audit a log of task claims: verify its hash chain and compare it with the stored claims.
+
+Each check returns a description of the first problem that it finds, or None.
+"""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections.abc import Collection, Sequence
+from itertools import pairwise
+
+from tessera.claims.claim_message import Commitments, LiteClaim
+from tessera.claims.eligibility import CLAIMED, MISSED
+from tessera.claims.message_chain import Chain
+from tessera.claims.models import TopicMessage
+from tessera.claims.rows import PlacedClaim
+from tessera.claims.winner import Winners, claim_of
+from tessera.core.times.timestamps import rfc3339
+
+
+class TopicCheck:
+    """An audit that compares the append-only log of task claims with the claims in the store.
+
+    For each page of the log, call `rows()` with its entries, then `claims()` with the matching stored claims.
+    """
+
+    def __init__(self, topic_id: str, trusted: Collection[str]) -> None:
+        self.chain = Chain(topic_id)
+        self.winners = Winners()
+        self.contested: list[str] = []  # ids of the winning claims in the latest page
+        self._trusted = frozenset(trusted)
+        self._page: Sequence[TopicMessage] = ()
+        self._logged: list[LiteClaim | None] = []
+
+    def rows(self, page: Sequence[TopicMessage]) -> str | None:
+        """Verify a page of log messages against the hash chain, and note who claimed each task first.
+
+        Return a description of the first problem, or None.
+        """
+        broken = self.chain.follow(page)
+        if broken is not None:
+            return f"row {broken.sequence_number} {broken.reason}"
+        self._page = page
+        self._logged = [claim_of(row, self._trusted) for row in page]
+        self.contested = [
+            logged.claim_id
+            for row, logged in zip(page, self._logged, strict=True)
+            if logged is not None and self.winners.see(row.sequence_number, logged)
+        ]
+        return None
+
+    def claims(self, claims: Sequence[PlacedClaim]) -> str | None:
+        """Compare stored claims with the current page of log entries.
+
+        Return a description of the first problem, or None.
+        """
+        for first, second in pairwise(claims):
+            if first.sequence_number == second.sequence_number:
+                return (
+                    f"claims {first.claim_id} and {second.claim_id} both refer to row {first.sequence_number}"
+                )
+        for claim in claims:
+            problem = self._check_claim(claim)
+            if problem is not None:
+                return f"claim {claim.claim_id}: {problem}"
+        return None
+
+    def end(self, sequence_number: int, running_hash: bytes | None) -> str | None:
+        """Check that no entries are missing from, or were added to, the end of the log of task claims.
+
+        `sequence_number` and `running_hash` describe the expected last entry. Return a description of the
+        problem, or None.
+        """
+        last = self.chain.sequence_number
+        if last < sequence_number:
+            return f"row {last + 1} is missing: the topic ends at row {sequence_number}"
+        if last > sequence_number:
+            return f"row {sequence_number + 1} is beyond the topic's recorded end"
+        if last and running_hash != self.chain.running_hash:
+            return f"row {last} has a running hash that differs from the topic's head"
+        return None
+
+    def unknown(self, known: Collection[str]) -> str | None:
+        """Check that the store has every claim that won a task. Return the first problem, or None.
+
+        A claim wins if it is the first to request a task. `known` holds the ids of the stored claims. Only
+        the log entries from the latest call to `rows()` are checked.
+        """
+        for claim_id in self.contested:
+            if claim_id not in known:
+                return f"claim {claim_id} won according to the log, but is not in the store"
+        return None
+
+    def _check_claim(self, claim: PlacedClaim) -> str | None:
+        number = claim.sequence_number
+        index = number - self._page[0].sequence_number
+        row = self._page[index]
+        logged = self._logged[index]
+        if claim.running_hash != b64encode(row.running_hash).decode():
+            return f"its proof's running hash differs from row {number}"
+        if claim.consensus_timestamp not in (None, row.consensus_timestamp):
+            return f"its proof's consensus time differs from row {number}"
+        if logged is None:  # the message arrived late or came from an untrusted account
+            problem = f"is recorded as won, but row {number} is not a valid claim"
+            return problem if claim.state == CLAIMED else None
+        expected = self._expected_message(claim)
+        if logged != expected:
+            return f"its {_first_difference(logged, expected)} differs from row {number}"
+        won = self.winners.found[logged.task, logged.fencing_token].claim.claim_id == claim.claim_id
+        if claim.state == CLAIMED and not won:
+            return f"is recorded as won, but another claim won its contest before row {number}"
+        if claim.state == MISSED and won:
+            return f"is recorded as missed, but won in row {number}"
+        return None
+
+    def _expected_message(self, claim: PlacedClaim) -> LiteClaim:
+        """Build the log entry that a stored claim should have, for comparison with the real entry."""
+        of = Commitments(bytes.fromhex(claim.secret)).of
+        return LiteClaim(
+            claim.claim_id,
+            of("workspace", claim.workspace_id),
+            of("queue", claim.queue_id),
+            of("role", claim.role_id),
+            of("task", claim.task_id),
+            of("agent", claim.agent_id),
+            claim.fencing_token,
+            claim.lease_seconds,
+            of("idempotency", claim.idempotency_sha256),
+            rfc3339(claim.reserved_at),
+        )
+
+
+def _first_difference(first: LiteClaim, second: LiteClaim) -> str:
+    """Return the name of the first field in which two claims differ."""
+    fields = LiteClaim.__struct_fields__
+    return next(name for name in fields if getattr(first, name) != getattr(second, name))

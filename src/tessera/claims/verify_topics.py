@@ -1,0 +1,203 @@
+"""Audit the ordered log of task claims, for `tessera lite verify`.
+
+Each topic (message stream) is read from the start. Its hash chain is checked, and its messages are compared
+with the claims in the store.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.access.grants import Caller, require_admin
+from tessera.access.guard import Guarded
+from tessera.claims.models import TopicsVerified, TopicVerified
+from tessera.claims.ordered_log import OrderedLog
+from tessera.claims.rows import PlacedClaim, RoleTopic, TopicRow
+from tessera.claims.topic_check import TopicCheck
+from tessera.claims.topic_location import is_local_topic, log_for
+from tessera.claims.workspace_views import names
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import NotFound
+from tessera.core.limits import INTEGER_MAX, PAGE_MAX
+from tessera.core.operations.progress import ProgressCallback
+from tessera.core.runtime import Runtime
+from tessera.storage.operations import Operation, ReadStep, Work
+from tessera.storage.port import Transaction
+
+PENDING: Final = "pending"
+_UNREAD: Final = (
+    "the topic is on a network, but the local log is configured: set TESSERA_LITE_LOG=hedera, or specify a "
+    "mirror node with --mirror URL"
+)
+
+
+class SequenceRange(Struct, frozen=True):
+    """A range of entries in the audit log `topic_id`, numbered from `after + 1` to `through`."""
+
+    topic_id: str
+    after: int
+    through: int
+
+
+class LocatedTopic(Struct, frozen=True):
+    """A topic (log of task claims) and its location: the local database or the Hedera ledger."""
+
+    topic: RoleTopic
+    is_local: bool
+
+
+def verify_topics(
+    topic_id: str | None, log: OrderedLog, progress: ProgressCallback
+) -> Operation[TopicsVerified]:
+    """Audit one topic (a log of task claims), or all topics if `topic_id` is None.
+
+    Each topic is replayed from the start, to check its hashes and find which agent claimed each task first.
+    The results are compared with the stored claims.
+
+    `log` is the client for reading topics that are kept outside the store. `progress` is called after each
+    batch of entries. Raises `NotFound` if `topic_id` is unknown.
+    """
+    topics: list[LocatedTopic] = yield ReadStep(_TOPICS, topic_id)
+    if topic_id is not None and not topics:
+        raise NotFound("this store has no topic (audit log) with that id: omit the id to verify all topics")
+    found = []
+    for located in topics:
+        topic_log = log_for(log, located.is_local)
+        if topic_log is None:
+            found.append(_unread(located.topic))
+        else:
+            found.append((yield from _verify_topic(located.topic, topic_log, progress)))
+    return TopicsVerified(ok=not any(result.finding or result.unread for result in found), topics=found)
+
+
+def _unread(topic: RoleTopic) -> TopicVerified:
+    return TopicVerified(
+        topic_id=topic.topic_id,
+        role_id=topic.role_id,
+        workspace_id=topic.workspace_id,
+        rows=0,
+        contests=0,
+        claims=0,
+        unseen=0,
+        finding=None,
+        unread=_UNREAD,
+    )
+
+
+def _verify_topic(topic: RoleTopic, log: OrderedLog, progress: ProgressCallback) -> Operation[TopicVerified]:
+    trusted = names(topic.accounts) or [(yield from log.payer())]
+    check = TopicCheck(topic.topic_id, trusted)
+    compared = 0
+    unseen = 0
+    finding = None
+    last: int = yield ReadStep(_LAST, topic.topic_id)
+    while finding is None:
+        after = check.chain.sequence_number
+        page = yield from log.read(topic.topic_id, after, PAGE_MAX)
+        if not page:
+            beyond: list[PlacedClaim] = yield ReadStep(
+                _PLACED, SequenceRange(topic.topic_id, after, INTEGER_MAX)
+            )
+            head: TopicRow = yield ReadStep(_HEAD, topic.topic_id)
+            if (yield from log.read(topic.topic_id, after, 1)):
+                continue  # the topic grew in the meantime
+            unseen, finding = _beyond(beyond)
+            finding = finding or (
+                check.end(head.sequence_number or 0, head.running_hash) if log.is_local else None
+            )
+            break
+        finding = yield Work(partial(check.rows, page))
+        if finding is None:
+            through = check.chain.sequence_number
+            claims: list[PlacedClaim] = yield ReadStep(_PLACED, SequenceRange(topic.topic_id, after, through))
+            finding = yield Work(partial(check.claims, claims))
+            compared += len(claims)
+        if finding is None:
+            known: set[str] = yield ReadStep(_KNOWN, check.contested)
+            finding = check.unknown(known)
+            progress(f"topic {topic.topic_id}", through, max(through, last))
+    return TopicVerified(
+        topic_id=topic.topic_id,
+        role_id=topic.role_id,
+        workspace_id=topic.workspace_id,
+        rows=check.chain.sequence_number,
+        contests=len(check.winners.found),
+        claims=compared,
+        unseen=unseen,
+        finding=finding,
+    )
+
+
+def _beyond(claims: list[PlacedClaim]) -> tuple[int, str | None]:
+    """Decide whether `claims`, which point past the end of the audit log, indicate data loss.
+
+    New claims can do so harmlessly, because reads lag behind writes. If all are new, return `(len(claims),
+    None)`. If one was seen in the log before, return `(0, error message)`.
+    """
+    for claim in claims:
+        if claim.proof_status != PENDING:
+            return 0, f"claim {claim.claim_id}: row {claim.sequence_number} is missing"
+    return len(claims), None
+
+
+def topics_to_verify(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: str | None
+) -> list[LocatedTopic]:
+    """List the topics (logs of task claims) to audit, and whether each is kept in the store.
+
+    `request` is a topic id, or None for all topics.
+    """
+    require_admin(caller)
+    topics: list[RoleTopic] = tx.all("topics_of_roles", topic_id=request)
+    return [
+        LocatedTopic(topic, is_local_topic(tx, topic.workspace_id, topic.role_id, topic.topic_id))
+        for topic in topics
+    ]
+
+
+def topic_head(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> TopicRow:
+    """Return the position and hash of the last entry in one of the store's claim logs (topics)."""
+    require_admin(caller)
+    return tx.one("topic_head", topic_id=request)
+
+
+def last_place(tx: Transaction, runtime: Runtime, caller: Caller, request: str) -> int:
+    """Return the highest sequence number that a stored claim has in an audit log, or 0.
+
+    `request` is the log's topic id.
+    """
+    require_admin(caller)
+    return tx.one("last_place", topic_id=request).value
+
+
+def claims_placed(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: SequenceRange
+) -> list[PlacedClaim]:
+    """List the stored task claims whose audit log entries are in the requested range.
+
+    Each row includes the values needed to rebuild the claim's log entry.
+    """
+    require_admin(caller)
+    return tx.all(
+        "claims_placed",
+        topic_id=request.topic_id,
+        after=request.after,
+        through=request.through,
+        limit=PAGE_MAX + 1,
+    )
+
+
+def claims_known(tx: Transaction, runtime: Runtime, caller: Caller, request: list[str]) -> set[str]:
+    """Return the subset of the given claim ids that exist in the store."""
+    require_admin(caller)
+    return {row.value for row in tx.all("claims_known", claim_ids=json_text(request))}
+
+
+_TOPICS = Guarded(topics_to_verify)
+_LAST = Guarded(last_place)
+_HEAD = Guarded(topic_head)
+_PLACED = Guarded(claims_placed)
+_KNOWN = Guarded(claims_known)

@@ -1,0 +1,182 @@
+"""Operations on buckets and their versioned objects.
+
+`put.py` uploads a new version's content in chunks. This module then publishes the version, and updates the
+bucket's object count and size in the same transaction.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import asdict, replace
+
+from tessera.access.grants import Caller, require_store_scope
+from tessera.core.limits import DESCRIPTION_BYTES_MAX
+from tessera.core.models import ListNames
+from tessera.core.operations import key_prefixes
+from tessera.core.operations.paging import page_of
+from tessera.core.runtime import Runtime
+from tessera.core.text.text_sizes import check_text_size
+from tessera.core.times.timestamps import rfc3339
+from tessera.data.files import stored_blobs
+from tessera.data.files.buckets import (
+    bucket_model,
+    check_version,
+    object_model,
+    require_bucket,
+    require_version,
+)
+from tessera.data.files.models import (
+    BucketConfig,
+    BucketInfo,
+    Buckets,
+    Content,
+    GetObject,
+    ListObjects,
+    ObjectMeta,
+    ObjectRef,
+    Objects,
+    ObjectVersions,
+    PutObject,
+    Versions,
+)
+from tessera.data.files.rows import BucketRow, ObjectRow
+from tessera.data.recall import file_ends, index
+from tessera.storage.port import Transaction
+
+
+class StagedVersion(Struct, frozen=True):
+    """A request to save uploaded content as a new version of an object."""
+
+    object: PutObject
+    staged: stored_blobs.Staged
+
+
+def define_bucket(tx: Transaction, runtime: Runtime, caller: Caller, request: BucketConfig) -> BucketInfo:
+    """Create a bucket, or update the description of an existing one."""
+    require_store_scope(caller)
+    check_text_size(request.description, "description", DESCRIPTION_BYTES_MAX)
+    bucket: BucketRow | None = tx.one("bucket_named", name=request.name)
+    runtime.reach("define_bucket.read")
+    if bucket is not None and request.description in (None, bucket.description):
+        return bucket_model(bucket)
+
+    if bucket is None:
+        tx.write("add_bucket", name=request.name, description=request.description, now=tx.now)
+        bucket = BucketRow(0, request.name, request.description, objects=0, bytes=0, created_at=tx.now)
+    else:
+        tx.write("describe_bucket", bucket=bucket.bucket, description=request.description)
+        bucket = replace(bucket, description=request.description)
+    caller.record(tx, "bucket_defined", bucket=request.name)
+    runtime.reach("define_bucket.written")
+    return bucket_model(bucket)
+
+
+def buckets(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNames) -> Buckets:
+    """List buckets sorted by name, with object counts and sizes. Only the latest versions count."""
+    require_store_scope(caller)
+    rows = tx.all("buckets_page", after=request.after or "", limit=request.limit + 1)
+    page, after = page_of(rows, request.limit, "name")
+    return Buckets(buckets=[bucket_model(row) for row in page], next=after)
+
+
+def check_put(tx: Transaction, runtime: Runtime, caller: Caller, request: PutObject) -> None:
+    """Check that the bucket exists and the expected version matches, before any content is uploaded."""
+    require_store_scope(caller)
+    check_version(tx, require_bucket(tx, request.bucket), request.key, request.expected_version)
+
+
+def publish_object(tx: Transaction, runtime: Runtime, caller: Caller, request: StagedVersion) -> ObjectMeta:
+    """Atomically save uploaded content as a new version of an object.
+
+    Raises `VersionConflict` if the object's current version is not the request's `expected_version`.
+    """
+    require_store_scope(caller)
+    put = request.object
+    staged = request.staged
+    bucket = require_bucket(tx, put.bucket)
+    head, number = check_version(tx, bucket, put.key, put.expected_version)
+    publication = stored_blobs.prepare(tx, staged)
+    ends = file_ends.of_publication(tx, publication)
+    version = ObjectRow(
+        key=put.key,
+        version=number,
+        sha256=staged.sha256,
+        size=staged.size,
+        content_type=put.content_type,
+        created_at=tx.now,
+    )
+    runtime.reach("publish_object.read")
+
+    stored_blobs.publish(tx, caller, publication, stands_alone=False)
+    _add_version(tx, bucket.bucket, head, version)
+    index.index_object(tx, bucket.name, version, ends)
+    caller.record(
+        tx, "object_stored", bucket=bucket.name, key=put.key, version=version.version, sha256=staged.sha256
+    )
+    runtime.reach("publish_object.written")
+    return object_model(bucket.name, version)
+
+
+def object_meta(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectRef) -> ObjectMeta:
+    """Return the metadata of an object's latest version, or of the given version."""
+    require_store_scope(caller)
+    bucket = require_bucket(tx, request.bucket)
+    return object_model(bucket.name, require_version(tx, bucket, request.key, request.version))
+
+
+def get_object(tx: Transaction, runtime: Runtime, caller: Caller, request: GetObject) -> Content:
+    """Return an object's content, or a byte range of it. Reads the latest version unless one is given.
+
+    The whole content is verified against its hash first.
+    """
+    require_store_scope(caller)
+    bucket = require_bucket(tx, request.bucket)
+    row = require_version(tx, bucket, request.key, request.version)
+    return replace(
+        stored_blobs.content(tx, row.sha256, request.range),
+        content_type=row.content_type,
+        bucket=bucket.name,
+        key=row.key,
+        version=row.version,
+        created_at=rfc3339(row.created_at),
+    )
+
+
+def list_objects(tx: Transaction, runtime: Runtime, caller: Caller, request: ListObjects) -> Objects:
+    """List the latest version of each object in a bucket, sorted by key. A key prefix can filter the list."""
+    require_store_scope(caller)
+    bucket = require_bucket(tx, request.bucket)
+    rows: list[ObjectRow] = tx.all(
+        "objects_page",
+        bucket=bucket.bucket,
+        limit=request.limit + 1,
+        **key_prefixes.page(request.prefix, request.after),
+    )
+    page, after = page_of(rows, request.limit, "key")
+    return Objects(objects=[object_model(bucket.name, row) for row in page], next=after)
+
+
+def object_history(tx: Transaction, runtime: Runtime, caller: Caller, request: ObjectVersions) -> Versions:
+    """List an object's versions, oldest first."""
+    require_store_scope(caller)
+    bucket = require_bucket(tx, request.bucket)
+    require_version(tx, bucket, request.key, None)
+    rows: list[ObjectRow] = tx.all(
+        "object_versions", bucket=bucket.bucket, key=request.key, after=request.after, limit=request.limit + 1
+    )
+    page, after = page_of(rows, request.limit, "version")
+    return Versions(versions=[object_model(bucket.name, row) for row in page], next=after)
+
+
+def _add_version(tx: Transaction, bucket: int, head: ObjectRow | None, version: ObjectRow) -> None:
+    """Insert an object version, mark it as the latest, and update the bucket's object count and size.
+
+    `head` is the previous latest version, or None for a new object.
+    """
+    tx.write("add_object", bucket=bucket, now=version.created_at, **asdict(version))
+    if head is None:
+        tx.write("add_object_head", bucket=bucket, key=version.key, version=version.version)
+        tx.write("change_bucket", bucket=bucket, objects=1, bytes=version.size)
+    else:
+        tx.write("move_object_head", bucket=bucket, key=version.key, version=version.version)
+        tx.write("change_bucket", bucket=bucket, objects=0, bytes=version.size - head.size)

@@ -1,0 +1,153 @@
+"""Maintain the search index of records and objects.
+
+The index is updated in the same transaction as each write. Indexing never causes a write to fail:
+unreadable content is indexed by its key only.
+
+See docs/decisions/files-and-search.md#one-index-for-records-and-objects.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import BATCH_BYTES_MAX, NOUN_TEXT_BYTES_MAX
+from tessera.core.names import REFLEXES, TOMBSTONES
+from tessera.data.files.rows import ObjectRow
+from tessera.data.recall import plain_text, reflex_texts
+from tessera.data.recall.rows import BriefStart, NounKeys, NounRow
+from tessera.data.recall.words import indexable, normalized
+from tessera.data.records.rows import RecordRow
+from tessera.storage.port import Transaction
+
+# Ends the text of a complete entry. Older versions never write it, so `backfill.py` finds their entries.
+_COMPLETE: Final = "\n"
+_WORDS_BYTES_MAX: Final = 640 << 10  # normalizing can lengthen text, and PostgreSQL's vectors hold 1 MiB
+
+IN_STORE = 0
+IN_BUCKET = 1
+STEP = 0
+DEAD_END = 1
+
+
+def index_record(
+    tx: Transaction, row: RecordRow, brief: str = "", bytes_max: int = NOUN_TEXT_BYTES_MAX
+) -> None:
+    """Add the latest version of a JSON record to the search index.
+
+    Args:
+        tx: The transaction.
+        row: The record.
+        brief: Extra text for a tombstone (the record of a dead task): the start of that task's input.
+        bytes_max: How much text to index now. Maintenance indexes the rest.
+    """
+    index_value(tx, row.store, row.key, row.version, row.value.encode(), brief, bytes_max)
+
+
+def allowances(batch: Sequence[RecordRow]) -> list[int]:
+    """Return how much text to index immediately for each record of a batch, which blocks other writers."""
+    sizes = [len(row.value.encode()) for row in batch]
+    growth = 2 if sum(sizes) <= BATCH_BYTES_MAX else 0  # the text repeats an array's name for each item
+    return [min(NOUN_TEXT_BYTES_MAX // len(batch) + growth * size, NOUN_TEXT_BYTES_MAX) for size in sizes]
+
+
+def index_object(tx: Transaction, bucket: str, row: ObjectRow, ends: bytes) -> None:
+    """Add a stored file to the search index, given the bytes that `file_ends` has read."""
+    extracted = plain_text.of_bytes(ends, row.size <= NOUN_TEXT_BYTES_MAX, row.content_type, row.key)
+    text = extracted.text + _COMPLETE
+    _index_noun(
+        tx, NounRow(IN_BUCKET, bucket, row.key, row.version, row.size, row.sha256, extracted.title, text)
+    )
+
+
+def remove(tx: Transaction, in_bucket: int, place: str, keys: Sequence[str]) -> None:
+    """Remove records or objects from the search index. Keys that are not indexed are ignored."""
+    nouns = [NounKeys(in_bucket, place, json_text(keys))]
+    if place in (REFLEXES, TOMBSTONES):
+        tx.save_any("remove_reflexes_words", nouns)
+        tx.save_any("remove_reflexes_parts", nouns)
+        tx.save_any("remove_reflexes", nouns)
+    tx.save_any("remove_nouns_words", nouns)
+    tx.save_any("remove_nouns", nouns)
+
+
+def brief_beginning(tx: Transaction, task_id: str) -> str:
+    """Return the first part of a task's input as plain text, for the search index.
+
+    Return an empty string if the input is unreadable or private to one tenant, because all tenants can search
+    the index.
+    """
+    row: BriefStart | None = tx.one("brief_beginning", task_id=task_id, bytes=reflex_texts.BRIEF_BYTES_READ)
+    if row is None or not row.bytes:  # SQLite's substr of an empty blob is NULL
+        return ""
+    return reflex_texts.of_input(row.bytes, row.title)
+
+
+def index_value(
+    tx: Transaction,
+    store: str,
+    key: str,
+    version: int,
+    document: bytes,
+    brief: str,
+    bytes_max: int = NOUN_TEXT_BYTES_MAX,
+) -> None:
+    """Index a record from its stored bytes, which may be damaged."""
+    try:
+        value = msgspec.json.decode(document)
+        extracted = plain_text.of_value(value, key, bytes_max)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # the stored value is damaged
+        value = None
+        extracted = plain_text.of_bytes(document, True, "text/plain", key)
+    sha256 = hashlib.sha256(document).hexdigest()
+    is_deferred = extracted.is_cut and bytes_max < NOUN_TEXT_BYTES_MAX
+    text = extracted.text if is_deferred else extracted.text + _COMPLETE
+    _index_noun(tx, NounRow(IN_STORE, store, key, version, len(document), sha256, extracted.title, text))
+    if store == REFLEXES:
+        index_reflex(tx, store, key, STEP, reflex_texts.of_reflex(value))
+    elif store == TOMBSTONES:
+        index_reflex(tx, store, key, DEAD_END, reflex_texts.of_dead_end(value, brief))
+
+
+def noun_index_params(in_bucket: int, place: str, key: str, title: str, text: str) -> dict[str, object]:
+    """Return the SQL parameters for adding a document's title and text to the search index."""
+    words = dict(
+        title=indexable(f"{title} {key}"), text=plain_text.cut(indexable(text), _WORDS_BYTES_MAX).rstrip()
+    )
+    return dict(in_bucket=in_bucket, place=place, key=key, **words)
+
+
+def reflex_index_statements(
+    store: str, key: str, warns: int, text: str
+) -> list[tuple[str, dict[str, object]]]:
+    """Return the SQL writes that make a saved procedure or a failed task searchable by `text`.
+
+    Each write is a `(statement name, parameters)` pair. `warns` is 1 for a failed task, which searches show
+    as a warning, and 0 for a procedure.
+    """
+    params: dict[str, object] = dict(store=store, key=key, warns=warns)
+    return [
+        ("index_reflex", params | dict(text=indexable(text))),
+        ("index_reflex_parts", params | dict(text=normalized(text))),
+    ]
+
+
+def _index_noun(tx: Transaction, noun: NounRow) -> None:
+    tx.save("add_noun", noun)
+    tx.write("index_noun", **noun_index_params(noun.in_bucket, noun.place, noun.key, noun.title, noun.text))
+
+
+def index_reflex(tx: Transaction, store: str, key: str, warns: int, text: str) -> None:
+    """Make a reflex (a saved procedure) or a failed task searchable by `text`.
+
+    Both kinds share one index. `warns` is 1 for a failed task, which searches show as a warning, and 0 for a
+    reflex.
+    """
+    params = dict(store=store, key=key, warns=warns)
+    tx.write("add_reflex", **params, text=text)
+    for statement, words in reflex_index_statements(store, key, warns, text):
+        tx.write(statement, **words)

@@ -1,0 +1,172 @@
+"""The measure of relevance: the stemmed words that a text shares with a query, weighted by their rarity.
+
+A database only proposes candidates. They are scored here, so every engine ranks them alike. `rank` orders
+texts by BM25. `similarity.py` scales the same matches by the size of both texts, so that a threshold can
+decide whether to show a text at all.
+
+Why: docs/decisions/files-and-search.md#one-measure-of-relevance
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence, Set
+from functools import cached_property, lru_cache
+from itertools import pairwise, starmap
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.data.recall import languages, words
+from tessera.data.recall.terms import Role, Term, as_written, meaningful
+
+_SATURATION: Final = 1.2  # BM25's k1
+_LENGTH_EFFECT: Final = 0.75  # BM25's b
+_TITLE_WEIGHT: Final = 3
+_OTHER_FORM: Final = 0.8  # the value of an occurrence that differs from the query's spelling
+_NAME_WORDS_MAX: Final = 4  # a longer query is a question, whose exact words any long document may have
+_EXACT_LEAD: Final = 1.01
+_PHRASE_WEIGHT: Final = 0.3  # its words count as well
+_STOP_WORD_WEIGHT: Final = 0.05  # relative to the most common meaningful word
+_RARITY_MAX: Final = 4.0
+_SCORE_MIN: Final = 0.0001
+
+
+class Text:
+    """A text in which terms can be counted."""
+
+    def __init__(self, text: str) -> None:
+        found = words.of_text(text)
+        self.length = len(found)
+        self._spaced = f" {'  '.join(found)} "  # each word has spaces of its own, so matches never overlap
+
+    @cached_property
+    def keywords(self) -> Set[str]:
+        """The distinct words, except stop words."""
+        return languages.without_stop_words(set(self._spaced.split()))
+
+    def has(self, term: Term) -> bool:
+        """Return True if the text has any form of a term."""
+        return term.root in self._spaced and self.frequency(term) > 0
+
+    def frequency(self, term: Term) -> float:
+        """Count a term's occurrences. The query's own spelling counts most."""
+        if term.root not in self._spaced:
+            return 0
+        every = sum(map(self._count, term.forms))
+        if not every:
+            return self._count(term.within) if term.within else 0
+        exact = self._count(term.written)
+        return exact + _OTHER_FORM * (every - exact)
+
+    def _count(self, form: str) -> int:
+        return self._spaced.count(_pattern(form))
+
+
+@lru_cache(maxsize=4_096)
+def _pattern(form: str) -> str:
+    return f" {form.replace(' ', '  ')} ".removesuffix("* ")
+
+
+class Document(Struct, frozen=True):
+    """A text with a title, whose words count more."""
+
+    title: Text
+    body: Text
+
+    def has(self, term: Term) -> bool:
+        """Return True if the title or the body has any form of a term."""
+        return self.body.has(term) or self.title.has(term)
+
+    def frequency(self, term: Term) -> float:
+        """Count a term's occurrences in the title and the body."""
+        return _TITLE_WEIGHT * self.title.frequency(term) + self.body.frequency(term)
+
+
+class Ranked(Struct, frozen=True):
+    """A matching document, by its `index` among the candidates. It has `share` of the query, from 0 to 1."""
+
+    index: int
+    score: float
+    share: float
+
+
+def weighed(terms: Sequence[Term], counts: Iterable[int], total: int) -> list[Term]:
+    """Set the rarity of terms. `counts` says how many of `total` documents have each meaningful one."""
+    found = []
+    for term, count in zip(meaningful(terms), counts, strict=True):
+        rarity = math.log((max(total, 1) + 1) / (max(count, 1) + 0.5))
+        found.append(replace(term, rarity=rarity, documents=count))
+    least = _STOP_WORD_WEIGHT * min((term.rarity for term in found), default=0)
+    stop_words = [replace(term, rarity=least) for term in terms if term.role is Role.STOP_WORD]
+    neighbours = pairwise(term for term in found if term.role is Role.WORD)
+    return [*found, *stop_words, *starmap(_pair, neighbours)]
+
+
+def _pair(first: Term, second: Term) -> Term:
+    forms = tuple(f"{first.written} {form}" for form in second.forms)
+    rarity = min(first.rarity, second.rarity)
+    stress = min(first.stress, second.stress)
+    return Term(f"{first.written} {second.written}", forms, Role.PAIR, stress=stress, rarity=rarity)
+
+
+def weight(term: Term) -> float:
+    """Return how much a match of a weighed term adds to a rank."""
+    return term.rarity * term.stress * (_PHRASE_WEIGHT if term.role in (Role.COMPOUND, Role.PAIR) else 1)
+
+
+def rank(terms: Sequence[Term], documents: Sequence[Document]) -> list[Ranked]:
+    """Score the documents that have a meaningful term, and return them best first.
+
+    A document with every word scores from 0.5 to 1, and 1 if it ranks highest. The best of the others scores
+    at most its share of the query, so that a poor match has a low score even if nothing is better.
+    """
+    lengths = [document.title.length + document.body.length + 1 for document in documents]
+    usual_length = sum(lengths) / (len(lengths) or 1)
+    matches = []
+    for index, document in enumerate(documents):
+        found = {term: frequency for term in terms if (frequency := document.frequency(term))}
+        if meaningful(list(found)):
+            bm25 = _bm25(found, lengths[index] / usual_length)
+            matches.append(Ranked(index, bm25, _share(found, terms)))
+    matches = sorted(_spelling_preferred(matches, terms, documents), key=lambda match: -match.score)
+    partial_share = next((match.share for match in matches if match.share < 1), 0)
+    scored = []
+    for match in matches:
+        relative = match.score / matches[0].score
+        score = (1 + relative) / 2 if match.share == 1 else partial_share * relative
+        scored.append(replace(match, score=max(round(score, 4), _SCORE_MIN)))
+    return sorted(scored, key=lambda match: -match.score)
+
+
+def _spelling_preferred(
+    matches: list[Ranked], terms: Sequence[Term], documents: Sequence[Document]
+) -> list[Ranked]:
+    """Among the documents with every word, let the best one that spells them as the query does rank first."""
+    written = as_written(terms)
+    if sum(term.role is not Role.COMPOUND for term in written) > _NAME_WORDS_MAX:
+        return matches
+    complete = [match for match in matches if match.share == 1]
+    exact = {match for match in complete if all(map(documents[match.index].frequency, written))}
+    if not exact:
+        return matches
+    lift = _EXACT_LEAD * max(match.score for match in complete) / max(match.score for match in exact)
+    return [replace(match, score=match.score * lift) if match in exact else match for match in matches]
+
+
+def _bm25(frequencies: dict[Term, float], relative_length: float) -> float:
+    damping = _SATURATION * (1 - _LENGTH_EFFECT + _LENGTH_EFFECT * relative_length)
+    return sum(weight(term) * count / (count + damping) for term, count in frequencies.items())
+
+
+def _share(found: Iterable[Term], terms: Sequence[Term]) -> float:
+    part, whole = (
+        sum(bounded_weight(term) for term in each if term.role is Role.WORD) for each in (found, terms)
+    )
+    return part / whole if whole else 1
+
+
+def bounded_weight(term: Term) -> float:
+    """Return a weight for computing shares, with which one rare word cannot outweigh all others."""
+    return (1 + min(term.rarity, _RARITY_MAX)) * min(term.stress, 1)

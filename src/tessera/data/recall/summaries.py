@@ -1,0 +1,126 @@
+"""Build the summary of a search result around the sentence that matches best, without an LLM."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.data.recall import relevance, words
+from tessera.data.recall.plain_text import cut
+from tessera.data.recall.relevance import Text
+from tessera.data.recall.terms import Term, meaningful
+from tessera.data.recall.token_estimate import estimate
+
+SCENT_TOKENS_MAX: Final = 150  # a search result's title and summary together
+SCENT_TOKEN_BYTES: Final = 4
+
+_BYTES_MAX: Final = SCENT_TOKENS_MAX * SCENT_TOKEN_BYTES
+_MARKS: Final = "[byte 16777216] … …"
+_MARKS_BYTES: Final = len(_MARKS.encode())
+_ROOM_STEP_BYTES: Final = 32
+_ROOM_BYTES_MIN: Final = 24  # a smaller passage may cut a word in two
+
+
+class Excerpt(Struct, frozen=True):
+    """A summary, and the `passage` in it that matched. That is empty if only the title did."""
+
+    summary: str
+    passage: str = ""
+    skips_start: bool = False
+
+
+def excerpt(title: str, text: str, terms: Sequence[Term]) -> Excerpt:
+    """Show as much of `text` as fits beside `title`, including its best match for the weighed terms."""
+    text = text.strip()
+    terms = list(filter(Text(text).has, terms))
+    if not meaningful(terms):
+        return Excerpt(fitted(title, text))
+    start = 0
+    passage = text
+    room = _BYTES_MAX - _MARKS_BYTES - len(title.encode())
+    # Logs and tables need more tokens per byte than prose, so the room shrinks until the passage is shown.
+    while room >= _ROOM_BYTES_MIN:
+        offset, passage = _best_passage(passage, terms, room)
+        start += offset
+        before = _context(text[:start], text[start + len(passage) :], room - len(passage.encode()))
+        if _fits(title, f"{before}{passage}{_MARKS}"):
+            break
+        room = min(room, len(f"{before}{passage}".encode()))
+        room -= min(_ROOM_STEP_BYTES, room // 4 + 1)
+    skips_start = len(before) < start and not _fits(title, text)
+    summary = f"… {before}{text[start:]}" if skips_start else text
+    return Excerpt(fitted(title, summary), passage.strip(), skips_start)
+
+
+def _context(before: str, after: str, spare: int) -> str:
+    """Return the part of the text before a passage that shares `spare` bytes with the text after it."""
+    following = len(after.encode())
+    if len(before.encode()) <= max(spare // 2, spare - following):
+        return before
+    return _last_words(before, max(spare // 3, spare - following))
+
+
+def fitted(title: str, text: str) -> str:
+    """Shorten a text to what fits beside a title."""
+    if _fits(title, text):
+        return text
+    ends = range(1, min(len(text), _BYTES_MAX))
+    return text[: bisect_right(ends, False, key=lambda end: not _fits(title, f"{text[:end]}…"))] + "…"
+
+
+def _fits(title: str, text: str) -> bool:
+    return tokens(title, text) <= SCENT_TOKENS_MAX and estimate(title) + estimate(text) <= SCENT_TOKENS_MAX
+
+
+def offset_mark(first: int) -> str:
+    """Return the start of a summary that names its offset, for the MCP tools, whose fields cannot change."""
+    return f"[byte {first}] "
+
+
+def tokens(title: str, summary: str) -> int:
+    """Return the size of a title and summary in the specification's tokens of four bytes, rounded up."""
+    return -(-(len(title.encode()) + len(summary.encode())) // SCENT_TOKEN_BYTES)
+
+
+def _best_passage(text: str, terms: Sequence[Term], room: int) -> tuple[int, str]:
+    """Return the position and text of the first passage with the highest weight of terms."""
+    weighed = [(term, relevance.weight(term)) for term in terms]
+    attainable = sum(weight for _, weight in weighed)
+    best = (0, "")
+    best_weight = 0.0
+    for start, passage in _passages(text, room):
+        plain = words.normalized(passage)
+        if sum(weight for term, weight in weighed if term.root in plain) <= best_weight:
+            continue  # most lines of a log need not be split into words
+        has = Text(passage).has
+        if (total := sum(weight for term, weight in weighed if has(term))) > best_weight:
+            best = (start, passage)
+            best_weight = total
+        if total == attainable:
+            break
+    return best
+
+
+def _passages(text: str, room: int) -> Iterator[tuple[int, str]]:
+    """Yield each sentence with its position. One that exceeds `room` bytes yields overlapping parts."""
+    end = 0
+    for sentence in words.sentences(text):
+        start = end
+        end += len(sentence)
+        size = room if len(sentence.encode()) <= room else room * 2 // 3  # a part leaves room for context
+        while True:
+            part = cut(text[start : min(start + size, end)], size)
+            yield start, part
+            if start + len(part) == end:
+                break
+            middle = len(part) // 2
+            start += part.rfind(" ", middle // 2, middle) + 1 or middle
+
+
+def _last_words(text: str, room: int) -> str:
+    """Return the end of `text` that fits in `room` bytes, from the start of a sentence or else of a word."""
+    end = cut(text[::-1], room)[::-1]
+    return "".join(words.sentences(end)[1:]) or end[end.find(" ") + 1 :]

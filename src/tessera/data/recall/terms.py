@@ -1,0 +1,165 @@
+"""Turn a query into search terms. Any text is a valid query, and nothing in it is an operator."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from enum import Enum, auto
+from functools import cached_property
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.data.recall import languages, words
+
+TERMS_MAX: Final = 256  # a longer query loses its middle, because a traceback ends with its error
+_COMPOUND_WORDS_MAX: Final = 8
+# Stack frames have most of a pasted error's words, but little of its meaning.
+_FRAMES: Final = re.compile(
+    r'Traceback \(most recent call last\)|^([ \t]*)File ".*", line \d.*(?:\n\1[ \t].*)*'  # Python
+    r"|^[ \t]+at \S.*(?::\d+|\))\r?$"  # Java, JavaScript and Rust
+    r"|^[ \t]+(?:from )?\S+:\d+(?::in | \+0x).*",  # Ruby and Go
+    re.MULTILINE,
+)
+_FRAME_STRESS: Final = 0.2
+_VERSION: Final = re.compile(r"\W*[vV]?(\d+)\.\d")
+
+
+class Role(Enum):
+    """What a term contributes to a match."""
+
+    WORD = auto()
+    STOP_WORD = auto()  # only breaks ties
+    COMPOUND = auto()  # a path or an identifier, whose parts are terms too
+    PAIR = auto()  # neighbouring words of the query, which count more if they are neighbours in a text too
+
+
+class Term(Struct, frozen=True, dict=True, cache_hash=True):
+    """A word or phrase of a query.
+
+    Attributes:
+        written: The normalized text of the term.
+        forms: The words or phrases that match it. A prefix ends with `*`.
+        within: The identifier that the term is a part of. `GitHub` must also fully match `github`.
+        stress: How often one line of the query has it. It is below 1 if only stack frames do.
+        rarity: Its inverse document frequency, once `relevance.weighed` has set it.
+        documents: How many documents have it.
+    """
+
+    written: str
+    forms: tuple[str, ...]
+    role: Role = Role.WORD
+    within: str = ""
+    stress: float = 1
+    rarity: float = 0.0
+    documents: int = 0
+
+    @property
+    def is_known(self) -> bool:
+        """True if any document has the term."""
+        return self.documents > 0
+
+    @cached_property
+    def root(self) -> str:
+        """The letters that every form starts with, which rule out most texts in one comparison."""
+        return words.common_start(self.forms).partition(" ")[0].removesuffix("*")
+
+
+def parse(query: str) -> list[Term]:
+    """Return the distinct terms of a query, in order."""
+    query = unicodedata.normalize("NFKC", query)
+    language = languages.of_text(set(words.of_text(query)))
+    if query.isupper() and " " in query:  # emphasis, rather than acronyms
+        query = query.lower()
+    found = {term.forms: replace(term, stress=_FRAME_STRESS) for term in _of_text(query, language)}
+    for line in without_frames(query).splitlines():
+        in_line = _of_text(line, language)
+        repeats = Counter(term.forms for term in in_line)
+        for term in in_line:
+            if term.forms not in found or repeats[term.forms] > found[term.forms].stress:
+                found[term.forms] = replace(term, stress=repeats[term.forms])
+    terms = list(found.values())
+    del terms[TERMS_MAX // 2 : -TERMS_MAX // 2]
+    if not meaningful(terms):
+        return [replace(term, role=Role.WORD) for term in terms]
+    return terms
+
+
+def without_frames(query: str) -> str:
+    """Remove the stack frames from a query."""
+    return _FRAMES.sub("", query)
+
+
+def meaningful(terms: Sequence[Term]) -> list[Term]:
+    """Return the terms that are looked up in the index."""
+    return [term for term in terms if term.role in (Role.WORD, Role.COMPOUND)]
+
+
+def as_written(terms: Sequence[Term]) -> list[Term]:
+    """Return terms that match only the query's own spelling, including its stop words."""
+    return [replace(term, forms=(term.written,)) for term in terms if term.role is not Role.PAIR]
+
+
+def as_prefixes(terms: Sequence[Term]) -> list[Term]:
+    """Return terms that match every word which starts with what the query has."""
+    return [replace(term, forms=(term.written.removesuffix("*") + "*",)) for term in terms]
+
+
+def _of_text(text: str, language: str) -> list[Term]:
+    return [_as_version(term, chunk) for chunk in text.split() for term in _of_chunk(chunk, language)]
+
+
+def _as_version(term: Term, chunk: str) -> Term:
+    """Let the start of a version number match with and without a `v`, which the index joins to it."""
+    version = _VERSION.match(chunk)
+    bare = term.written.removeprefix("v")
+    is_start = version and bare.partition(" ")[0] == version[1]
+    return replace(term, forms=(bare, f"v{bare}")) if is_start else term
+
+
+def _of_chunk(chunk: str, language: str) -> Iterator[Term]:
+    """Yield the terms of text without spaces, such as `retries`, `src/main.py` or a Chinese sentence."""
+    runs = [chunk] if chunk.isascii() else words.unseparated_run().split(chunk)
+    for place, run in enumerate(runs):
+        pieces = words.split(run)
+        if place % 2:
+            for piece in pieces:
+                pairs = words.bigrams(piece)
+                yield from (Term(pair, (pair if len(pair) > 1 else f"{pair}*",)) for pair in pairs)
+                yield from _phrase(pairs)
+            continue
+        for piece in pieces:
+            yield from _of_identifier(piece, language)
+        if "'" not in run.strip("'") and "\u2019" not in run:  # `don't` is not a compound
+            yield from _phrase(words.split(words.normalized(run)))
+
+
+def _phrase(parts: Sequence[str]) -> Iterator[Term]:
+    if 1 < len(parts) <= _COMPOUND_WORDS_MAX and max(map(len, parts)) <= words.WORD_CHARS_MAX:
+        phrase = " ".join(parts)
+        yield Term(phrase, (phrase,), Role.COMPOUND)
+
+
+def _of_identifier(identifier: str, language: str) -> Iterator[Term]:
+    whole = words.normalized(identifier)
+    if len(whole) > words.WORD_CHARS_MAX:
+        prefix = f"{whole[: words.WORD_CHARS_MAX]}*"
+        yield Term(prefix, (prefix,))
+        return
+    parts = words.spaced(identifier).split()
+    for part in filter(words.normalized, parts):  # a lone accent is normalized to nothing
+        yield replace(_of_word(part, language), within=f"{whole}*" if len(parts) > 1 else "")
+    if len(parts) > 1:
+        yield Term(whole, (whole,), Role.COMPOUND)
+
+
+def _of_word(word: str, default_language: str) -> Term:
+    written = words.normalized(word)
+    language = languages.of_word(word, default_language)
+    is_acronym = len(word) > 1 and word.isupper()
+    if written in languages.stop_words(language) and not is_acronym:
+        return Term(written, (written,), Role.STOP_WORD)
+    return Term(written, languages.forms(word.lower(), language))

@@ -1,6 +1,0 @@
-"""Operations on the notes, instructions and questions that a worker receives with a task.
-
-`tessera.features.queue.leasing.handover` collects them when the task is claimed.
-
-Why: docs/decisions/leases-and-claims.md#handover-belongs-to-the-task
-"""

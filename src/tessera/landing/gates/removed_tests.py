@@ -1,0 +1,129 @@
+"""Find tests that a change removes or skips, which no run shows for as long as they would pass."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from itertools import zip_longest
+from typing import Final, NamedTuple
+
+from tessera.landing.gates.findings import Change, Finding, Rule
+from tessera.landing.gates.languages import EXCLUSIVE, LANGUAGES, PROGRAM
+
+SHARED_WORDS_MIN: Final = 0.6  # the share of its words that a renamed test keeps
+# Runners select files by one of these, so a test must not lose any when it moves.
+_DISCOVERY: Final = (
+    r"(^|/)(tests?|specs?|__tests__)/",
+    r"[._](test|spec)\.\w+$|(^|/)test_[^/]*$",
+    r"^(?!(.*/)?(\.\w+|_[a-z]+|testdata|fixtures|disabled|skip\w*)/)",
+)
+_TABLE: Final = r"(?i)parametri[sz]e|parameterized|each\b|\bfor\b|case\b"  # marks a test with several cases
+
+
+class _Test(NamedTuple):
+    path: str
+    name: str
+    words: frozenset[str]  # for a whole program, its lines
+    skips: Counter[str]
+    code: str
+    has_run: bool = False
+
+
+def removed_or_skipped(
+    changes: Sequence[Change], ran: Collection[str] = (), *, with_new: bool = False
+) -> Iterator[Finding]:
+    """Yield a finding for each test that `changes` remove or skip. Tests may move, or join a table.
+
+    `ran` has the files in which the check is known to have run tests.
+    A new test that is skipped from the start counts only if `with_new` is True.
+    """
+    old = [test for change in changes for test in _tests(change.path, change.before)]
+    new: dict[str, list[_Test]] = {}
+    for path, before, after in changes:
+        for test in _tests(path, after):
+            new.setdefault(test.name, []).append(test._replace(has_run=path in ran))
+        for language in (language for language in LANGUAGES if re.search(language.files, path)):
+            marks = _count(EXCLUSIVE, language.code(after)) - _count(EXCLUSIVE, language.code(before))
+            yield from (Finding(Rule.SKIPPED, path, mark) for mark in marks)
+    unchanged = {test.code.strip() for test in old}
+    edited = [test for tests in new.values() for test in tests if test.code.strip() not in unchanged]
+    added = {change.path: change for change in changes}
+    tables = [_with_rows(t, added[t.path]) for t in edited if re.search(_TABLE, t.code) and not t.skips]
+    # Each new test succeeds at most one old test, and the surest matches choose first.
+    for is_successor in (_is_same, _is_edited, _is_moved):
+        pending, old = old, []
+        for test in pending:
+            names = (test.name, *(new if is_successor is _is_moved else ()))
+            successors = (each for name in names for each in new.get(name, ()) if is_successor(test, each))
+            found = min(successors, key=lambda each: len(each.words ^ test.words), default=None)
+            if found is None:
+                old.append(test)
+                continue
+            new[found.name].remove(found)
+            yield from (Finding(Rule.SKIPPED, found.path, found.name, m) for m in found.skips - test.skips)
+    for test in old:
+        if not any(_is_row(test, table) for table in tables):
+            yield Finding(Rule.REMOVED, test.path, test.name)
+    if with_new:
+        yield from (Finding(Rule.SKIPPED, t.path, t.name) for tests in new.values() for t in tests if t.skips)
+
+
+def narrowed(change: Change, test: str) -> Change:
+    """Return the part of `change` in the test named `test`, or all of it if the cause may lie elsewhere."""
+    for language in (language for language in LANGUAGES if re.search(language.files, change.path)):
+        before, after = (
+            "".join(text[start:end] for name, start, end in language.spans(text) if name == test)
+            for text in (change.before, change.after)
+        )
+        if before != after and not _count(language.skip_all, change.after):
+            return Change(change.path, before, after)
+    return change
+
+
+def _tests(path: str, text: str) -> Iterator[_Test]:
+    if (
+        re.search(PROGRAM, path)
+        and re.search(r"\bmain *\(|\b(assert|test |exit )", text)
+        and not any(re.search(each.files, path) and re.search(each.test, text, re.M) for each in LANGUAGES)
+    ):
+        yield _Test(path, path.rpartition("/")[2], frozenset(text.splitlines()), Counter(), text)
+    for language in (language for language in LANGUAGES if re.search(language.files, path)):
+        code = language.code(text)
+        starts = list(re.finditer(language.test, code, re.M))
+        shared = _count(language.skip_all, code)
+        for start, following in zip_longest(starts, starts[1:]):
+            name = start[start.lastindex or 0]
+            end = following.start() if following else None
+            words = frozenset(re.findall(r"\w+", code[start.end() : end]) or [name[:4]])  # a class has none
+            skips = shared + _count(language.skip, code[start.start() : end])
+            yield _Test(path, name.strip("'\"`"), words, skips, code[start.start() : end])
+
+
+def _with_rows(table: _Test, change: Change) -> _Test:
+    """Return a test with the words of its file's new lines too, because its cases may be outside its body."""
+    lines = {*change.after.splitlines()} - {*change.before.splitlines()}
+    return table._replace(words=frozenset(re.findall(r"\w+", " ".join([table.code, *lines]))))
+
+
+def _is_row(old: _Test, table: _Test) -> bool:
+    return _is_moved(old, table) and all(word in table.words for word in old.words if word.isdigit())
+
+
+def _is_same(old: _Test, new: _Test) -> bool:
+    return old == new._replace(has_run=False)
+
+
+def _is_edited(old: _Test, new: _Test) -> bool:
+    return old.path == new.path
+
+
+def _is_moved(old: _Test, new: _Test) -> bool:
+    """Return True if `new` is `old` in another file or under another name, and runners still find it."""
+    is_same = old.name == new.name or len(old.words & new.words) >= SHARED_WORDS_MIN * len(old.words)
+    is_found = all(re.search(rule, new.path) for rule in _DISCOVERY if re.search(rule, old.path))
+    return is_same and (new.has_run or is_found)
+
+
+def _count(pattern: str, code: str) -> Counter[str]:
+    return Counter(re.sub(r"""[\s;,"']""", "", match[0]) for match in re.finditer(pattern, code, re.M))

@@ -1,0 +1,33 @@
+"""The result of running a branch's changed tests, which is kept in its landing's checkpoint."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from tessera.landing.gates.findings import Finding
+from tessera.worker import Context
+
+KEY: Final = "gates"
+TRAILER: Final = "Behavior-Change"
+
+
+class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What the gates' runs of the check have shown about a branch."""
+
+    inputs: str = ""  # a digest of the branch's files, its edits and the check
+    findings: tuple[str, ...] = ()  # the fingerprints of those about edits
+    lost: tuple[Finding, ...] = ()  # about tests that no longer run
+    behavior: str = ""  # the tests that expect new behavior
+    fails_old_tests: bool = False  # the new code does
+
+
+def saved_in(saved: Any) -> Verdict:
+    """Return the verdict in a landing's checkpoint, or an empty one."""
+    return msgspec.convert(saved.get(KEY, {}) if isinstance(saved, dict) else {}, Verdict)
+
+
+def read(context: Context) -> Verdict:
+    """Return the running landing's verdict, or an empty one."""
+    return saved_in(context.store.handover(context.lease.task_id).checkpoint)

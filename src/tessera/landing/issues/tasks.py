@@ -1,0 +1,125 @@
+"""Create, find and cancel the tasks that belong to a repository's issues."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+
+from tessera.changes.cancelling import Canceller
+from tessera.changes.names import WITHDRAWN
+from tessera.core.errors import InvalidState, NotFound
+from tessera.core.purposes import NoteKind
+from tessera.landing.dependencies import task_status
+from tessera.landing.dependencies.task_status import UNFINISHED, UserTask
+from tessera.landing.issues.text import TaskText
+from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle.origin import ORIGIN, Origin, generation_of, withdrawn_at
+from tessera.library import Tessera
+from tessera.repository.forges.model import Issue
+
+
+class IssueTasks:
+    """Creates, finds and cancels the tasks of one repository's issues."""
+
+    def __init__(self, store: Tessera, queue: str, repository: str, worker: str) -> None:
+        self._store = store
+        self._queue = queue
+        self._repository = repository
+        self._worker = worker
+        self._withdrawn_at: dict[str, str | None] = {}  # by the id of a task's first round
+        name = re.sub(r"[^a-z0-9]+", "-", repository.rpartition("/")[2].lower()).strip("-")
+        self._prefix = f"{name[:60] or 'repository'}-issue-"
+
+    def latest(self) -> dict[int, UserTask]:
+        """Return the newest task of each issue, by its number. Cancel older ones that were retried."""
+        found = {}
+        for task in task_status.of_queue(self._store, self._queue):
+            name, generation = generation_of(id_of(task)) or ("", 0)
+            digits = name.removeprefix(self._prefix)
+            if digits.isdecimal():
+                found[int(digits), generation] = task
+        latest = {number: found[number, generation] for number, generation in sorted(found)}
+        for (number, _), task in found.items():
+            # A later round or a merge task may have a merge to record, and otherwise ends by itself.
+            is_first_round = landing_tasks.original_id(task.last.task_id) == task.last.task_id
+            if (
+                task is not latest[number]
+                and task.status in UNFINISHED
+                and is_first_round
+                and task.last.kind != landing_tasks.KIND
+            ):
+                self.cancel(latest_id(task))
+        return latest
+
+    def next_id(self, number: int, previous: str | None) -> str:
+        """Return the id for an issue's next task: `NAME-issue-7` at first, then `NAME-issue-7.2`, etc."""
+        found = generation_of(previous or "")
+        return f"{self._prefix}{number}" + (f".{found[1] + 1}" if found else "")
+
+    def enqueue(self, task_id: str, issue: Issue, text: TaskText, depends_on: Sequence[str]) -> bool:
+        """Create the task for `issue`, and return True on success.
+
+        If a deleted task once had `task_id`, create nothing and return False.
+        """
+        origin = Origin(self._repository, issue.number, issue.url)
+        self._store.enqueue(
+            queue=self._queue,
+            kind="task",
+            task_id=task_id,
+            title=text.title or None,
+            brief={"do": text.text, ORIGIN: msgspec.to_builtins(origin)},
+            depends_on=list(depends_on),
+        )
+        try:
+            self._store.task(task_id)
+        except NotFound:
+            return False
+        return True
+
+    def has_ended(self, task: UserTask) -> bool:
+        """Return True if Tessera has stopped tracking `task`, for example because its issue was closed."""
+        return task.status not in UNFINISHED and (self._withdrawal(task) or "") >= task.last.created_at
+
+    def is_overruled(self, task: UserTask) -> bool:
+        """Return True if a person has continued `task` although its issue was withdrawn."""
+        return task.status in UNFINISHED and self._withdrawal(task) is not None
+
+    def mark(self, task: UserTask, *, has_ended: bool) -> None:
+        """Record whether later polls should stop tracking `task` and updating its issue."""
+        kind: NoteKind = "issue_closed" if has_ended else "issue_reopened"
+        text = WITHDRAWN if has_ended else "The issue is open and has its label again."
+        with suppress(NotFound):
+            self._store.note(text, latest_id(task), worker=self._worker, kind=kind)
+        self._withdrawn_at.pop(id_of(task), None)
+
+    def cancel(self, task_id: str) -> None:
+        """Cancel a task's remaining work, including its retries, review rounds, merge and subtasks."""
+        with suppress(InvalidState, NotFound):  # it has ended, or is landing
+            Canceller(self._store, WITHDRAWN).cancel(task_id)
+
+    def _withdrawal(self, task: UserTask) -> str | None:
+        task_id = id_of(task)
+        if task_id not in self._withdrawn_at:
+            self._withdrawn_at[task_id] = withdrawn_at(self._store, task.task_ids)
+        return self._withdrawn_at[task_id]
+
+
+def is_withdrawn(store: Tessera, task: UserTask) -> bool:
+    """Return True if the issue of `task` was closed or lost its label, and the task has not run since."""
+    return (withdrawn_at(store, task.task_ids) or "") >= task.last.created_at
+
+
+def latest_id(task: UserTask) -> str:
+    """Return the id of the newest task among `task`'s retries and review rounds."""
+    return task.task_ids[-1]
+
+
+def id_of(task: UserTask) -> str:
+    """Return the id under which `task` was first enqueued, before any retries or review rounds.
+
+    This works even if the retention policy has deleted the original task.
+    """
+    return landing_tasks.original_id(task.task_ids[0])

@@ -1,0 +1,101 @@
+"""Keep unchecked commits on the remote only while another machine may need them.
+
+Each finished commit has a file in the state directory that names its task. The file's directory says whether
+the commit is on the remote. A clone cleans up only after itself, because other swarms may use the remote.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.changes.calls import CALL_KIND
+from tessera.changes.stored import Accepted
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.limits import SECOND_US
+from tessera.core.system.atomic_write import write_atomically
+from tessera.core.times.timestamps import instant_us, rfc3339
+from tessera.landing.lifecycle import other_clones, resolution, tasks, unlanded
+from tessera.library import Tessera
+from tessera.repository import blockers
+from tessera.repository.git.repository import Repository
+
+ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the swarm after its last task
+_PRIVATE: Final = "private-work"
+_SHARED: Final = "shared-work"
+_NEEDED: Final = (
+    resolution.State.LANDING,
+    resolution.State.UNFINISHED,
+    resolution.State.DONE,
+)  # other tasks build on unlanded work
+
+
+def offer(repository: Repository, task_id: str, commit: str, *, push: bool) -> None:
+    """Record that `commit` belongs to a task, and `push` it if needed now. Raise `GitError` if that fails."""
+    if repository.remote is None:
+        return
+    # Both files exist during a push, so that after a crash the commit is pushed again or deleted.
+    for directory in (_PRIVATE, _SHARED) if push else (_PRIVATE,):
+        (repository.clone.state / directory).mkdir(exist_ok=True)
+        write_atomically(repository.clone.state / directory / commit, task_id.encode())
+    if push:
+        repository.remote.push_work(commit)
+        (repository.clone.state / _PRIVATE / commit).unlink(missing_ok=True)
+
+
+def is_private(repository: Repository, commit: str) -> bool:
+    """Return True if this clone made `commit`, and has not shared it."""
+    return (repository.clone.state / _PRIVATE / commit).exists()
+
+
+def has_other_machines(store: Tessera, repository: Repository, queues: Sequence[str]) -> bool:
+    """Return True if another clone works on `queues`, has done so recently, or is blocked on one of them."""
+    root = repository.root
+    both = [*queues, *map(tasks.queue_for, queues)]
+    try:
+        since = rfc3339(instant_us(store.counts().as_of) - ACTIVE_US)
+        asking = (each.asked_by or "" for queue in both for each in blockers.open_questions(store, queue))
+        return bool(
+            other_clones.holding_leases(store, queues, root)
+            or other_clones.active_since(store, both, root, since)
+            or other_clones.foreign(asking, root)
+        )
+    except (Forbidden, NotFound, ScopeDenied):  # a key this narrow is for one machine among several
+        return True
+
+
+def reconcile(store: Tessera, repository: Repository, queues: Sequence[str]) -> None:
+    """Delete the refs of ended tasks, and push the commits of unfinished ones if another clone has joined."""
+    if repository.remote is None:
+        return
+    shared = _entries(repository, _SHARED)
+    ended = [path for path, task_id in shared.items() if _state(store, task_id) not in _NEEDED]
+    if repository.remote.delete_work([path.name for path in ended]):
+        for path in ended:  # a failed task may be retried
+            with suppress(FileNotFoundError):
+                path.rename(repository.clone.state / _PRIVATE / path.name)
+    private = _entries(repository, _PRIVATE)
+    is_needed = bool(private) and has_other_machines(store, repository, queues)
+    for path, task_id in private.items():
+        state = _state(store, task_id)
+        if state in _NEEDED and is_needed:
+            offer(repository, task_id, path.name, push=True)
+        elif state not in (*_NEEDED, resolution.State.FAILED):
+            path.unlink(missing_ok=True)
+
+
+def _state(store: Tessera, task_id: str) -> resolution.State | None:
+    found = resolution.resolve(store, task_id)
+    if found and found.task and found.task.kind == CALL_KIND and unlanded.is_abandoned(store, task_id):
+        return None
+    return found.state if found and not isinstance(found.outcome, Accepted) else None
+
+
+def _entries(repository: Repository, directory: str) -> dict[Path, str]:
+    found = {}
+    for path in (repository.clone.state / directory).glob("[0-9a-f]*"):
+        with suppress(FileNotFoundError):
+            found[path] = path.read_text()
+    return found

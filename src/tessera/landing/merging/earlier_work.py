@@ -1,0 +1,246 @@
+"""Merge the commits that a task builds on into its new worktree.
+
+These commits come from the task's dependencies, its subtasks, an interrupted attempt, or a branch that was
+returned to the agent for changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from msgspec import structs
+
+from tessera.api.briefing.sections import bullets
+from tessera.changes.calls import call_in
+from tessera.changes.rounds import UNKNOWN_COMMIT
+from tessera.core.errors import InvalidState
+from tessera.core.text.safe_text import visible
+from tessera.landing.dependencies import dropped, missing_work, own_change
+from tessera.landing.lifecycle import resolution
+from tessera.landing.lifecycle.outcomes import Landed
+from tessera.landing.lifecycle.work import Work, output_of, split_brief, work_in
+from tessera.landing.uncommitted import tracking
+from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.git import markerless_conflicts, provenance
+from tessera.repository.git.checkout import HEADS
+from tessera.repository.git.command import GitError
+from tessera.repository.git.repository import Repository
+from tessera.repository.git.worktree import Worktree
+from tessera.worker import Context, Failed
+
+MERGE_SUBJECT: Final = "Begin with"
+
+
+@dataclass
+class Merged:
+    """The result of merging earlier work, such as the branches of dependencies, into a task's worktree."""
+
+    situation: list[str] = field(default_factory=list)  # paragraphs for the agent's prompt
+    other_bases: list[str] = field(default_factory=list)
+    includes: list[str] = field(default_factory=list)
+
+
+def starting_point(repository: Repository) -> str:
+    """Fetch, and return the commit from which a new task starts. Raise `Blocked` if the fetch fails."""
+    try:
+        if repository.is_uncommitted:
+            tracking.follow(repository)
+        return repository.starting_point()
+    except GitError as error:
+        raise Blocked(Kind.REMOTE, f"cannot fetch {repository.target}: {error}") from error
+
+
+def reviewed_commit(context: Context, repository: Repository) -> str | None:
+    """Fetch and return the commit of the work that a read-only call looks at, or None if there is none."""
+    call = call_in(context.lease.brief)
+    work = work_in(call.after) if call.is_read_only else None
+    if work and repository.obtain(work.commit):
+        return work.commit
+    if call.snapshot:
+        raise Failed("the copy of the sender's files no longer exists: delegate the task again", retry=False)
+    return None
+
+
+def needed_by(context: Context, repository: Repository, base: str) -> tuple[list[Work], list[str]]:
+    """Fetch the branches of other tasks that this task builds on. Return them, and notes for the prompt.
+
+    A branch is omitted if `base` already contains it, if it was dropped from the target branch after it
+    landed, or if its pull request will never be merged. Raise `Blocked` if a branch's commit cannot be
+    fetched, or if a lead's change needs work that its target lacks.
+    """
+    store = context.store
+    lease = context.lease
+    call = call_in(lease.brief)
+    git = repository.clone.git
+
+    def is_absent(work: Work) -> bool:
+        return not provenance.landed_as(git, work.commit, base, *work.bases)
+
+    if call.change:
+        missing_work.require_none(context, repository, store.task(lease.task_id))
+    needed = []
+    notes = []
+    for task in (*resolution.results(store, lease), *lease.children):
+        work = work_in(output_of(store, task))
+        if work is None or not is_absent(work):
+            continue
+        dependency = resolution.resolve(store, task.task_id)
+        if dependency and dependency.state is resolution.State.FAILED and repository.uses_pull_requests:
+            continue
+        landed = dependency.landed if dependency else None
+        if landed and git.is_ancestor(landed.landed, base):
+            continue
+        if landed and (call.change or _was_dropped(repository, work, landed)):
+            notes.append(
+                f"The work of {task.task_id} landed, but {repository.target} does not have that commit."
+                " Do not restore any of that work that your worktree lacks."
+            )
+        elif not call.change:  # a change starts from what has landed, so that no work reaches another branch
+            needed.append(work)
+    returned = split_brief(lease.brief)[1]
+    if not returned and (after := work_in(call.after)) and is_absent(after):
+        needed.append(after)
+    if returned and (returned.branch or returned.commit != UNKNOWN_COMMIT):
+        try:
+            own = [pinned(repository, returned)]
+        except InvalidState as error:
+            raise Blocked(Kind.CHECKOUT, error.detail) from error
+        record = returned.pull_request
+        if record and record.head and record.head != returned.commit:
+            own.append(Work(record.branch, record.head, returned.base))  # people may have pushed to it
+        needed += filter(is_absent, own)
+    for work in needed:
+        if not repository.obtain(work.commit):
+            raise Blocked(Kind.REMOTE, missing(repository, work))
+    return needed, notes
+
+
+def pinned(repository: Repository, work: Work) -> Work:
+    """Return `work`. If it only names a branch that a person has taken over, add that branch's tip."""
+    is_known = work.commit != UNKNOWN_COMMIT
+    return work if is_known else structs.replace(work, commit=committed_tip(repository, work.branch))
+
+
+def committed_tip(repository: Repository, branch: str) -> str:
+    """Return the tip of a person's branch. Raise `InvalidState` if it is gone or has uncommitted changes."""
+    checkout = repository.checkout
+    commit = checkout.git.resolve(HEADS + branch)
+    if commit is None:
+        raise InvalidState(f"the branch {branch} is not in {checkout.root}: create it with `git branch`")
+    path = checkout.checked_out_in(branch)
+    if path and checkout.git_in(path).text("--no-optional-locks", "status", "--porcelain", "-uno"):
+        raise InvalidState(f"{branch} has uncommitted changes in {path}: commit or discard them")
+    return commit
+
+
+def _was_dropped(repository: Repository, work: Work, landed: Landed) -> bool:
+    """Return True if `work` has landed in this repository, in a branch that no longer contains it.
+
+    The target is read again, because the work may have landed just after the task chose its base.
+    """
+    # Without a remote, a commit that this clone lacks has landed in another clone.
+    is_visible = repository.remote is not None if landed.pushed_to else repository.obtain(work.commit)
+    if not is_visible or dropped.is_elsewhere(repository, landed):
+        return False
+    tip = starting_point(repository) if landed.pushed_to else repository.local_target()
+    return not repository.clone.git.is_ancestor(landed.landed, tip)
+
+
+def missing(repository: Repository, work: Work) -> str:
+    """Return an error message that says a task's commit is missing from this clone, and how to get it."""
+    problem = f"{work.branch} ({work.commit[:12]}) is not in {repository.root}"
+    if repository.remote is None:
+        return f'{problem}. If it is in another clone, set push = "origin" under [landing] in every clone.'
+    return f"{problem} or on {repository.remote.label}. Run `tessera up` in the clone that has it."
+
+
+def merge(
+    context: Context,
+    repository: Repository,
+    worktree: Worktree,
+    base: str,
+    works: Sequence[Work],
+    rejected: Work | None,
+) -> Merged:
+    """Merge the branches that a task builds on, `works`, into `worktree`. Stop at the first conflict.
+
+    `rejected` is the task's previous commit, if a check such as a git hook refused it. Its changes are
+    applied last, so that the agent can fix them. Its history is left out, because it may contain a secret or
+    a huge file.
+    """
+    git = worktree.git
+    merged = Merged()
+    if rejected and not repository.clone.import_commit(rejected.commit):
+        rejected = None
+    sources = [work for work in (*works, rejected) if work]
+    bases = {commit for work in sources for commit in work.bases}
+    merged.other_bases = sorted(commit for commit in bases if not git.is_ancestor(commit, base))
+    includes = [commit for work in works for commit in (*work.includes, work.commit)]
+    merged.includes = list(dict.fromkeys([*(rejected.includes if rejected else ()), *includes]))
+    excluded: list[str] = []
+    for work in sources:
+        task = context.store.task(context.lease.task_id)
+        excluded += own_change.excluded_commits(context.store, repository, task, work, base)
+    _mark_as_merged(repository, worktree, excluded)
+    remaining = list(works)
+    conflicts: list[str] = []
+    incoming = ""
+    while remaining and not conflicts:
+        work = remaining.pop(0)
+        incoming = work.branch or work.commit[:12]
+        conflicts = worktree.merge(work.commit, "--ff")
+        if not conflicts:
+            _commit_merge(repository, worktree, work.branch, is_merge_base=bool(excluded))
+    if rejected:
+        if conflicts:
+            merged.situation.append(
+                "The last attempt was rejected. Take its files with"
+                f" `git checkout {rejected.commit[:12]} -- FILE` and fix them, but do not merge that commit."
+            )
+        else:
+            conflicts = worktree.merge(rejected.commit, "--squash", "--ff")
+            incoming = "the last attempt"
+            (worktree.git_dir / "SQUASH_MSG").unlink(missing_ok=True)
+            merged.situation.append(
+                "Your worktree has the changes of the last attempt. Fix what was rejected."
+            )
+    if conflicts:
+        markerless = markerless_conflicts.record(worktree)
+        merged.situation.append(_conflict_instructions(conflicts, markerless, incoming))
+    if remaining:
+        merged.situation.append(
+            "Then commit, and `git merge` the other work that this task needs:\n"
+            + bullets(work.commit for work in remaining)
+        )
+    return merged
+
+
+def _conflict_instructions(conflicts: Sequence[str], markerless: Mapping[str, str], incoming: str) -> str:
+    """Tell the agent how to resolve `conflicts`. `markerless` describes those that have no markers."""
+    text = "A merge in your worktree has conflicts. Resolve them first, keeping the intent of both sides"
+    if marked := [visible(name) for name in conflicts if name not in markerless]:
+        text += f", and remove the conflict markers (<<<<<<<, =======, >>>>>>>) in:\n{bullets(marked)}"
+    if markerless:
+        text += "\n\n" if marked else ". "
+        text += (
+            "The following conflicts have no markers. Choose a side for each file, or edit it. The attempt"
+            f" fails if you leave one untouched. The incoming side is the work of {incoming}, and the current"
+            " side is what your worktree had before the merge.\n"
+        ) + bullets(visible(f"{name}: {description}") for name, description in markerless.items())
+    return text
+
+
+def _mark_as_merged(repository: Repository, worktree: Worktree, commits: Sequence[str]) -> None:
+    """Record `commits` as merged without changing any files."""
+    for commit in commits:
+        worktree.merge(commit, "--no-ff", "--strategy=ours")
+        _commit_merge(repository, worktree, commit[:12] + provenance.LANDED_SUFFIX, is_merge_base=True)
+
+
+def _commit_merge(repository: Repository, worktree: Worktree, what: str, *, is_merge_base: bool) -> None:
+    message = f"{MERGE_SUBJECT} {what}"
+    if is_merge_base:  # git cannot reproduce this merge, so later merges need it as their base
+        message = provenance.automatic_merge_message(message, worktree.git.text("write-tree"))
+    worktree.commit(message, sign=repository.signs)

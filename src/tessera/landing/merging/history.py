@@ -1,0 +1,202 @@
+"""Create the commits that merge, squash or rebase an agent's branch onto the target branch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from tessera.landing.gates import verdicts
+from tessera.landing.lifecycle.commit_message import (
+    INTERIM_SUBJECTS,
+    compose,
+    trailers_of,
+    with_subject,
+    with_trailers,
+    without_ci_markers,
+)
+from tessera.landing.lifecycle.outcomes import NeedsChanges
+from tessera.landing.lifecycle.work import Cause, Work
+from tessera.landing.merging.candidate import Candidate
+from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.git import provenance, submodules
+from tessera.repository.git.command import GitError
+from tessera.repository.git.repository import Repository
+from tessera.repository.git.worktree import SIGNING_SECONDS, Worktree
+
+FILES_SHOWN_MAX: Final = 50
+
+
+class History:
+    """Creates merge, squash and rebase commits in the private clone, without updating any branch."""
+
+    def __init__(
+        self, repository: Repository, say: Callable[[str], object], *, may_sign: bool = True
+    ) -> None:
+        self._repository = repository
+        self._git = repository.clone.git
+        self._say = say
+        self._signs = may_sign and repository.signs
+
+    def check_signer(self, commit: str) -> None:
+        """Test commit signing on a throwaway commit, if signing is enabled.
+
+        A failure raises `Blocked` if `swarm.toml` sets `sign = true`. Without that setting, a failure prints
+        a warning and turns signing off.
+        """
+        if self._signs:
+            self.commit(f"{commit}^{{tree}}", [], "Test the signer")
+
+    def add(
+        self, worktree: Callable[[], Worktree], onto: str, candidate: Candidate, *, squash: bool = False
+    ) -> str | NeedsChanges:
+        """Apply `candidate`'s own change on top of the commit `onto`, and return the resulting commit.
+
+        Return `NeedsChanges` if there are conflicts or a submodule cannot be fetched. `worktree` is called
+        only if files must be checked out, and must always return the same one.
+        """
+        squash |= Cause.GATES in candidate.causes  # its first commits may contain a secret
+        work = candidate.work
+        strategy = "squash" if squash else self._repository.landing.strategy
+        excluded = candidate.excluded_commits(self._repository, onto)
+        start = self.with_ancestors(onto, excluded)
+        is_ahead = self._git.is_ancestor(start, work.commit) and not self._changes_submodule(
+            start, work.commit
+        )
+        if not is_ahead:
+            worktree().reset(start)
+            if conflicts := worktree().merge(work.commit):
+                cause = Cause.CONFLICT if self._has_lost_race(work, onto) else Cause.MERGE_QUEUE
+                why = self._describe_conflicts(start, work.commit, conflicts)
+                return NeedsChanges(why, cause, conflicts=tuple(conflicts))
+        tree = self._git.tree(work.commit) if is_ahead else worktree().git.text("write-tree")
+        message = message_of(candidate)
+        included = [c for c in work.includes if c not in excluded and not self._git.is_ancestor(c, start)]
+        sources = [(provenance.SOURCE_TRAILER, commit) for commit in (*included, work.commit)]
+        if strategy in (None, "merge") and not excluded and self._can_keep_commits(onto, work.commit):
+            subject = "" if strategy else f"Merge {work.branch}\n\n"
+            tip = self.commit(tree, [onto, work.commit], subject + message)
+        elif tree == self._git.tree(onto):
+            return onto
+        else:
+            trailers = [*trailers_of(message), *sources]
+            # The first commits of repaired work did not work, and one title needs one commit.
+            is_one_commit = candidate.causes or "title" in candidate.context.lease.brief
+            rebased = (
+                self._rebase(worktree(), onto, f"{start}..{work.commit}", tree, trailers)
+                if strategy == "rebase" and not is_one_commit
+                else None
+            )
+            tip = rebased or self.commit(tree, [onto], with_trailers(message, sources))
+        problem = None if is_ahead else submodules.check_out(worktree(), tip, base=onto)
+        return NeedsChanges(problem) if problem else tip
+
+    def _changes_submodule(self, before: str, after: str) -> bool:
+        lines = self._git.changed_entries(before, after)[::2]
+        return any(line.split()[1] == submodules.GITLINK for line in lines)
+
+    def with_ancestors(self, commit: str, ancestors: Sequence[str]) -> str:
+        """Return a throwaway commit with the files of `commit`, in which `ancestors` count as merged."""
+        if not ancestors:
+            return commit
+        return self.commit(f"{commit}^{{tree}}", [commit, *ancestors], "Merge base", sign=False)
+
+    def commit(
+        self,
+        tree: str,
+        parents: Sequence[str],
+        message: str,
+        *,
+        sign: bool = True,
+        env: Mapping[str, str] | None = None,
+    ) -> str:
+        """Write a commit and return its id. It is signed if the user's settings ask for that."""
+        args = ["commit-tree", tree, *(word for parent in parents for word in ("-p", parent))]
+        stdin = without_ci_markers(message).encode(errors="replace").replace(b"\0", b"")
+        if sign and self._signs:
+            try:
+                return self._git.text(*args, "--gpg-sign", stdin=stdin, env=env, timeout=SIGNING_SECONDS)
+            except GitError as error:
+                if self._repository.landing.sign:
+                    advice = "Unlock your signing key, or set `sign = false` under [landing]."
+                    raise Blocked(Kind.SETUP, f"git cannot sign commits: {error}\n{advice}") from error
+                self._signs = False
+                self._say(f"warning: commits land unsigned, because git cannot sign them: {error}")
+        return self._git.text(*args, "--no-gpg-sign", stdin=stdin, env=env)
+
+    def _has_lost_race(self, work: Work, onto: str) -> bool:
+        """Return True if the target has changed since `work` started from it.
+
+        Such repairs cannot continue forever, because each needs another change to the target.
+        """
+        if work.base is None or work.base == onto or not self._git.is_ancestor(work.base, work.commit):
+            return False
+        return self._git.is_ancestor(work.base, onto) or self._repository.was_in_target(work.base)
+
+    def _can_keep_commits(self, onto: str, commit: str) -> bool:
+        """Return True unless a commit in `onto..commit` switches CI off, or lacks a required signature."""
+        self.check_signer(onto)
+        return all(
+            text == without_ci_markers(text) and (not self._signs or "\ngpgsig" in text.partition("\n\n")[0])
+            for text in self._git.fields("rev-list", "--header", f"{onto}..{commit}", "--")
+        )
+
+    def _rebase(
+        self, worktree: Worktree, onto: str, commits: str, tree: str, trailers: Sequence[tuple[str, str]]
+    ) -> str | None:
+        """Cherry-pick the range `commits` onto `onto`, adding `trailers`, and return the new tip.
+
+        Return None if there is a conflict, or if the final files differ from the expected `tree`. Also return
+        None if the range has one of Tessera's work-in-progress commits, which do not belong in the target
+        branch.
+        """
+        log = ("log", "-z", "--reverse", "--topo-order", "--no-merges", "--date=raw")
+        fields = self._git.fields(*log, "--format=%H%x00%an%x00%ae%x00%ad%x00%B", commits, "--")
+        entries = [fields[start : start + 5] for start in range(0, len(fields), 5)]
+        tip = onto
+        if any(message.startswith(INTERIM_SUBJECTS) for *_, message in entries):
+            return None
+        for commit, name, email, date, message in entries:
+            worktree.reset(tip)
+            if worktree.cherry_pick(commit):
+                return None
+            is_last = commit == entries[-1][0]
+            has_task = "Task" in dict(trailers_of(message))
+            added = [
+                (key, value)
+                for key, value in trailers
+                if (is_last if key in (provenance.SOURCE_TRAILER, verdicts.TRAILER) else not has_task)
+            ]
+            author = {"GIT_AUTHOR_NAME": name, "GIT_AUTHOR_EMAIL": email, "GIT_AUTHOR_DATE": date}
+            tip = self.commit(
+                worktree.git.text("write-tree"), [tip], with_trailers(message, added), env=author
+            )
+        return tip if self._git.tree(tip) == tree else None
+
+    def _describe_conflicts(self, target: str, branch: str, files: Sequence[str]) -> str:
+        """List the conflicting files, and the commits that changed them on each side."""
+        shown = files[:FILES_SHOWN_MAX]
+        paragraphs = [f"Conflicts in {', '.join(shown)}{' and others' if shown != files else ''}."]
+        for side, span in (
+            ("the target branch", f"{branch}..{target}"),
+            ("this task", f"{target}..{branch}"),
+        ):
+            paths = (f":(literal){name}" for name in shown)
+            log = self._git.text(
+                "log", "--format=- %h %s", "--no-merges", "--max-count=20", span, "--", *paths
+            )
+            paragraphs.append(f"Commits of {side} that changed these files:\n{log}")
+        return "\n\n".join(paragraphs).encode(errors="replace").decode()
+
+
+def message_of(candidate: Candidate) -> str:
+    """Return the commit message to use when merging `candidate`, an agent's finished branch.
+
+    If the agent stored no message, as in older releases, one is composed from the task's title and the
+    agent's final reply. A title that a workflow has given to `land` replaces the subject.
+    """
+    answer = str(candidate.output.get("answer") or "")
+    message = candidate.work.message or compose(candidate.title, [answer], [("Task", candidate.task.task_id)])
+    if tests := verdicts.read(candidate.context).behavior:
+        message = with_trailers(message, [(verdicts.TRAILER, tests)])
+    title = candidate.context.lease.brief.get("title")
+    return without_ci_markers(with_subject(message, title) if title else message)

@@ -1,0 +1,130 @@
+"""Keep the line of branches that conflict on the same files, so that each is repaired only once.
+
+`schedule.ahead_of` decides who waits. The line is in memory. A landing that waits saves its place and the one
+ahead of it, from which another lander rebuilds the line. A lost place can only cost an extra repair.
+
+Why: docs/decisions/swarm.md#repairs-take-turns
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+from typing import Final
+from zlib import crc32
+
+import msgspec
+
+from tessera.changes.calls import call_in
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.core.text.safe_text import shortened
+from tessera.core.times.timestamps import instant_us
+from tessera.landing.lifecycle import checkpoint, tasks
+from tessera.landing.lifecycle.outcomes import Postponed, SentBack
+from tessera.landing.merging import attempts
+from tessera.landing.merging.candidate import Candidate
+from tessera.landing.merging.schedule import Place, ahead_of
+from tessera.library import Tessera
+
+RECHECK_SECONDS: Final = 30.0  # for a waiting landing that is not recalled
+RECALL_US: Final = SECOND_US
+UNCLAIMED_US: Final = 10 * SECOND_US  # after this, a repair that nothing may ever start holds up no one
+FILES_MAX: Final = 500  # of a place, so that it fits into a checkpoint
+_KEY: Final = "places"
+
+
+class Repairs:
+    """Makes a branch wait while an earlier one is repaired, if either would invalidate the other's repair."""
+
+    def __init__(
+        self, store: Tessera, runtime: Runtime, say: Callable[[str], object], *, has_agents: bool
+    ) -> None:
+        """Set `has_agents` if agents are known to run for as long as this lander does."""
+        self._store = store
+        self._runtime = runtime
+        self._say = say
+        self._has_agents = has_agents
+        self._line: dict[str, Place] = {}  # by the id of the user's task
+        self._postponed: dict[str, str] = {}  # the id of the waiting landing, likewise
+        self._recall_at_us = 0
+        self._lock = threading.Lock()
+
+    def hold(self, candidate: Candidate, conflicts: Sequence[str] = ()) -> Postponed | None:
+        """Return None if a branch may land, or be repaired if it has `conflicts`. Otherwise postpone it."""
+        context = candidate.context
+        task_id = tasks.attempts_of(candidate.task)[0]
+        stored = context.handover.checkpoint
+        saved = msgspec.convert(stored.get(_KEY, []) if isinstance(stored, dict) else [], list[Place])
+        with self._lock:
+            self._line = {place.task_id: place for place in saved} | self._line
+            own = self._line.get(task_id) or Place(
+                self._runtime.now_us(), task_id, shortened(candidate.title, 60)
+            )
+            own = replace(
+                own, conflicts=_hashed(conflicts) | own.conflicts, attempts=attempts.group_of(candidate)
+            )
+            own = replace(own, files=_hashed(candidate.output.get("files") or ()) | own.conflicts)
+            ahead = ahead_of(own, self._line.values(), self._is_advancing)
+            if ahead or own.conflicts:
+                self._line[task_id] = own
+            if ahead is None:
+                return None
+            self._postponed[task_id] = context.lease.task_id
+        if saved != [own, ahead]:
+            checkpoint.save(context, _KEY, [own, ahead])
+            checkpoint.save(context, "lands_after", ahead.title)
+            self._say(f'waiting: {candidate.title}: "{ahead.title}" changes the same files and goes first')
+        return Postponed(RECHECK_SECONDS)
+
+    @property
+    def is_due(self) -> bool:
+        """True if `recall` should be called."""
+        return bool(self._postponed) and self._runtime.elapsed_us() >= self._recall_at_us
+
+    def recall(self) -> None:
+        """End the delays of the landings whose turn has come."""
+        self._recall_at_us = self._runtime.elapsed_us() + RECALL_US
+        is_advancing = cache(self._is_advancing)
+        with self._lock:
+            for task_id, landing_id in [*self._postponed.items()]:
+                own = self._line.get(task_id)
+                if own and ahead_of(own, self._line.values(), is_advancing):
+                    continue
+                with suppress(
+                    Forbidden, NotFound, ScopeDenied
+                ):  # without the right to edit, it is only later
+                    state = self._store.task(landing_id).state
+                    if state == "leased":
+                        continue
+                    if state == "ready":
+                        self._store.edit_tasks([landing_id], delay_seconds=0)
+                del self._postponed[task_id]
+
+    def _is_advancing(self, task_id: str) -> bool:
+        """Return True if a branch is on its way to land, and needs no more from a person than a review."""
+        store = self._store
+        chain = tasks.chain_of(store, task_id)
+        if chain is not None:
+            last = chain.last
+            is_recent = self._runtime.now_us() - instant_us(last.updated_at) < UNCLAIMED_US
+            if last.state == "done" and isinstance(chain.outcome, SentBack | None) and not chain.has_expired:
+                return is_recent  # a workflow starts the next step
+            if last.state in ("ready", "leased", "waiting"):
+                purposes = {each.purpose for each in store.questions(last.task_id, open=True).questions}
+                if purposes or last.state == "waiting":
+                    # A lead's user may be away, and has not asked to see the other changes.
+                    return purposes == {"review"} and not call_in(chain.tasks[-1].brief).change
+                return bool(
+                    self._has_agents or is_recent or chain.landing or store.backlog(last.queue).leased
+                )
+        self._line.pop(task_id, None)
+        return False
+
+
+def _hashed(files: Iterable[str]) -> frozenset[int]:
+    return frozenset(crc32(name.encode(errors="replace")) for name in sorted(files)[:FILES_MAX])

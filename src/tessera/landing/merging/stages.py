@@ -1,0 +1,187 @@
+"""Steps before a merge: fetch the agent's commit, and ask a person to approve risky changes."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from typing import Final
+
+from tessera.core.purposes import Subject
+from tessera.landing.dependencies import dropped, missing_work
+from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle.outcomes import NeedsApproval, Outcome, Refused
+from tessera.landing.lifecycle.work import stored_output, work_in
+from tessera.landing.merging import replies
+from tessera.landing.merging.candidate import Candidate
+from tessera.landing.merging.destinations import Destination
+from tessera.landing.merging.earlier_work import missing
+from tessera.landing.merging.pipeline import QUESTION_CHARS_MAX
+from tessera.repository import config
+from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.git import provenance
+from tessera.repository.git.command import Git
+from tessera.repository.git.repository import Repository
+from tessera.repository.permissions.paths import folded
+from tessera.repository.permissions.rules import ALLOW, REFUSE
+from tessera.repository.processes import included_files
+from tessera.repository.sandbox import policy
+
+_SANDBOX_SETTINGS: Final = (config.FILE, included_files.FILE)  # Tessera reads them from the checkout
+_REASONS: Final = {
+    "commits": "It started from commits that would land with it:\n{commits}",
+    "cancelled": "It includes work whose landing was cancelled: {cancelled}",
+    "removed": "It includes work that is no longer in {target}: {removed}",
+    "settings": "It changes files that decide what the sandbox allows: {settings}",
+}
+
+
+@dataclass(frozen=True)
+class FetchWork:
+    """A pre-merge step that fetches the agent's commit from the user's repository or the remote."""
+
+    repository: Repository
+    destination: Destination
+
+    def __call__(self, candidate: Candidate) -> Outcome | None:
+        """Fetch `candidate`'s commit into Tessera's clone.
+
+        Raise `Blocked` if the commit cannot be found, unless it has already been merged.
+        """
+        work = candidate.work
+        repository = self.repository
+        self.destination.recover(candidate.context)
+        self.destination.refresh()
+        if repository.obtain(work.commit):
+            return None
+        if provenance.landed_as(
+            repository.clone.git, work.commit, self.destination.base().commit, *work.bases
+        ):
+            return None
+        raise Blocked(Kind.REMOTE, missing(repository, work))
+
+
+def hold_for_approval(repository: Repository, candidate: Candidate, base: str) -> Outcome | None:
+    """Require a person's approval if a merge adds unexpected commits or alters sandbox settings.
+
+    A merge adds unexpected commits in these cases:
+
+    - The agent started from another branch.
+    - The agent built on another task's work, and that work's merge was cancelled or is no longer recorded.
+
+    Call this before every merge attempt, because these things can change while a branch waits. Return None if
+    the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no. Raise
+    `Blocked` if the target lacks work that the task needs.
+    """
+    git = repository.clone.git
+    target = repository.target
+    work = candidate.work
+    if _was_refused(candidate):
+        return Refused(work.branch, "a person has refused it")
+    missing_work.require_none(candidate.context, repository, candidate.task)
+    merged = [base, *candidate.excluded_commits(repository, base)]
+    foreign = [
+        each for each in work.bases if not git.is_ancestor(each, base) and git.is_ancestor(each, work.commit)
+    ]
+    log = ("log", "--format=%h %s", "--max-count=5", *foreign, "--not", *merged, "--")
+    settings = _changed_settings(repository, merged, work.commit) if repository.clone.is_sandboxed else ()
+    subject = {
+        "branch": work.branch,
+        "target": target,
+        "commits": git.text(*log) if foreign else "",
+        "cancelled": ", ".join(_cancelled_work(git, candidate, base)),
+        "removed": ", ".join(
+            dropped.unknown_in(candidate.context.store, repository, candidate.task, work, base)
+        ),
+        "settings": ", ".join(settings),
+    }
+    reasons = "\n".join(text.format_map(subject) for name, text in _REASONS.items() if subject[name])
+    return ask(candidate, f"May {work.branch} land in {target}? {reasons}", subject) if reasons else None
+
+
+def hold_git_programs(repository: Repository, candidate: Candidate, tip: str, merged: str) -> Outcome | None:
+    """Require a person's approval if a merge changes a script or config file that git uses.
+
+    This applies only when the sandbox is on. An agent could otherwise escape by editing a filter script, for
+    example: after the merge, git would run that script outside the sandbox.
+
+    Return None if the merge may proceed, `NeedsApproval` to ask the person, or `Refused` if they said no.
+    """
+    clone = repository.clone
+    work = candidate.work
+    if not clone.is_sandboxed or not (names := clone.used_by_git(clone.git.changed_files(tip, merged))):
+        return None
+    programs = ", ".join(map(ascii, names))
+    return ask(
+        candidate,
+        f"May {work.branch} at {work.commit} land in {repository.target}? It changes files that your git"
+        f" executes or takes settings from, outside the sandbox: {programs}",
+        {"branch": work.branch, "commit": work.commit, "target": repository.target, "programs": programs},
+    )
+
+
+def _was_refused(candidate: Candidate) -> bool:
+    """Return True if a person has refused this landing, even if the reason for asking has since gone."""
+    own = (candidate.context.lease.task_id, "landing")
+    questions = (
+        asked for asked in candidate.context.handover.questions if (asked.task_id, asked.purpose) == own
+    )
+    return any("branch" in (asked.subject or {}) and asked.answer == REFUSE for asked in questions)
+
+
+def ask(candidate: Candidate, question: str, facts: Subject) -> Outcome | None:
+    """Look up a person's answer to the request to land despite `facts`, which `question` describes.
+
+    Return None if it was approved, `Refused` if it was refused, and `NeedsApproval` if it has no answer yet.
+    """
+    subject = {
+        name: fact if len(fact) <= QUESTION_CHARS_MAX else hashlib.sha256(ascii(fact).encode()).hexdigest()
+        for name, fact in facts.items()
+        if fact
+    }
+    if candidate.reply and replies.risks_in(subject) in candidate.reply.allowed:
+        return None
+    own = (candidate.context.lease.task_id, "landing", subject)
+    answers = [
+        asked.answer
+        for asked in candidate.context.handover.questions
+        if (asked.task_id, asked.purpose, asked.subject) == own and asked.answer is not None
+    ]
+    if not answers:
+        return NeedsApproval(question, "landing", subject)
+    return None if answers[-1] == ALLOW else Refused(candidate.work.branch, "a person has refused it")
+
+
+def _changed_settings(repository: Repository, merged: list[str], commit: str) -> list[str]:
+    """Return the files that control sandbox access and would change if `commit` were merged.
+
+    These are any `swarm.toml`, and `.worktreeinclude`, which selects the files to copy into worktrees. If
+    either is a symlink in the user's checkout, the file that it points to counts too.
+
+    `merged` has the target's tip, followed by the commits that count as merged into it.
+    """
+    git = repository.clone.git
+    root = repository.root
+    traces = (policy.trace(root / name) for name in _SANDBOX_SETTINGS)
+    used = {folded(path) for real, links in traces for path in (real, *links)}
+
+    def changed_since(start: str) -> set[str]:
+        paths = {name: folded(root / name) for name in git.changed_files(start, commit)}
+        return {name for name, path in paths.items() if path in used or path.name == config.FILE}
+
+    different = changed_since(merged[0])
+    if not different:
+        return []
+    forks = git.text("merge-base", "--all", commit, *merged, exit_codes=(0, 1)).split()
+    return sorted(different & {name for fork in forks for name in changed_since(fork)})
+
+
+def _cancelled_work(git: Git, candidate: Candidate, base: str) -> list[str]:
+    """Return the branches that would be merged along with `candidate` despite being cancelled."""
+    store = candidate.context.store
+    includes = candidate.work.includes
+    cancelled = tasks.cancelled_prerequisites(store, candidate.task) if includes else []
+    return [
+        work.branch
+        for work in (work_in(stored_output(store, task.task_id)) for task in cancelled)
+        if work and work.commit in includes and not provenance.landed_as(git, work.commit, base, *work.bases)
+    ]

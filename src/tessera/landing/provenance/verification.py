@@ -1,0 +1,218 @@
+"""Verify commits against their signed provenance statements, using only a clone and public keys."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from tessera.core.documents import lenient
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.landing.provenance import archive, dsse, keys, statement
+from tessera.landing.provenance.objects import Objects, Tampered
+from tessera.landing.provenance.statement import Receipt, Statement
+from tessera.library import Tessera
+from tessera.repository.git.command import Git, GitError, environment
+
+# Git must show the objects and the history as they are stored, and must not download missing objects.
+_UNALTERED: Final = {
+    "GIT_NO_REPLACE_OBJECTS": "1",
+    "GIT_GRAFT_FILE": os.path.join(os.devnull, "none"),
+    "GIT_NO_LAZY_FETCH": "1",
+    "GIT_ALLOW_PROTOCOL": "",
+}
+_NO_BRANCH: Final = (
+    "this repository has no statements. They are published if swarm.toml has a [provenance] section."
+    f" To fetch them: git fetch origin {archive.BRANCH}:refs/remotes/origin/{archive.BRANCH}"
+)
+
+
+class Signed(msgspec.Struct, frozen=True):
+    """A provenance statement with a valid signature by a trusted key."""
+
+    statement: Statement
+    key: str
+
+
+class Verdict(msgspec.Struct, frozen=True):
+    """The result of verifying one commit's provenance."""
+
+    commit: str
+    status: Literal["verified", "missing", "failed"]
+    problem: str | None = None
+    part_of: str | None = None  # the commit whose statement lists this one as part of its landing
+    statements: tuple[Signed, ...] = ()
+
+
+class Verification(msgspec.Struct, frozen=True):
+    """The results of verifying the provenance of a range of commits, newest first."""
+
+    ok: bool
+    commits: list[Verdict]
+    keys: dict[str, str]  # why each key that has signed is trusted
+    receipts_compared: bool
+    advice: list[str]
+
+
+class _Invalid(Exception):
+    """A provenance statement failed verification."""
+
+
+def verify(
+    directory: Path, revision: str, given_keys: Sequence[str] = (), store: Tessera | None = None
+) -> Verification:
+    """Check that each commit in `revision` has a provenance statement signed by a trusted key.
+
+    `revision` is a commit or a range. With `store`, also check that the task result named in each statement
+    was really submitted to that store.
+
+    Raise `InvalidRequest` if the revision names no commit, or one of `given_keys` is invalid.
+    """
+    git = Git(None, directory, environment() | _UNALTERED, settings=("core.commitGraph=false",))
+    try:
+        commits = _commits(git, revision)
+        trusted = keys.trusted(git, given_keys)
+        index = archive.index(git)
+        with closing(Objects(git)) as objects:
+            verifier = _Verifier(objects, index, trusted, store)
+            verdicts = verifier.verify_all(commits)
+    except (GitError, FileNotFoundError) as error:
+        raise InvalidRequest(f"cannot verify {revision} in {directory}: {error}") from None
+    pin = "add it to --trust:" if given_keys else f"trust it: git config --add {keys.SETTING}"
+    advice = [
+        f"if `tessera signing-key` prints this key on a machine that lands your work, {pin} {key}"
+        for key in sorted(verifier.signers - trusted.keys())
+    ]
+    return Verification(
+        all(verdict.status == "verified" for verdict in verdicts),
+        verdicts,
+        {key: why for key, why in trusted.items() if key in verifier.signers},
+        store is not None,
+        advice if index else [_NO_BRANCH],
+    )
+
+
+def _commits(git: Git, revision: str) -> list[str]:
+    """Return the commits that a revision names, children first."""
+    names = [] if revision.startswith("-") else git.text("rev-parse", "--revs-only", revision).split()
+    walk = "--topo-order" if len(names) > 1 else "--max-count=1"
+    commits = git.text("rev-list", walk, *names, "--").split() if names else []
+    if not commits:
+        raise InvalidRequest(f"{revision} names no commit: expected a commit, or a range such as v1.0..main")
+    return commits
+
+
+class _Verifier:
+    """Verifies the provenance of commits, and collects the signing keys it sees in `signers`."""
+
+    def __init__(
+        self,
+        objects: Objects,
+        index: Mapping[str, Mapping[str, Sequence[str]]],
+        trusted: Mapping[str, str],
+        store: Tessera | None,
+    ) -> None:
+        self._objects = objects
+        self._index = index
+        self._trusted = trusted
+        self._store = store
+        self._landings: dict[str, str] = {}  # verified commits, by the other commits that they added
+        self.signers: set[str] = set()
+
+    def verify_all(self, commits: Sequence[str]) -> list[Verdict]:
+        verdicts = [self._verify(commit) for commit in commits]
+        if missing := {verdict.commit for verdict in verdicts if verdict.status == "missing"}:
+            for landed in self._landings_with(missing, self._index.keys() - commits):
+                self._verify(landed)
+            verdicts = [self._verify(v.commit) if v.commit in missing else v for v in verdicts]
+        return verdicts
+
+    def _verify(self, commit: str) -> Verdict:
+        try:
+            tree = self._objects.tree_of(commit)
+            signed = tuple(self._statements(commit, tree))
+            made = [one.statement.predicate for one in signed if one.statement.predicate.method != "found"]
+            landing = None if made else self._landings.get(commit)
+            if not made and landing is None:
+                found = "Tessera found a task's work in this commit, but has no record of making it"
+                return Verdict(commit, "missing", found if signed else "no statement", statements=signed)
+            self._objects.check_tree(tree)
+        except (Tampered, _Invalid) as error:
+            return Verdict(commit, "failed", str(error))
+        self._landings |= {part: commit for predicate in made for part in predicate.commits}
+        return Verdict(commit, "verified", part_of=landing, statements=signed)
+
+    def _landings_with(self, parts: set[str], others: Iterable[str]) -> Iterator[str]:
+        """Yield each commit in `others` whose provenance statement also covers a commit in `parts`.
+
+        When several commits are merged at once, only the last gets a statement, which lists them all. This
+        method does not check signatures.
+        """
+        for commit in others:
+            for blobs in self._index[commit].values():
+                with suppress(Tampered, ValueError, msgspec.DecodeError):
+                    payload = dsse.unverified_payload(self._objects.read(blobs[0], "blob"))
+                    if not parts.isdisjoint(msgspec.json.decode(payload, type=Statement).predicate.commits):
+                        yield commit
+
+    def _statements(self, commit: str, tree: str) -> Iterator[Signed]:
+        for path, blobs in self._index.get(commit, {}).items():
+            try:
+                copies = [self._open(blob, commit, tree) for blob in blobs]
+            except _Invalid as error:
+                raise _Invalid(f"the provenance statement {path} is not valid: {error}") from None
+            yield copies[0]
+
+    def _open(self, blob: str, commit: str, tree: str) -> Signed:
+        try:
+            payload, key = dsse.open_envelope(self._objects.read(blob, "blob"))
+        except ValueError as error:
+            raise _Invalid(error) from None
+        self.signers.add(key)
+        if key not in self._trusted:
+            raise _Invalid(
+                f"it is signed by the untrusted key {key}."
+                " Pass that key to --trust only if its owner is someone you trust"
+            )
+        signed = lenient.decode(payload, Statement)
+        if not signed or (signed.type, signed.predicate_type) != (statement.TYPE, statement.PREDICATE_TYPE):
+            raise _Invalid("the statement's format is unknown. Try a newer version of Tessera")
+        if signed != statement.about(commit, tree, signed.predicate):
+            raise _Invalid(
+                f"the signed provenance is about another commit or tree, so it cannot vouch for {commit[:12]}"
+            )
+        if self._store is not None:
+            _compare(self._store, signed.predicate.receipt)
+        return Signed(signed, key)
+
+
+def _compare(store: Tessera, receipt: Receipt | None) -> None:
+    """Raise `_Invalid` unless `store` has a record of the task result that `receipt` describes.
+
+    This also works after the retention policy has removed the task.
+    """
+    if receipt is None:
+        raise _Invalid(
+            "the statement has no receipt (proof of a submitted result) to compare with the store."
+            " To check only its signature, omit --store and --receipts"
+        )
+    kept: list[tuple[int, str | None]]
+    try:
+        kept = [(result.fencing_token, result.sha256) for result in store.results(receipt.task_id)]
+    except NotFound:
+        try:
+            kept = [(one.fencing_token, one.sha256) for one in store.removed_task(receipt.task_id).receipts]
+        except NotFound:
+            raise _Invalid(
+                f"the store has no task {receipt.task_id}, which the statement names."
+                " Check that --store is the store that ran this task"
+            ) from None
+    if (receipt.fencing_token, receipt.sha256) not in kept:
+        raise _Invalid(
+            "the commit's provenance and the store each have a different receipt (result hash) for task"
+            f" {receipt.task_id}. Check that --store is the store that ran this task"
+        )

@@ -1,0 +1,253 @@
+"""Observe the feedback on a pull request, and pass it on to an agent or a person."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from tessera.core.limits import SECOND_US
+from tessera.landing.lifecycle import tasks
+from tessera.landing.lifecycle.authorship import RESOLVES_CONFLICTS
+from tessera.landing.lifecycle.outcomes import NeedsChanges, Outcome, Postponed
+from tessera.landing.lifecycle.pull_request_state import Awaited
+from tessera.landing.lifecycle.work import Cause, split_brief
+from tessera.landing.pull_requests import ci, feedback, target_ci, texts
+from tessera.landing.pull_requests.activity import Activity
+from tessera.landing.pull_requests.addressing import ACCEPT, PREFIX, RETRY
+from tessera.landing.pull_requests.reconcile import Progress
+from tessera.landing.pull_requests.visit import Visit
+from tessera.repository import blockers
+
+ANSWER_SCHEMA: Final = {"enum": [RETRY, ACCEPT]}
+CONFLICT: Final = "it conflicts with the target"
+CHECK: Final = "the check fails"
+QUEUE: Final = "CI has failed in the merge queue"
+FREE_REPLIES_MAX: Final = 10  # further replies count as rounds, which ends a dialogue with an auto-responder
+NOTICES_MAX: Final = 3  # about comments that arrive after the last round
+_PURPOSES: Final = {
+    CONFLICT: RESOLVES_CONFLICTS,
+    CHECK: "fix the check",
+    QUEUE: "fix CI",
+    ci.FAILED: "fix CI",
+}
+
+
+class Round:
+    """The feedback on a pull request's latest commit. Creating it applies people's answers to the state."""
+
+    def __init__(self, visit: Visit, activity: Activity) -> None:
+        self._visit = visit
+        self._state = visit.state
+        self._activity = activity
+        self._pull_request = activity.pull_request
+        self._suffix = f":{activity.pull_request.head[:12]}"  # of the keys that apply to one commit
+        self._jobs = target_ci.jobs_of(visit, activity)
+        self._feedback = visit.feedback_in(activity)
+        self._messages = visit.read_issue()
+        approvals = feedback.approvals(visit.forge, activity.reviews, activity.pull_request.head)
+        self.approvals = {f"r{review.id}" for review in approvals}
+        self._question = next(
+            (
+                asked
+                for asked in reversed(visit.context.handover.questions)
+                if (asked.task_id, asked.purpose) == (visit.context.lease.task_id, "pull_request")
+                and not asked.withdrawn_at
+                and asked.question_id not in visit.handled
+            ),
+            None,
+        )
+        self._apply_answers()
+        if dismissed := self._feedback.dismissed:
+            authors = ", ".join(sorted({each.author for each in dismissed.values()}))
+            self._leave_unread([*dismissed], f"the review by {authors}, because it was dismissed")
+
+    def progress(self, problems: Sequence[ci.Problem]) -> Progress:
+        """Return what is known about the pull request, including `problems` that were found locally."""
+        visit = self._visit
+        state = self._state
+        activity = self._activity
+        services = visit.services
+        entry = activity.queue_entry
+        has_failed = self._jobs.failure() or self._jobs.inherited()
+        state.failed_at = (state.failed_at or visit.now_us) if has_failed else 0
+        is_own_entry = state.offered_head == self._pull_request.head
+        if entry and is_own_entry and not entry.is_queued and entry.id != state.earlier_entry:
+            reason = f" ({entry.reason})" if entry.reason else ""
+            text = QUEUE if entry.failed else f"it was removed from the merge queue{reason}"
+            kind = QUEUE if entry.failed else ""
+            problems = [*problems, ci.Problem(text, kind, is_waivable=True, occasion=f" {entry.id}")]
+        keys = {key.removesuffix(self._suffix) for key in visit.handled if key.endswith(self._suffix)}
+        return Progress(
+            settings=services.rules,
+            strategy=services.repository.landing.strategy,
+            rules=activity.rules,
+            jobs=self._jobs,
+            problems=tuple(problems),
+            sent=frozenset(keys),
+            accepted=frozenset(key.partition(" ")[2] for key in keys if key.startswith(f"{ACCEPT} ")),
+            has_requests=bool(self._comment_count),
+            has_rounds=self._rounds < services.rules.rounds,
+            wants_retry=bool(self._retries),
+            has_only_replied=self._has_only_replied,
+            is_unapproved=state.record.is_unapproved,
+            wants_changes=bool(feedback.objectors(visit.forge, activity.reviews)),
+            approvals=len(self.approvals),
+            is_queued=entry is not None and entry.is_queued,
+            head_age_us=visit.now_us - state.head_at,
+            failure_age_us=visit.now_us - (state.failed_at or visit.now_us),
+            settle_us=int(services.settings.poll_seconds * SECOND_US),
+        )
+
+    def send_back(self, problems: Sequence[ci.Problem]) -> Outcome:
+        """Return the outcome that gives the comments and `problems` to an agent."""
+        visit = self._visit
+        requests = self._feedback.requests
+        entry = self._activity.queue_entry
+        kinds = [each.kind for each in problems if each.kind]
+        failed = [*self._jobs.having("failed"), *(entry.failed if entry and QUEUE in kinds else ())]
+        logs = feedback.describe_failures(visit.forge, failed) if problems or self._jobs.inherited() else ""
+        if not self._retries:
+            logs = f"{self._jobs.target.advice}\n\n{logs}".strip()
+        details = [*filter(None, [*(each.details for each in problems), logs]), *requests.values()]
+        if self._messages:
+            details.append(feedback.describe_messages(self._messages))
+        if self._comment_count:
+            details.append(feedback.HOW_TO_REPLY)
+        if not details:
+            returned = split_brief(visit.candidate.task.brief)[1]
+            details = [
+                "A person wants you to try again.",
+                returned.why.partition("\n\n")[2] if returned else "",
+            ]
+        for reply in self._feedback.withheld:
+            text = (
+                f"{reply.author}'s reply on `{reply.path}` reaches the agent without the comment above it,"
+                " whose author is not trusted. Describe the change in your own words, or add that account"
+                " to `trusted` under `[forge]`."
+            )
+            texts.comment_once(visit.forge, self._pull_request.number, "withheld", str(reply.id), text)
+        if not tasks.is_held(visit.context):
+            return Postponed()  # a cancelled landing must not start an agent
+        self._state.update(
+            has_requests=bool(self._objections) or self._has_only_replied,
+            follows_approval=bool(self._feedback.approving),
+            purpose=_PURPOSES[kinds[0]] if kinds and not self._comment_count else feedback.PURPOSE,
+        )
+        record = visit.record_for_agent(*(kind + self._suffix for kind in kinds), *requests, *self._retries)
+        need = "changes" if problems else "a response"
+        headline = f"The pull request {self._pull_request.url} needs {need}: {self._reasons(problems)}."
+        why = "\n\n".join([headline, *details])
+        has_failed = bool({*kinds} - {CONFLICT})
+        return NeedsChanges(why, Cause.PULL_REQUEST, self._pull_request.head, record, has_failed)
+
+    def ask(self, problems: Sequence[ci.Problem]) -> Outcome:
+        """Ask a person what to do, both on the pull request and in Tessera, and wait for the answer."""
+        visit = self._visit
+        state = self._state
+        pull_request = self._pull_request
+        if state.asked_about != (keys := sorted(each.key + self._suffix for each in problems)):
+            self.withdraw_question()  # an answer must accept only what the person has read
+        situation = f"needs a person: {self._reasons(problems)}{self._obstacle(problems)}."
+        merges = visit.services.rules.merge and all(each.is_waivable for each in problems)
+        accepts = "have it merged nevertheless" if merges else "leave it as it is"
+        notice = (
+            f"This pull request {situation}\n\nFix, merge or close it. Or reply `{PREFIX} {RETRY}` to give it"
+            f" to the agent, or `{PREFIX} {ACCEPT}` to {accepts}."
+        )
+        count = min(self._comment_count, NOTICES_MAX)
+        oldest = "".join(self._unread[:1])  # tells new comments from those that a person has waived
+        subject = f"{visit.candidate.task.task_id} {keys} {count}{oldest}"
+        texts.comment_once(visit.forge, pull_request.number, "handover", subject, notice)
+        if self._question is None:
+            state.asked_about = keys
+            state.handle(*self.approvals)  # only a later approval counts as a reaction
+            visit.save()
+            question = (
+                f"The pull request {pull_request.url} {situation} Fix, merge or close it there. Or answer"
+                f' "{RETRY}" to give it to the agent, or "{ACCEPT}" to {accepts}.'
+            )
+            self._question = visit.context.ask(question, answer_schema=ANSWER_SCHEMA, purpose="pull_request")
+            visit.services.say(f"{blockers.NEEDS_ANSWER}: {visit.candidate.title}: {question}")
+        state.question_id = self._question.question_id
+        return visit.wait(Awaited.ANSWER, detail=self._reasons(problems))
+
+    def withdraw_question(self) -> None:
+        """Close the open question that asks a person what to do with this pull request, if any."""
+        self._state.handle(*self._retries)
+        asked = self._question
+        if asked is not None:
+            self._state.handle(asked.question_id)
+            self._visit.save()  # first, so that a late answer is ignored
+            blockers.withdraw(self._visit.context.store, asked)
+        self._question = self._state.question_id = None
+
+    def _apply_answers(self) -> None:
+        """Record what people have accepted: in Tessera, in a comment, or by a new approval."""
+        state = self._state
+        asked = self._question
+        answers = dict(self._feedback.commands)
+        if asked is not None and asked.answered_at:
+            answers[asked.question_id] = str(asked.answer)
+        self._retries = [key for key, answer in answers.items() if answer == RETRY]
+        accepts = answers.keys() - self._retries
+        if (accepts or self.approvals - self._visit.handled) and (asked or self._has_only_replied):
+            state.is_unchanged = False
+            state.handle(*self.approvals)
+            waived = self._unread if accepts else self._objections
+            if waived and asked is not None and self._rounds >= self._visit.services.rules.rounds:
+                self._leave_unread(waived, "the new comments, because a person has accepted this work")
+        if accepts or self.approvals:
+            state.update(is_unapproved=False)
+        state.handle(*accepts)
+        inherited = self._jobs.inherited()
+        if accepts and asked is None and inherited and inherited.text in state.detail:  # it was reported
+            state.handle(f"{ACCEPT} {inherited.key}{self._suffix}")
+        if accepts and asked is not None:
+            state.handle(*(f"{ACCEPT} {key}" for key in state.asked_about))
+            self.withdraw_question()
+
+    def _leave_unread(self, keys: list[str], what: str) -> None:
+        """Mark comments as handled, and say on the pull request that they reach no agent."""
+        text = f"No agent will act on {what}."
+        texts.comment_once(self._visit.forge, self._pull_request.number, texts.UNREAD, " ".join(keys), text)
+        self._state.handle(*keys)
+        self._messages = [note for note in self._messages if note.note_id not in keys]
+        for key in keys:
+            self._feedback.requests.pop(key, None)
+
+    @property
+    def _unread(self) -> list[str]:
+        """The keys of the unread comments on the pull request and on its issue."""
+        return [*self._feedback.requests, *(note.note_id for note in self._messages)]
+
+    @property
+    def _comment_count(self) -> int:
+        return len(self._unread)
+
+    @property
+    def _objections(self) -> list[str]:
+        """The keys of the unread comments after which a mere reply does not allow a merge."""
+        return [key for key in self._feedback.requests if key not in self._feedback.remarks]
+
+    @property
+    def _rounds(self) -> int:
+        """The number of rounds that are used up."""
+        replies = min(self._state.record.replies, FREE_REPLIES_MAX)
+        return self._visit.candidate.causes.count(Cause.PULL_REQUEST) - replies
+
+    @property
+    def _has_only_replied(self) -> bool:
+        return self._state.is_unchanged and self._state.record.has_requests
+
+    def _reasons(self, problems: Sequence[ci.Problem]) -> str:
+        count = self._comment_count
+        comments = [f"it has {count} new comment{'' if count == 1 else 's'}"] if count else []
+        return ", and ".join([*(each.text for each in problems), *comments]) or "it has comments"
+
+    def _obstacle(self, problems: Sequence[ci.Problem]) -> str:
+        """Return a clause that says why the agent does not deal with the pull request."""
+        if not self._comment_count and not any(each.kind for each in problems):
+            return ""
+        if self._state.is_unchanged and not self._comment_count:
+            return ", and the agent has changed nothing"
+        return f", and the agent has had {self._rounds} round{'' if self._rounds == 1 else 's'}, the limit"

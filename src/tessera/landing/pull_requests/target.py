@@ -1,0 +1,250 @@
+"""Merge a task's branch by opening a pull request and following it until it is merged or closed.
+
+Each time the merge task runs, it observes the forge and performs the action that `reconcile` chooses. A crash
+or a lost response therefore neither repeats nor skips a step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from tessera.core.runtime import Runtime
+from tessera.landing.lifecycle import delivery, origin, tasks
+from tessera.landing.lifecycle.outcomes import Landed, Outcome, Postponed, Refused
+from tessera.landing.lifecycle.pull_request_state import Awaited
+from tessera.landing.merging import substance
+from tessera.landing.merging.candidate import Candidate
+from tessera.landing.merging.destinations import Destination
+from tessera.landing.merging.pipeline import Stage
+from tessera.landing.pull_requests import activity, merging, publishing, reviewing, rounds, target_ci, texts
+from tessera.landing.pull_requests.branch import Branches, describe_conflicts
+from tessera.landing.pull_requests.ci import Problem
+from tessera.landing.pull_requests.reconcile import Action, Do, Situation, next_action
+from tessera.landing.pull_requests.visit import IssueComments, Services, Visit
+from tessera.landing.review import approvals
+from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.checks.checker import Checker
+from tessera.repository.forges.model import (
+    Comment,
+    Forge,
+    ForgeError,
+    ForgeNotFound,
+    ForgeUnavailable,
+    PullRequest,
+)
+from tessera.repository.git.repository import Repository
+from tessera.repository.spec import WorkerSpec
+
+
+class PullRequestTarget:
+    """Merges agents' branches through pull requests, as an alternative to the merge queue."""
+
+    def __init__(
+        self,
+        spec: WorkerSpec,
+        forge: Forge,
+        repository: Repository,
+        checker: Checker,
+        destination: Destination,
+        review: Stage,
+        issue_comments: IssueComments,
+        say: Callable[[str], object],
+        runtime: Runtime,
+    ) -> None:
+        assert spec.forge is not None
+        assert spec.forge.pull_requests is not None
+        self._services = Services(
+            repository,
+            Branches(repository, checker, say, runtime),
+            forge,
+            spec.forge,
+            spec.forge.pull_requests,
+            say,
+            issue_comments,
+            spec.drains,
+        )
+        self._destination = destination
+        self._review = review
+        self._merger = merging.Merger()
+        self._is_unavailable = False
+
+    def land(self, candidate: Candidate) -> Outcome:
+        """Take the next steps toward merging `candidate` through a pull request, and return the outcome.
+
+        The steps are to review the work, push it, open the pull request, respond to feedback, and merge.
+        """
+        visit = Visit(self._services, candidate)
+        try:
+            outcome = self._step(visit)
+        except ForgeUnavailable as error:
+            if not self._is_unavailable:
+                self._services.say(f"waiting for the forge: {error}")
+            self._is_unavailable = True
+            visit.state.waiting_for = Awaited.FORGE
+            visit.state.detail = ""
+            visit.save()
+            return Postponed(error.retry_seconds)
+        except (Blocked, ForgeError) as error:
+            visit.state.waiting_for = None
+            visit.save()
+            if isinstance(error, Blocked):
+                raise
+            raise Blocked(Kind.REMOTE, str(error), self._services.settings.poll_seconds) from error
+        self._is_unavailable = False
+        if not isinstance(outcome, Postponed) or not outcome.seconds:
+            visit.state.waiting_for = None
+        visit.save()
+        if isinstance(outcome, Landed):
+            self._destination.sync_checkout()
+        return outcome
+
+    def _step(self, visit: Visit) -> Outcome:
+        seen = _observe(visit)
+        action = next_action(seen)
+        if action.do is not Do.PUBLISH:
+            return self._perform(visit, seen, action)
+        if delivery.is_empty(visit.candidate.output) and not visit.state.is_pushed:
+            return publishing.withdraw(visit)
+        if not visit.state.is_pushed and (held := substance.hold(self._services.repository, visit.candidate)):
+            return publishing.close(visit, held) if isinstance(held, Refused) else held
+        is_unpublished = seen.pull_request is None and visit.state.record.head is None
+        if is_unpublished and (unread := self._services.issue_comments.hold_early(visit.candidate)):
+            return unread
+        if outcome := reviewing.hold(visit, self._review, seen.pull_request):
+            return outcome
+        if approvals.of(visit.candidate):  # the review may have taken long
+            seen = _observe(visit)
+            action = next_action(seen)
+            if action.do is not Do.PUBLISH:
+                return self._perform(visit, seen, action)
+        if not visit.state.is_pushed:
+            # The check may have taken long too.
+            return publishing.push(visit) or self._step(visit)
+        return self._follow(visit, replace(seen, pull_request=publishing.describe(visit, seen.pull_request)))
+
+    def _follow(self, visit: Visit, seen: Situation) -> Outcome:
+        """Respond to the CI results and the feedback on a pull request that has the agent's work."""
+        assert seen.pull_request is not None
+        state = visit.state
+        pull_request = seen.pull_request
+        head = seen.pull_request.head
+        is_known = head == state.record.head and self._services.repository.clone.import_commit(head)
+        if not is_known and visit.branches.fetch(pull_request.branch) != head:
+            state.waiting_for = Awaited.CI  # the forge has not noticed the latest push yet
+            state.detail = ""
+            return Postponed(activity.pause_seconds(visit.now_us - state.head_at, 1.0))
+        state.is_unchanged = state.is_unchanged and head == state.record.head
+        observed = visit.read(pull_request)
+        if not state.is_shown:
+            publishing.report_round(visit, observed)
+        state.is_shown = True
+        visit.set_head(head)
+        state.handle(*_cancellations(visit, observed.comments))
+        state.tip = visit.branches.tip()
+        visit.branches.require_current_history(pull_request.branch, head, state.tip)
+        conflicts = visit.branches.conflicts(head, state.tip)
+        if isinstance(conflicts, str):
+            if visit.branches.push(conflicts, pull_request.branch, head):
+                visit.set_head(conflicts)
+            return Postponed()
+        state.has_conflict = bool(conflicts)
+        details = describe_conflicts(seen.target, conflicts)
+        problems = [Problem(rounds.CONFLICT, rounds.CONFLICT, details)] if conflicts else []
+        current = rounds.Round(visit, observed)
+        action = next_action(replace(seen, progress=current.progress(problems)))
+        if action.do is Do.MERGE:
+            result = self._merger.merge(visit, observed, action)
+            if not isinstance(result, str):
+                current.withdraw_question()
+                return result
+            problems.append(Problem(rounds.CHECK, rounds.CHECK, result))
+            action = next_action(replace(seen, progress=current.progress(problems)))
+        if action.do in (Do.SEND_BACK, Do.ASK):
+            merging.leave_queue(visit, observed)
+        if action.do is Do.SEND_BACK:
+            return current.send_back(action.problems)
+        if action.do is Do.ASK:
+            return current.ask(action.problems)
+        current.withdraw_question()
+        if action.do is Do.UPDATE:
+            return target_ci.update(visit, observed)
+        return self._perform(visit, seen, action)
+
+    def _perform(self, visit: Visit, seen: Situation, action: Action) -> Outcome:
+        """Perform an action that does not depend on feedback."""
+        pull_request = seen.pull_request
+        branch = visit.candidate.work.branch
+        match action.do:
+            case Do.RECORD_MERGE if pull_request:
+                return merging.conclude(visit, pull_request)
+            case Do.REOPEN if pull_request:
+                visit.forge.reopen_pull_request(pull_request.number)
+                visit.state.handle(*_cancellations(visit, visit.forge.comments(pull_request.number)))
+                return self._step(visit)
+            case Do.CLOSE:
+                return publishing.close(
+                    visit, Refused(branch, action.text), f"Closed, because {action.text}."
+                )
+            case Do.END:
+                return Refused(branch, action.text)
+            case Do.BLOCK:
+                raise Blocked(Kind.REMOTE, action.text)
+        until_us = None if action.within_us is None else visit.now_us + action.within_us
+        return visit.wait(action.awaited, until_us, action.text)
+
+
+def _observe(visit: Visit) -> Situation:
+    """Read the state of the task's issue and pull request."""
+    task = visit.candidate.task
+    pull_request = _find(visit)
+    is_from_issue = origin.origin_in(task.brief) is not None
+    is_closed = pull_request is not None and pull_request.state == "closed"
+    comments = visit.forge.comments(pull_request.number) if pull_request and is_closed else []
+    return Situation(
+        task="running",
+        target=visit.services.repository.target,
+        pull_request=pull_request,
+        replaced_by=origin.replacement_of(visit.context.store, task.task_id) if is_from_issue else None,
+        is_issue_withdrawn=_is_issue_withdrawn(visit),
+        was_closed_for_cancellation=bool(_cancellations(visit, comments)),
+    )
+
+
+def _is_issue_withdrawn(visit: Visit) -> bool:
+    """Return True if the task's issue is closed or lacks the label, unless a person has overruled that."""
+    task = visit.candidate.task
+    settings = visit.services.settings.issues
+    if settings is None or (source := origin.origin_in(task.brief)) is None:
+        return False
+    with suppress(ForgeNotFound):
+        if origin.is_wanted(visit.forge.issue(source.number), settings.label):
+            return False
+    store = visit.context.store
+    return not origin.withdrawn_at(store, (each.task_id for each in tasks.lineage_of(store, task)))
+
+
+def _find(visit: Visit) -> PullRequest | None:
+    """Return the task's pull request, or None if it has none yet."""
+    forge = visit.forge
+    record = visit.state.record
+    lease = visit.context.lease
+    if record.number is not None:
+        return forge.pull_request(record.number)
+    if visit.is_first and visit.context.store.task(lease.task_id).requeued_from is None:
+        return None  # the checkpoint is written before the first push
+    if found := forge.find_pull_request(record.branch, visit.services.repository.target):
+        visit.state.update(number=found.number, url=found.url)
+    return found
+
+
+def _cancellations(visit: Visit, comments: list[Comment]) -> list[str]:
+    """Return ids, such as "c123", of Tessera's "task cancelled" comments that are not yet handled.
+
+    Tessera posts this comment when it closes a cancelled task's pull request. If the task is retried, the
+    comment shows that no person closed the pull request, so it is safe to reopen.
+    """
+    keys = (f"c{comment.id}" for comment in texts.own_comments(visit.forge, comments, texts.CANCELLED))
+    return [key for key in keys if key not in visit.handled]

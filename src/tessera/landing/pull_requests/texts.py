@@ -1,0 +1,153 @@
+"""Write a pull request's description and comments.
+
+Text from agents is escaped so that it cannot close issues, mention users or change the page around it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from tessera.api.briefing.untrusted import quote
+from tessera.core.credentials.redaction import MARK
+from tessera.repository.forges.model import Comment, Forge, ForgeError, ForgeUnavailable
+from tessera.repository.transcript import recording
+
+CANCELLED: Final = "cancelled"  # starts the key of the comment with which Tessera closes a pull request
+ANSWERED: Final = "answered"  # likewise, of the comment that acknowledges an answer
+UNREAD: Final = "unread"  # likewise, of the notice that no agent will act on a comment
+CLOSES: Final = "Closes"
+PART_OF: Final = "Part of"  # in the description of a subtask's pull request
+REASON_CHARS_MAX: Final = 600
+_MARKER: Final = "<!-- tessera:"
+_JOINER: Final = "\N{WORD JOINER}"  # invisible
+_ACTION: Final = re.compile(
+    r"\b((?:close[sd]?|fix(?:e[sd])?|resolve[sd]?|reopen(?:s|ed)?)\b[\s:*_]*)"
+    r"(?=[\[(<]?(?:(?:[\w.-]+/[\w.-]+)?[#!]\d|GH-\d|https?://\S+/(?:issues|pulls?)/\d))",
+    re.IGNORECASE,
+)
+_MENTION: Final = re.compile(r"(?<![A-Za-z0-9])(@|&#0*64;|&#x0*40;|&commat;)(?=\w)", re.IGNORECASE)
+_MARKUP: Final = re.compile(r"(<(?=[A-Za-z/!?])|!(?=\[))")  # begins raw HTML or an image
+_ASSIGNED_SECRET: Final = re.compile(r"((?:password|passwd|secret|token|key)\w{0,20}=)\S+", re.IGNORECASE)
+_SECTION: Final = re.compile(rf"{_MARKER}begin (\w+) -->(.*?){_MARKER}end -->", re.DOTALL)
+
+
+def without_actions(text: str) -> str:
+    """Reword phrases such as "Fixes #12" in `text`, so that the forge does not close the issue."""
+    return _ACTION.sub(lambda match: f"{match[1].rstrip()} issue ", text)
+
+
+def inert(text: str) -> str:
+    """Sanitize `text` for posting on a forge.
+
+    Known secrets are redacted. The result cannot mention users, contain HTML or images, leave a code block
+    open, or close issues with a phrase such as "Fixes #1".
+    """
+    text = _MENTION.sub(rf"\1{_JOINER}", without_actions(recording.current().redact(text)))
+    text = _MARKUP.sub(rf"\1{_JOINER}", text)
+    from markdown_it import MarkdownIt  # deferred: a swarm without a forge does not need it
+
+    last = MarkdownIt().parse(f"{text}\n\nend")[-1]
+    return f"{text}\n{last.markup}" if last.type == "fence" else text
+
+
+def quotation(text: str, chars_max: int = REASON_CHARS_MAX) -> str:
+    """Return a block quote of an error or an agent's words, without secrets and with a long middle cut."""
+    text = _ASSIGNED_SECRET.sub(rf"\1{MARK}", recording.current().redact(text.strip()))
+    text = re.sub(rf"(?<![\w/]){re.escape(str(Path.home()))}(?=/\w|/\.)", "~", text)
+    if len(text) > chars_max:
+        text = f"{text[: chars_max // 2]}\n…\n{text[-chars_max // 2 :]}"
+    return quote(text)
+
+
+def description(summary: str, issue: str | None, facts: Sequence[str], relation: str = CLOSES) -> str:
+    """Return Tessera's section of a pull request description. `issue` is a reference like "#12"."""
+    paragraphs = [f"{relation} {issue}" if issue else "", inert(summary), inert(" · ".join(facts))]
+    text = "\n\n".join(filter(None, paragraphs))
+    return f"{_MARKER}begin {digest(text)} -->\n\n{text}\n\n{_MARKER}end -->"
+
+
+def begins_with(body: str, line: str) -> bool:
+    """Return True if `line` is the first line of Tessera's section in the description `body`."""
+    match = _SECTION.search(body)
+    return match is not None and match[2].strip().splitlines()[:1] == [line]
+
+
+def updated(body: str, section: str) -> str:
+    """Replace Tessera's section of the pull request description `body` with `section`.
+
+    Return `body` unchanged if a person has edited or removed that section.
+    """
+    match = _SECTION.search(body)
+    if match is None or match[1] != digest(match[2]) or section.startswith(f"{_MARKER}begin {match[1]} "):
+        return body
+    return body[: match.start()] + section + body[match.end() :]
+
+
+def is_own(comment: Comment) -> bool:
+    """Return True if Tessera wrote `comment`, judging by the hidden marker at its start.
+
+    Checking the comment's author would not work, because Tessera may post under a person's account.
+    """
+    return comment.body.startswith(_MARKER)
+
+
+def own_comments(forge: Forge, comments: Sequence[Comment], key: str, subject: str = "") -> list[Comment]:
+    """Return the comments that Tessera posted with the tag `key`, and about `subject` if it is given.
+
+    The tag is in an invisible HTML comment. Only comments from Tessera's own account or a trusted account
+    count.
+    """
+    start = f"{_MARKER}{key} {digest(subject) if subject else ''}"
+    marked = [each for each in comments if each.body.startswith(start)]
+    return [each for each in marked if forge.is_own_account(each.author) or forge.is_trusted(each.author)]
+
+
+def answer_ids(forge: Forge, comments: Sequence[Comment]) -> set[int]:
+    """Return the ids of the comments that Tessera has taken as answers, unless they were edited since."""
+    ids = ids_in(forge, comments, ANSWERED)
+    return {
+        each.id
+        for each in comments
+        if each.id in ids
+        for subject in (version_of(each), str(each.id))  # earlier releases recorded only the id
+        if own_comments(forge, comments, ANSWERED, subject)
+    }
+
+
+def version_of(comment: Comment) -> str:
+    """Return the subject of a response to `comment`, which changes if that comment is edited."""
+    return f"{comment.id} {comment.body}"
+
+
+def ids_in(forge: Forge, comments: Sequence[Comment], key: str) -> set[int]:
+    """Return the `ids` of the comments that `comment_once` has posted with the tag `key`."""
+    markers = (each.body.partition("-->")[0].split() for each in own_comments(forge, comments, key))
+    return {int(word) for marker in markers for word in marker[3:] if word.isdecimal()}
+
+
+def comment_once(forge: Forge, number: int, key: str, subject: str, text: str, *ids: int) -> None:
+    """Comment on an issue or a pull request, unless a comment with this `key` and `subject` exists.
+
+    `ids` are the comments or pull requests to which this one responds.
+    """
+    if not own_comments(forge, forge.comments(number), key, subject):
+        tag = " ".join([key, digest(subject), *map(str, ids)])
+        forge.add_comment(number, f"{_MARKER}{tag} -->\n\n{inert(text)}")
+
+
+def comment_if_allowed(forge: Forge, number: int, key: str, subject: str, text: str) -> None:
+    """Call `comment_once` for a comment that must not hold up a task, even if its thread is locked."""
+    try:
+        comment_once(forge, number, key, subject, text)
+    except ForgeError as error:
+        if isinstance(error, ForgeUnavailable):
+            raise
+
+
+def digest(text: str) -> str:
+    """Return a short hash of `text` that ignores differences in white space."""
+    return hashlib.sha256(" ".join(text.split()).encode(errors="replace")).hexdigest()[:12]

@@ -1,0 +1,330 @@
+"""The review stage: first the reviewer agent decides, then a person.
+
+The stage runs before the merge queue, and again after its check if a person has yet to decide. The check also
+runs while the agent reviews. If it fails, the agent is stopped, and starts again only once the check passes.
+
+Each commit is merged by its own task, which also stores the review: the diff, the agent's verdict and the
+approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
+approval carries over, unless the agent has only replied to a comment (see `landing.replies`).
+
+Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from tessera.changes.reviews import questions
+from tessera.changes.reviews.display import one_line
+from tessera.changes.reviews.verdicts import APPROVE, CHECKPOINT_KEY, REJECT, Review, Verdict
+from tessera.core.runtime import Runtime
+from tessera.core.text.safe_text import shortened
+from tessera.landing.lifecycle import checkpoint
+from tessera.landing.lifecycle.outcomes import (
+    Checked,
+    NeedsApproval,
+    NeedsChanges,
+    Outcome,
+    Postponed,
+    Refused,
+)
+from tessera.landing.lifecycle.work import Cause, fitted
+from tessera.landing.merging.candidate import Candidate
+from tessera.landing.merging.destinations import Destination
+from tessera.landing.review import feedback, history, preview, unchecked
+from tessera.landing.review.early_check import Check, CheckFailed, EarlyCheck
+from tessera.library import Tessera
+from tessera.repository import blockers
+from tessera.repository.blockers import Blocked
+from tessera.repository.config import Agents
+from tessera.repository.git import provenance
+from tessera.repository.spec import WorkerSpec
+from tessera.repository.transcript import recording
+from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.agents.read_only.agent import AgentError
+from tessera.team.agents.reviewing.reviewer import POLL_SECONDS, GaveUp, Limited, Reviewer
+from tessera.worker import Context
+
+FAILURES_MAX: Final = 3  # of the reviewer agent on one commit; then a person decides
+RETRY_SECONDS: Final = 10.0  # after each such failure
+ESCALATION_BYTES_MAX: Final = 600
+CHECK_BYTES_MAX: Final = 800
+COMMAND_CHARS_MAX: Final = 100
+
+
+class _Session(NamedTuple):
+    """What the reviewer agents examine, and the check that runs meanwhile."""
+
+    preview: preview.Preview
+    early: EarlyCheck
+
+
+class ReviewStage:
+    """A pre-merge step that requires the approvals set under `[review]` in `swarm.toml`."""
+
+    def __init__(
+        self,
+        spec: WorkerSpec,
+        blocks: Sequence[Agents],
+        store: Tessera,
+        workspaces: Workspaces,
+        destination: Destination,
+        say: Callable[[str], object],
+        runtime: Runtime,
+        check: Check,
+    ) -> None:
+        """Create the stage. `blocks` are the reviewer agents, of which the first that can run is used."""
+        self._settings = spec.review
+        self._check = check
+        self._lacks_check = unchecked.is_missing(spec.landing, spec.forge)
+        self._workspaces = workspaces
+        self._git = workspaces.repository.clone.git
+        self._destination = destination
+        self._say = say
+        self._runtime = runtime
+        self._slots = threading.Semaphore(spec.review.count)
+        self._checking_limits = threading.Lock()
+        self._fetching = threading.Lock()
+        self._reviewers = [Reviewer(block, spec, store, workspaces, say, runtime) for block in blocks]
+
+    def __call__(self, candidate: Candidate) -> Outcome | None:
+        """Get the branch `candidate` reviewed. Return None if it is approved, merged or due for its check.
+
+        Otherwise return the outcome that stops the merge, such as `NeedsChanges` or `NeedsApproval`. Raise
+        `Blocked` if the review cannot run, for example because the reviewer agent does not start.
+        """
+        review = candidate.saved_review()
+        if review and candidate.checked:
+            if review.awaits_check and self._needs_agent(review):
+                _save(candidate.context, replace(review, awaits_check=False))
+                return Postponed()  # the merge queue must not wait for the agent
+            return self._decide(candidate, replace(review, check=_result_text(candidate.checked)))
+        early = EarlyCheck(self._check, candidate)
+        outcome: Outcome | None = Postponed()
+        try:
+            outcome = self._before_queue(candidate, review, early)
+        except CheckFailed:
+            self._say(f"the review was stopped, because the check fails: {candidate.title}")
+            stopped = candidate.saved_review()
+            assert stopped is not None
+            _save(candidate.context, replace(stopped, awaits_check=True))
+            outcome = None
+        finally:
+            early.close(is_needed=outcome is None)
+        return outcome
+
+    def _before_queue(self, candidate: Candidate, review: Review | None, early: EarlyCheck) -> Outcome | None:
+        work = candidate.work
+        onto = self._target()
+        if provenance.landed_as(self._git, work.commit, onto, *work.bases):
+            answer = review and _answer(candidate.context, review)
+            if answer and answer[0].decision != APPROVE:
+                self._say(
+                    f"warning: {candidate.title}: the verdict came too late, because the work has landed"
+                )
+            return None
+        if review is not None and (objection := self._objection(candidate, review)):
+            return objection
+        if review and review.lacks_check and not (self._lacks_check or _answer(candidate.context, review)):
+            review = replace(review, lacks_check=False, was_asked=False)
+            if not (self._settings.person or self._reviewers or review.reviewer):
+                checkpoint.save(candidate.context, CHECKPOINT_KEY, None)
+                return None
+            _save(candidate.context, review)
+        is_checked_first = review and review.awaits_check and self._needs_agent(review)
+        if is_checked_first and not self._workspaces.repository.uses_pull_requests:
+            return None
+        if review is None or self._needs_agent(review) or not self._git.is_ancestor(review.onto, onto):
+            prepared = self._prepare(candidate, review, early)
+            if not isinstance(prepared, Review):
+                return prepared
+            review = prepared
+        return self._decide(candidate, review)
+
+    def _target(self) -> str:
+        """Return the current commit of the target branch, against which the review's diff is made."""
+        with self._fetching:
+            base = self._destination.base()
+        return base.tip if base.tip and self._workspaces.repository.uses_pull_requests else base.commit
+
+    def _needs_agent(self, review: Review) -> bool:
+        return bool(self._reviewers) and not (review.verdict or review.escalation)
+
+    def _prepare(self, candidate: Candidate, saved: Review | None, early: EarlyCheck) -> Review | Outcome:
+        """Save the branch's diff for review, and run the reviewer agent if its verdict is still needed."""
+        context = candidate.context
+        with self._slot(context):
+            if (saved is None or self._needs_agent(saved)) and (seconds := self._delay(candidate)):
+                return Postponed(seconds)
+            with preview.merged(self._workspaces, candidate, self._target(), self._say, self._runtime) as new:
+                if not isinstance(new, preview.Preview):
+                    return new
+                review = new.review
+                if saved is not None and saved.digest == review.digest:
+                    review = replace(saved, onto=review.onto)
+                elif saved is not None:
+                    review = replace(review, failures=saved.failures, was_asked=saved.was_asked)
+                    review = replace(review, lacks_check=saved.lacks_check)
+                    review = replace(review, is_repeat=review.is_repeat or saved.was_asked)
+                if review.approvers and self._needs_agent(review):  # the settings have gained the agent
+                    review = replace(review, approvers=(), was_asked=False)  # a person's answer still counts
+                _save(context, review)
+                if not self._needs_agent(review):
+                    return review
+                early.start()
+                return self._ask_agent(candidate, _Session(new, early), review)
+
+    def _delay(self, candidate: Candidate) -> float:
+        return min((self._delay_of(reviewer, candidate) for reviewer in self._reviewers), default=0)
+
+    def _delay_of(self, reviewer: Reviewer, candidate: Candidate) -> float:
+        with self._checking_limits:
+            return reviewer.seconds_until_available(candidate.task.queue)
+
+    @contextmanager
+    def _slot(self, context: Context) -> Iterator[None]:
+        context.progress("waiting for a reviewer")
+        checkpoint.save(context, "awaits_reviewer", True)
+        while not self._slots.acquire(timeout=POLL_SECONDS):
+            context.check()
+        try:
+            yield
+        finally:
+            self._slots.release()
+
+    def _ask_agent(self, candidate: Candidate, session: _Session, review: Review) -> Review | Postponed:
+        *preferred, last = self._reviewers
+        for reviewer in (each for each in preferred if not self._delay_of(each, candidate)):
+            try:
+                self._run(reviewer, candidate, session, review)
+            except (AgentError, Blocked, GaveUp, Limited) as error:
+                cause = one_line(recording.current().redact(str(error) or "it has reached its usage limit"))
+                self._say(f"{reviewer.name} cannot review, so another program does: {cause}")
+            else:
+                blockers.resolve(candidate.context)
+                return candidate.saved_review() or review
+        if preferred and (seconds := self._delay_of(last, candidate)):
+            return Postponed(seconds)
+        return self._ask_last(last, candidate, session, review)
+
+    def _run(self, reviewer: Reviewer, candidate: Candidate, session: _Session, review: Review) -> None:
+        review = replace(review, reviewer=reviewer.name)
+        self._say(f"{reviewer.name} is reviewing: {candidate.title}")
+        reviewer.review(
+            candidate,
+            session.preview,
+            lambda verdict: _save(candidate.context, replace(review, verdict=verdict)),
+            session.early.require_no_failure,
+        )
+
+    def _ask_last(
+        self, reviewer: Reviewer, candidate: Candidate, session: _Session, review: Review
+    ) -> Review | Postponed:
+        """Run a reviewer that no other can replace, so that a person decides if it keeps failing."""
+        context = candidate.context
+        review = replace(review, reviewer=reviewer.name)
+        try:
+            self._run(reviewer, candidate, session, review)
+        except Limited:
+            return Postponed(self._delay(candidate))
+        except GaveUp as reason:
+            _save(context, replace(review, escalation=str(reason)))
+        except AgentError as error:
+            failures = review.failures + 1
+            cause = shortened(recording.current().redact(str(error)), ESCALATION_BYTES_MAX)
+            if failures < FAILURES_MAX:
+                _save(context, replace(review, failures=failures))
+                blockers.resolve(context)
+                self._say(f"review failed (will be retried): {candidate.title}: {cause}")
+                return Postponed(RETRY_SECONDS * failures)
+            escalation = fitted(f"The reviewer failed {failures} times: {cause}", ESCALATION_BYTES_MAX)
+            _save(context, replace(review, escalation=escalation))
+        blockers.resolve(context)
+        return candidate.saved_review() or review
+
+    def _decide(self, candidate: Candidate, review: Review) -> Outcome | None:
+        needs_person = self._settings.person or self._lacks_check
+        if review.approvers and (review.was_asked or not needs_person):
+            return None
+        review = replace(review, approvers=())  # the agent's approval was enough under earlier settings
+        verdict = review.verdict
+        rounds = candidate.causes.count(Cause.REVIEWER)
+        approvers = [f"{review.reviewer}, reviewer agent"] if verdict and verdict.decision == APPROVE else []
+        if verdict and not approvers and not review.was_asked:
+            if rounds < self._settings.rounds:
+                why = feedback.text_of(verdict, f"The reviewer {review.reviewer}", review.diff)
+                return NeedsChanges(why, Cause.REVIEWER)
+            escalation = f"The reviewer still requests changes after {rounds} round{'s' * (rounds != 1)}."
+            review = replace(review, escalation=escalation)
+        if approvers and not (needs_person or review.was_asked or Cause.PERSON in candidate.causes):
+            self._approve(candidate, review, approvers)
+            return None
+        return self._ask_person(candidate, review, approvers)
+
+    def _ask_person(self, candidate: Candidate, review: Review, approvers: list[str]) -> Outcome | None:
+        answer = _answer(candidate.context, review)
+        if answer is not None and answer[0].decision == APPROVE:
+            self._approve(candidate, review, [*approvers, answer[1]])
+            return None
+        if not (candidate.checked or self._workspaces.repository.uses_pull_requests):
+            _save(candidate.context, replace(review, awaits_check=True))
+            return None
+        if self._lacks_check and not (self._settings.person or review.was_asked):
+            review = replace(review, lacks_check=True)
+        _save(candidate.context, replace(review, was_asked=True, awaits_check=False))
+        command = questions.command_for(review.authors[0])
+        notice = f"needs review: {shortened(candidate.title, 100)} ({review.diff.size}): {command}"
+        if review.why_person:
+            notice += f"\n{one_line(review.why_person)}"
+        return NeedsApproval(
+            questions.text_for(review),
+            "review",
+            questions.subject_for(review),
+            questions.schema_for(review),
+            notice,
+        )
+
+    def _objection(self, candidate: Candidate, review: Review) -> Refused | NeedsChanges | None:
+        """Return `Refused` if a person rejected this commit, or `NeedsChanges` if they asked for changes.
+
+        Otherwise return None. The verdict holds even if `[review]` or the target branch has changed since.
+        """
+        answer = _answer(candidate.context, review) if review.was_asked else None
+        if answer is None or answer[0].decision == APPROVE:
+            return None
+        verdict, person = answer
+        why = feedback.text_of(verdict, person, review.diff)
+        if verdict.decision == REJECT:
+            self._say(f"rejected by {shortened(person, 100)}: {candidate.title}")
+            return Refused(review.branch, why)
+        if (
+            review.verdict and review.verdict.decision != APPROVE
+        ):  # the author has not seen these comments yet
+            why += "\n\n" + feedback.text_of(review.verdict, f"The reviewer {review.reviewer}", review.diff)
+        return NeedsChanges(why, Cause.PERSON)
+
+    def _approve(self, candidate: Candidate, review: Review, approvers: list[str]) -> None:
+        _save(candidate.context, replace(review, approvers=tuple(approvers), awaits_check=False))
+        self._say(f"approved by {shortened(' and '.join(approvers), 300)}: {candidate.title}")
+
+
+def _result_text(checked: Checked) -> str:
+    """Describe a check that has passed, with what it does not show. Return "" if nothing was checked."""
+    if not checked.name:
+        return ""
+    tested = checked.tested
+    result = f"`{shortened(checked.name, COMMAND_CHARS_MAX)}` {tested.result}: {tested.summary}"
+    return fitted(recording.current().redact(". ".join([result, *tested.gaps])), CHECK_BYTES_MAX)
+
+
+def _answer(context: Context, review: Review) -> tuple[Verdict, str] | None:
+    return history.answer_to(context.store, context.lease.task_id, review)
+
+
+def _save(context: Context, review: Review) -> None:
+    checkpoint.save(context, CHECKPOINT_KEY, review)

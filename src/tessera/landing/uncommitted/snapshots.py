@@ -1,0 +1,147 @@
+"""Commit the files of a lead's checkout in the private clone, without writing to the user's repository."""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+import tempfile
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from tessera.changes.calls import Call, Snapshot
+from tessera.core.credentials.redaction import Redactor
+from tessera.landing.gates import unwanted_files
+from tessera.landing.gates.findings import Change
+from tessera.landing.gates.inspection import Inspection
+from tessera.repository.config import FILE
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.git.clone import SNAPSHOT_REFS, content_of
+from tessera.repository.git.command import joined
+from tessera.repository.git.repository import Repository
+from tessera.repository.processes.known_secrets import is_env_file
+
+NAMES_SHOWN_MAX: Final = 20
+SUBJECT: Final = "Uncommitted changes"
+_STATUS_CHARS: Final = 3  # before each path that `git status` prints
+_DELETED: Final = re.compile("D |[^DU]D")  # unlike a conflict about a deletion, which leaves a file
+_ONE_FLUSH: Final = "core.fsyncMethod=batch"  # instead of one for each file
+_DATE: Final = "2000-01-01T00:00:00Z"  # so that the same files give the same commit
+
+
+def take(
+    repository: Repository,
+    directory: Path,
+    redactor: Redactor,
+    own_settings: str | None = None,
+    ignored: Sequence[str] = (),
+) -> Call:
+    """Take a snapshot of the checkout that contains `directory`, and return the options of a task on it.
+
+    It has the uncommitted and new files, except those that are ignored, too large or contain a secret. A
+    tracked file that is left out keeps its committed content. An untracked `swarm.toml` with the text
+    `own_settings` is not the user's work, so it is left out too, by default with any text. `ignored` lists
+    the ignored files that the task names.
+    """
+    checkout = Checkout(directory)
+    clone = repository.clone
+    head = checkout.git.text("rev-parse", "HEAD")
+    clone.import_commit(head)
+    entries = uncommitted(checkout)
+    # Whatever is now at a deleted path may be ignored, or behind a link. If it counts, it has its own entry.
+    deleted = {path for status, path in entries if _DELETED.match(status)}
+    statuses = {path: status for status, path in entries if not _DELETED.match(status)}
+    judge = _Judge(repository, checkout.root, head, redactor)
+    omitted = {path: reason for path in statuses if (reason := judge.objection(path, statuses[path]))}
+    is_own = own_settings is None or content_of(checkout.root / FILE) == own_settings.encode()
+    if statuses.get(FILE) == "??" and is_own:
+        omitted[FILE] = "written by Tessera"
+    written = statuses.keys() - omitted.keys()
+    deleted -= omitted.keys()
+    included = written | deleted
+    commit = _commit(repository, checkout.root, head, deleted, written) if included else head
+    clone.git.run("update-ref", SNAPSHOT_REFS + commit, commit)
+    omitted = dict.fromkeys(ignored, "ignored by git") | omitted
+    names = abridged([f"{printable(path)} ({reason})" for path, reason in omitted.items()])
+    subdirectory = os.path.relpath(directory, checkout.root)
+    snapshot = Snapshot(printable(checkout.root), printable(subdirectory), len(included), names)
+    return Call(is_read_only=True, after={"base": head, "commit": commit}, snapshot=snapshot)
+
+
+def uncommitted(checkout: Checkout, untracked: str = "all") -> list[tuple[str, str]]:
+    """Return git's two letters of status, and the path, for each uncommitted or new file.
+
+    If `untracked` is "normal", a new directory has one entry.
+    """
+    options = ("--porcelain", "-z", f"--untracked-files={untracked}", "--no-renames")
+    entries = checkout.git.fields("--no-optional-locks", "status", *options)
+    return [(entry[:2], entry[_STATUS_CHARS:]) for entry in entries]
+
+
+def abridged(names: list[str]) -> tuple[str, ...]:
+    """Return the first names, followed by the number of the others."""
+    more = len(names) - NAMES_SHOWN_MAX
+    return (*names[:NAMES_SHOWN_MAX], f"{more:,} more") if more > 0 else tuple(names)
+
+
+class _Judge:
+    """Decides which files to leave out. It reads them itself, so that git never stores a secret."""
+
+    def __init__(self, repository: Repository, root: Path, head: str, redactor: Redactor) -> None:
+        self._root = root
+        self._head = head
+        self._redactor = redactor
+        self._committed = Inspection(repository.clone.git, redactor)
+        self._megabytes_max = repository.landing.max_file_mb
+
+    def objection(self, path: str, status: str) -> str:
+        """Return why a changed file is left out, or "" if it is included. `status` is git's two letters."""
+        file = self._root / path
+        try:
+            found = file.lstat()
+            if stat.S_ISDIR(found.st_mode):
+                return "" if "U" in status and not (file / ".git").exists() else "another repository"
+            if not stat.S_ISREG(found.st_mode):
+                return "" if stat.S_ISLNK(found.st_mode) else "not a regular file"
+            if found.st_size > self._megabytes_max * 1e6:
+                return f"larger than {self._megabytes_max:g} MB"
+            text = file.read_bytes().decode(errors="replace")
+        except (FileNotFoundError, NotADirectoryError):
+            return "outside the sparse checkout" if status.endswith(" ") else ""
+        except OSError:
+            return "unreadable"
+        is_secret = self._adds_secret(path, "", text) and self._adds_secret(path, self._before(path), text)
+        return "may contain a secret" if is_secret else ""
+
+    def _before(self, path: str) -> str:
+        """Return the committed text whose secrets do not count. Any new value in `.env` may be one."""
+        return "" if is_env_file(path) else self._committed.text(self._head, path)
+
+    def _adds_secret(self, path: str, before: str, after: str) -> bool:
+        return any(unwanted_files.secrets([Change(path, before, after)], self._redactor))
+
+
+def _commit(repository: Repository, root: Path, head: str, deleted: set[str], written: set[str]) -> str:
+    """Commit the changes through a temporary git directory, which shares the objects of the clone."""
+    clone = repository.clone
+    with tempfile.TemporaryDirectory() as scratch:
+        Path(scratch, "HEAD").write_text(head)
+        Path(scratch, "commondir").write_bytes(bytes(clone.git_dir))
+        if keys := clone.git_crypt_keys():
+            Path(scratch, "git-crypt").symlink_to(keys)
+        env = {**clone.git.env, "GIT_AUTHOR_DATE": _DATE, "GIT_COMMITTER_DATE": _DATE}
+        git = replace(clone.git, git_dir=Path(scratch), work_tree=root, env=env, settings=[_ONE_FLUSH])
+        git.run("read-tree", head)
+        git.run("update-index", "--force-remove", "-z", "--stdin", stdin=joined(deleted))
+        git.run(
+            "update-index", "--add", "--remove", "--replace", "-z", "--stdin", stdin=joined(sorted(written))
+        )
+        tree = git.text("write-tree")
+        return git.text("commit-tree", "--no-gpg-sign", "-p", head, "-m", SUBJECT, tree)
+
+
+def printable(path: str | Path) -> str:
+    """Return a path as valid Unicode."""
+    return os.fsencode(path).decode(errors="replace")

@@ -1,5 +1,0 @@
-"""The synchronous, thread-safe Python interface to a store, with one method per operation."""
-
-from tessera.library.tessera import Door, Tessera
-
-__all__ = ["Door", "Tessera"]

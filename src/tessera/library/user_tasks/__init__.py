@@ -1,1 +1,0 @@
-"""Act on a coding task through an open store, for the CLI, the web UI and the swarm."""

@@ -1,0 +1,240 @@
+"""Back up, restore and verify a whole store.
+
+These operations can take a long time, so they report progress by calling `on_progress(step, done, total)`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import replace
+from typing import NoReturn
+
+from tessera.access.grants import OWNER
+from tessera.claims.local_log import LOCAL
+from tessera.claims.models import MadeTopic, TopicsVerified
+from tessera.claims.ordered_log import OrderedLog
+from tessera.claims.verify_topics import verify_topics
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.rows import Numbers
+from tessera.core.runtime import Runtime
+from tessera.core.settings import log_from_environ
+from tessera.core.times.timestamps import rfc3339_or_none
+from tessera.maintenance import budget_audit
+from tessera.maintenance.models import BackedUp, Epoch, Restored, Verified
+from tessera.maintenance.new_epoch import store_restored
+from tessera.maintenance.verify import require_sound, verify
+from tessera.storage import store_files
+from tessera.storage.operations import run_steps
+from tessera.storage.port import Engine, Transaction
+from tessera.storage.sqlite import backup_copy
+from tessera.storage.sqlite.readers import query_file
+from tessera.storage.sqlite.thread_engine import DirectEngine
+
+
+class BaseKeeper:
+    """Maintenance operations that work the same way on every database engine."""
+
+    def __init__(self, engine: Engine, log: OrderedLog = LOCAL) -> None:
+        self._engine = engine
+        self._log = log
+
+    def verify(self, on_progress: ProgressCallback, roots: Sequence[str] = ()) -> Verified:
+        """Check the store's integrity."""
+        return self._engine.read(verify, on_progress, roots)
+
+    def repair_budgets(self) -> list[str]:
+        """Correct the budgets whose totals differ from their recorded costs, and return their ids."""
+        return budget_audit.repair(self._engine)
+
+    def new_epoch(self) -> Epoch:
+        """Invalidate all leases and fencing tokens issued so far, as is needed after a restore."""
+        return self._engine.submit(store_restored, 0, "[]").result()
+
+    def make_topic(self) -> MadeTopic:
+        """Create a topic: an ordered message log that workers can post claims to.
+
+        The order of the messages decides which worker gets a task. Anyone who can read the log can verify
+        that decision.
+        """
+        return MadeTopic(run_steps(self._log.make_topic(), self._engine, OWNER))
+
+    def verify_topics(
+        self, topic_id: str | None, mirror: str | None, on_progress: ProgressCallback
+    ) -> TopicsVerified:
+        """Replay a topic (an ordered log of claims) to check that each task went to the right worker.
+
+        Args:
+            topic_id: The topic to check, or None for all topics.
+            mirror: The URL of a Hedera mirror node (the read API of that public ledger) to fetch the log
+                from. Default: the store's configured log.
+        """
+        if mirror is None:
+            return run_steps(verify_topics(topic_id, self._log, on_progress), self._engine, OWNER)
+        from tessera.claims.hedera_mirror import MirrorLog  # not needed for the built-in log
+
+        with closing(MirrorLog(mirror, log_from_environ(os.environ).hedera_account)) as log:
+            return run_steps(verify_topics(topic_id, log, on_progress), self._engine, OWNER)
+
+
+class Keeper(BaseKeeper):
+    """Maintenance operations for an open SQLite store."""
+
+    def __init__(self, path: str, engine: Engine, runtime: Runtime, log: OrderedLog = LOCAL) -> None:
+        super().__init__(engine, log)
+        self._path = path
+        self._runtime = runtime
+
+    def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> BackedUp:
+        """Write a verified copy of the store to `file`.
+
+        `force` overwrites an existing file, and `unsound` keeps the copy even if it fails verification.
+        """
+        return backup(self._path, file, self._runtime, force=force, unsound=unsound, on_progress=on_progress)
+
+
+class DatabaseKeeper(BaseKeeper):
+    """Maintenance operations for an open PostgreSQL store."""
+
+    def backup(self, file: str, *, force: bool, unsound: bool, on_progress: ProgressCallback) -> NoReturn:
+        """Always raise `InvalidRequest`: a PostgreSQL store must be backed up with PostgreSQL's tools."""
+        raise InvalidRequest(
+            "use PostgreSQL's own tools to back up this store: `pg_dump --format=custom` for a snapshot, or "
+            "`pg_basebackup` with WAL archiving for point-in-time recovery"
+        )
+
+
+def backup(
+    path: str,
+    file: str,
+    runtime: Runtime,
+    *,
+    force: bool = False,
+    unsound: bool = False,
+    on_progress: ProgressCallback = ignore_progress,
+) -> BackedUp:
+    """Write a snapshot of the store at `path` to `file`. The store may be in use.
+
+    The snapshot is written to a temporary file, synced, verified and then renamed, so a failure leaves `file`
+    unchanged.
+
+    Raises:
+        InvalidRequest: `file` is the store itself, `file` has a SQLite -wal, -shm or -journal file next to
+            it, or `file` exists and `force` is false.
+        Unavailable: The write failed, or the snapshot failed verification and `unsound` is false.
+    """
+    _check_backup_paths(path, file, force)
+    with backup_copy.refusals(), store_files.partial(file, runtime, 0o600) as temporary:
+        backup_copy.copy(path, temporary, on_progress)
+        runtime.reach("backup.copied")
+        store_files.sync(temporary)
+        verified, numbers = query_file(temporary, runtime, _verify_copy, on_progress)
+        require_sound(verified, "no backup was made because the store failed verification", unsound=unsound)
+        size = os.stat(temporary).st_size
+        runtime.reach("backup.checked")
+        store_files.move_into_place(temporary, file, replace=force)
+        runtime.reach("backup.placed")
+    return BackedUp(file, size, numbers.last_seq, rfc3339_or_none(numbers.last_event_at), verified)
+
+
+def restore(
+    path: str,
+    file: str,
+    runtime: Runtime,
+    *,
+    force: bool = False,
+    unsound: bool = False,
+    on_progress: ProgressCallback = ignore_progress,
+) -> Restored:
+    """Restore the backup `file` as the store at `path`.
+
+    The backup is copied, and the copy is upgraded and verified. All leases and fencing tokens issued earlier
+    are invalidated. Finally, the copy atomically replaces the store.
+
+    Fails if the store is in use, if the store exists and `force` is false, or if the backup fails
+    verification and `unsound` is false.
+    """
+    _check_restore_paths(path, file, force)
+    with (
+        backup_copy.refusals(),
+        backup_copy.target(path) as target,
+        store_files.partial(path, runtime, store_files.mode_of(path)) as temporary,
+    ):
+        with backup_copy.reading(file):
+            backup_copy.copy(file, temporary, on_progress)
+            runtime.reach("restore.copied")
+            epoch = _begin_epoch(temporary, runtime, target.previous, unsound, on_progress)
+        store_files.sync(temporary)
+        runtime.reach("restore.synced")
+        replaced = os.path.lexists(path)
+        target.put(temporary, runtime.reach)
+    return Restored(path, file, replaced, target.moved_aside, epoch)
+
+
+def _begin_epoch(
+    temporary: str,
+    runtime: Runtime,
+    previous: backup_copy.PreviousState,
+    unsound: bool,
+    on_progress: ProgressCallback,
+) -> Epoch:
+    """Verify the restored store in the file `temporary`, then invalidate all earlier leases in it.
+
+    Fencing tokens jump ahead to a new starting number, the epoch, so that writes with old tokens are
+    rejected.
+    """
+
+    def now_us() -> int:
+        return max(runtime.now_us(), previous.last_instant)
+
+    with closing(DirectEngine(temporary, replace(runtime, now_us=now_us))) as engine:
+        verified: Verified = engine.read(verify, on_progress)
+        require_sound(
+            verified, "nothing was restored because the backup failed verification", unsound=unsound
+        )
+        return engine.submit(store_restored, previous.highest, previous.revoked).result()
+
+
+def _verify_copy(
+    tx: Transaction, runtime: Runtime, on_progress: ProgressCallback
+) -> tuple[Verified, Numbers]:
+    return verify(tx, runtime, on_progress), tx.one("numbers")
+
+
+def _check_backup_paths(path: str, file: str, force: bool) -> None:
+    store_files.existing(path)
+    _check_destination(file)
+    if any(store_files.same(path + suffix, file) for suffix in ("", *store_files.SIDECARS)):
+        raise InvalidRequest("cannot back up a store onto itself: choose another file")
+    if not force:
+        store_files.require_absent(file)
+    if any(os.path.lexists(file + suffix) for suffix in store_files.SIDECARS):
+        raise InvalidRequest(
+            f"cannot overwrite {file}: it has a -wal, -shm or -journal file next to it, which suggests "
+            "that it is being used as a store; choose another file"
+        )
+
+
+def _check_restore_paths(path: str, file: str, force: bool) -> None:
+    if not os.path.exists(file):
+        raise NotFound(f"backup file {file} does not exist")
+    if os.path.isdir(file):
+        raise InvalidRequest(f"{file} is a directory: specify the backup file")
+    _check_destination(path)
+    if store_files.same(path, file):
+        raise InvalidRequest("cannot restore a store from itself: specify the backup file")
+    if not force:
+        store_files.require_absent(path)
+
+
+def _check_destination(file: str) -> None:
+    if "\0" in file:
+        raise InvalidRequest("a file name cannot contain a NUL character")
+    if os.path.isdir(file):
+        raise InvalidRequest(f"{file} is a directory: specify a file")
+    if os.path.exists(file) and not os.path.isfile(file):
+        raise InvalidRequest(f"{file} is a device, a pipe or a socket: specify a regular file")
+    if not store_files.directory_of(file).is_dir():
+        raise InvalidRequest(f"directory {store_files.directory_of(file)} does not exist")

@@ -1,0 +1,362 @@
+"""The `export_entries` operation, which reads a store page by page. `entries.py` defines the entry types."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import groupby
+from typing import Final, cast
+
+import msgspec
+from msgspec import UNSET, Raw, to_builtins
+from msgspec.structs import asdict
+
+from tessera.access.grants import Caller, require_admin, require_queue_access, require_store_scope, sees_queue
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import PAGE_BYTES_MAX, PAGE_MAX
+from tessera.core.models import raw
+from tessera.core.names import TOMBSTONES
+from tessera.core.runtime import Runtime
+from tessera.core.states import STATES
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.maintenance import export_files, export_steps, export_tasks, task_extras
+from tessera.maintenance.entries import (
+    BudgetRuleEntry,
+    CostEntry,
+    GroupMember,
+    GroupsEntry,
+    NamedBudgetEntry,
+    PauseEntry,
+    RecordEntry,
+    ScheduleEntry,
+    TranscriptLine,
+)
+from tessera.maintenance.export_files import Pages, cursor_number
+from tessera.maintenance.export_tasks import TaskPage, note_entry
+from tessera.maintenance.import_plan import HELD
+from tessera.maintenance.models import Exported, ExportEntries
+from tessera.queue import define_queue
+from tessera.queue.limits import label_budgets
+from tessera.queue.limits.shared_limits import matching_limits
+from tessera.queue.rows import QueueRow
+from tessera.queue.schedules.models import Missed, Overlap
+from tessera.queue.state import removed_tasks, tasks
+from tessera.storage.port import Transaction
+
+TASKS_PER_EXPORT_READ: Final = 20  # tasks that an export reads at a time, with all their related rows
+
+_encode = msgspec.json.Encoder().encode
+_ANY_STATE: Final = json_text(list(range(len(STATES))))
+_CURSORS_MAX: Final = 10_000  # rows scanned per page, in case most of them belong to other queues
+_TRANSCRIPT_ENTRIES_PER_READ: Final = 50
+_NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
+    "feeds": export_files.feeds,
+    "buckets": export_files.buckets,
+    "objects": export_files.objects,
+    "blobs": export_files.blobs,
+    "erased": export_files.erased,
+}
+
+
+def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: ExportEntries) -> Exported:
+    """Return one page of an export.
+
+    Tasks come oldest first, each followed by its results, inputs, questions, notes and LLM call records. A
+    page ends after about 4 MiB. Tasks that belong to a workspace (a separate tenant) are never exported.
+    """
+    require_admin(caller)
+    reader = _Reader(tx, caller, request)
+    entries: list[Raw] = []
+    size = 0
+    after = None
+    for cursors, (cursor, group) in enumerate(reader.pages(), 1):
+        documents = [_encode(entry) for entry in group]
+        entries += map(Raw, documents)
+        size += sum(map(len, documents))
+        if size >= PAGE_BYTES_MAX or len(entries) >= request.limit or cursors >= _CURSORS_MAX:
+            after = cursor
+            break
+    return Exported(entries, after, reader.left_out, reader.not_exported)
+
+
+class _Reader:
+    """Reads the part of the store that an export request asks for, such as its tasks or notes.
+
+    `request.what` names the part. For example, "tasks" is read by the `tasks()` method.
+    """
+
+    def __init__(self, tx: Transaction, caller: Caller, request: ExportEntries) -> None:
+        self._tx = tx
+        self._caller = caller
+        self._request = request
+        self._selected = (
+            [] if request.what in ("records", *_NEED_STORE_SCOPE) else _queues(tx, caller, request.queues)
+        )
+        self._names = {queue.queue: queue.name for queue in self._selected if queue.workspace_id is None}
+        self._numbers = json_text(list(self._names))
+        self._is_whole = request.queues is None and caller.queues is None
+        self.left_out: dict[str, str] = {}
+        self.not_exported: dict[str, int] = {}
+
+    def pages(self) -> Pages:
+        """Yield `(paging cursor, entries)` pairs for the type of data requested, such as tasks or feeds.
+
+        If the caller's API key may not read that data, the reason is added to `self.left_out` instead.
+        """
+        what = self._request.what
+        if (statement := f"exported_{what}") in task_extras.ENTRIES:
+            yield from task_extras.exported(self._tx, statement, self._numbers, self._request.after or "")
+        elif what not in _NEED_STORE_SCOPE:
+            yield from getattr(self, what)()
+        elif "store" in self._caller.scopes:
+            yield from _NEED_STORE_SCOPE[what](self._tx, self._request.after or "")
+        elif any(group for _, group in _NEED_STORE_SCOPE[what](self._tx, "")):
+            self.left_out[what] = "use a key with the store scope, or export the queues by name"
+
+    def queues(self) -> Pages:
+        """Yield the queues with their settings, instructions and limits."""
+        tx = self._tx
+        after = self._request.after or ""
+        if not after:
+            self._count_omissions()
+        for queue in self._selected:
+            if queue.name <= after or queue.workspace_id is not None:
+                continue
+            instructions = [
+                {**asdict(row), "kind": row.kind or None, "created_at": rfc3339(row.created_at)}
+                for row in tx.all("instructions_of", queue=queue.queue, kind=None)
+                if row.text
+            ]
+            limits = [
+                dict(
+                    kind=row.kind or None,
+                    resource=row.resource or None,
+                    at_once=row.at_once,
+                    per_minute=row.per_minute,
+                )
+                for row in tx.all("limits_page", queue=queue.queue)
+            ]
+            settings = to_builtins(define_queue.shown(tx, [queue])[0])
+            yield queue.name, [{"type": "queue", **settings, "instructions": instructions, "limits": limits}]
+
+    def _count_omissions(self) -> None:
+        counts = self._tx.all("not_exported", now=self._tx.now)
+        hidden = () if "store" in self._caller.scopes else ("records", *_NEED_STORE_SCOPE)
+        self.not_exported = {row.name: row.number for row in counts if row.name not in hidden}
+        if self._is_whole:
+            self.not_exported.pop("label_budgets", None)
+        if self._request.queues is None and (number := self.not_exported.pop("workspaces", 0)):
+            self.left_out["workspaces"] = (
+                f"an export cannot carry them ({number:,}): export the other queues by name, or use "
+                "`tessera backup`"
+            )
+        for queue in self._selected:
+            if queue.paused >= HELD:
+                self.left_out[f"queue {queue.name}"] = (
+                    "an import into it has not finished: run that again first"
+                )
+        in_workspaces = {queue.name for queue in self._selected if queue.workspace_id is not None}
+        for row in self._tx.all("counts") if in_workspaces else ():
+            if row.name in in_workspaces and (number := sum(getattr(row, state) for state in STATES)):
+                self.left_out[f"queue {row.name}"] = (
+                    f"its tasks ({number:,}) belong to a workspace: export the other queues by name, or use "
+                    "`tessera backup`"
+                )
+
+    def tasks(self) -> Pages:
+        """Yield a `(paging cursor, entries)` pair for each task, with all of the task's data.
+
+        The cursor is the task's row number, which stays valid even if the task is deleted.
+        """
+        tx = self._tx
+        last = cursor_number(self._request.after)
+        while rows := tx.all(
+            "tasks_page_of",
+            after=last,
+            limit=TASKS_PER_EXPORT_READ,
+            queues=self._numbers,
+            kind=None,
+            states=_ANY_STATE,
+        ):
+            page = TaskPage(tx, rows, self._names, self.left_out)
+            for row in rows:
+                yield str(row.serial), page.entries(row)
+            last = rows[-1].serial
+
+    def removed(self) -> Pages:
+        """Yield what remains of tasks that the retention policy deleted: their ids and result hashes."""
+        first = cursor_number(self._request.after)
+        while leaves := self._tx.all("exported_leaves", first=first, limit=PAGE_MAX):
+            found = export_tasks.removed(self._tx, leaves, self._names)
+            for row in leaves:
+                first = row.leaf + 1
+                yield str(first), [found[row.leaf]] if row.leaf in found else []
+
+    def costs(self) -> Pages:
+        """Yield the daily LLM cost totals of the tasks that retention has deleted."""
+        first = cursor_number(self._request.after)
+        while (last := self._tx.one("next_cost_day", first=first, limit=PAGE_MAX).value) is not None:
+            rows = self._tx.all("exported_costs", first=first, last=last, queues=self._numbers)
+            for day, group in groupby(rows, lambda row: row.day):
+                date = removed_tasks.day_text(day)
+                yield (
+                    str(day + 1),
+                    [
+                        CostEntry(
+                            self._names[row.queue],
+                            date,
+                            row.worker,
+                            row.model,
+                            row.jobs,
+                            row.unpriced,
+                            row.cost_usd,
+                            label_text.decode(row.labels) or UNSET,
+                        )
+                        for row in group
+                    ],
+                )
+            first = last + 1
+
+    def notes(self) -> Pages:
+        """Yield the queue-level notes."""
+        after = cursor_number(self._request.after)
+        limit = self._request.limit
+        while rows := self._tx.all("exported_queue_notes", queues=self._numbers, after=after, limit=limit):
+            for row in rows:
+                yield str(row.note), [note_entry(row, self._names[row.queue], None)]
+            after = rows[-1].note
+
+    def transcripts(self) -> Pages:
+        """Yield the entries of all transcripts, task by task."""
+        serial, _, position = (self._request.after or "").partition("/")
+        after = dict(serial=cursor_number(serial), position=cursor_number(position))
+        limit = min(self._request.limit, _TRANSCRIPT_ENTRIES_PER_READ)
+        while rows := self._tx.all("exported_transcripts", queues=self._numbers, limit=limit, **after):
+            for row in rows:
+                fields = asdict(row) | {"at": rfc3339(row.at)}
+                after = dict(serial=fields.pop("serial"), position=fields.pop("position"))
+                yield f"{row.serial}/{row.position}", [TranscriptLine(cursor=row.position, **fields)]
+
+    def steps(self) -> Pages:
+        """Yield the durable steps of all tasks, with their blobs."""
+        after = self._request.after or ""
+        limit = self._request.limit
+        return export_steps.steps(self._tx, self._numbers, after, limit, self.left_out)
+
+    def groups(self) -> Pages:
+        """Yield the grouped children of the tasks that use `update_waits`."""
+        serial, _, origin = (self._request.after or "").partition("/")
+        after = dict(serial=cursor_number(serial), origin=cursor_number(origin))
+        while rows := self._tx.all("exported_members", queues=self._numbers, limit=PAGE_MAX, **after):
+            for task_id, group in groupby(rows, lambda row: row.task_id):
+                own = list(group)
+                members = [
+                    GroupMember(row.name, row.original_id, row.child_id) for row in own if row.original_id
+                ]
+                after = dict(serial=own[-1].serial, origin=own[-1].origin)
+                yield f"{own[-1].serial}/{own[-1].origin}", [GroupsEntry(task_id, members)]
+
+    def named_budgets(self) -> Pages:
+        """Yield the budgets of queues and of agents' tasks and, with all queues, those of labels."""
+        after = self._request.after or ""
+        while rows := self._tx.all("named_budgets_page", after=after, limit=PAGE_MAX):
+            for row in (
+                each for each in rows if each.queue in self._names or (self._is_whole and each.queue is None)
+            ):
+                fields = task_extras.budget_fields(NamedBudgetEntry, asdict(row))
+                yield row.budget, [NamedBudgetEntry(**fields | {"queue": self._names.get(row.queue)})]
+            after = rows[-1].budget
+
+    def budget_rules(self) -> Pages:
+        """Yield the amounts that are declared for labels, if all queues are exported."""
+        after = self._request.after or ""
+        for row in self._tx.all("budget_rules_page", after=after, limit=PAGE_MAX) if self._is_whole else ():
+            yield row.name, [BudgetRuleEntry(**asdict(label_budgets.shown(row)))]
+
+    def records(self) -> Pages:
+        """Yield every version of every record (a JSON document stored by key).
+
+        The records that Tessera writes about failed tasks are skipped, because they are exported with those
+        tasks.
+        """
+        require_store_scope(self._caller)
+        store = ""
+        key = ""
+        version = 0
+        if self._request.after:
+            store, _, rest = self._request.after.partition("/")
+            key, _, number = rest.rpartition("/")
+            version = cursor_number(number)
+        while rows := self._tx.all(
+            "exported_records", store=store, key=key, version=version, tombstones=TOMBSTONES, limit=8
+        ):
+            for row in rows:
+                oldest = bool(row.is_oldest and row.version > 1) or UNSET
+                at = rfc3339(row.created_at)
+                entry = RecordEntry(row.store, row.key, row.version, raw(row.value), at, oldest)
+                yield f"{row.store}/{row.key}/{row.version}", [entry]
+            store = rows[-1].store
+            key = rows[-1].key
+            version = rows[-1].version
+
+    def pauses(self) -> Pages:
+        """Yield an entry for each temporary pause of a queue's tasks that is still in effect, by queue."""
+        numbers = [number for number in self._names if number > cursor_number(self._request.after)]
+        rows = self._tx.all("exported_pauses", queues=json_text(numbers), now=self._tx.now)
+        for queue, group in groupby(rows, lambda row: row.queue):
+            name = self._names[queue]
+            yield (
+                str(queue),
+                [
+                    PauseEntry(
+                        name, row.kind or None, row.resource or None, rfc3339(row.paused_until), row.reason
+                    )
+                    for row in group
+                ],
+            )
+
+    def shared_limits(self) -> Pages:
+        """Yield the resource limits that are shared across queues, sorted by resource name.
+
+        If only some queues are exported, yield only the limits that apply to those queues.
+        """
+        if self._is_whole:
+            rows = set(self._tx.all("shared_limits_page"))
+        else:
+            rows = {row for queue in self._names for row in matching_limits(self._tx, queue)}
+        for row in sorted(rows, key=lambda row: row.resource):
+            if row.resource > (self._request.after or ""):
+                yield row.resource, [{"type": "shared_limit", **asdict(row)}]
+
+    def schedules(self) -> Pages:
+        """Yield the schedules in order of name."""
+        after = self._request.after or ""
+        limit = TASKS_PER_EXPORT_READ
+        while rows := self._tx.all("schedules_page", after=after, queues=self._numbers, limit=limit):
+            for row in rows:
+                entry = ScheduleEntry(
+                    row.name,
+                    raw(row.task),
+                    row.cron,
+                    row.timezone,
+                    row.every_seconds,
+                    cast(Missed, row.missed),
+                    cast(Overlap, row.overlap),
+                    bool(row.paused),
+                    rfc3339(row.settled_at),
+                    rfc3339_or_none(row.next_at),
+                    row.last_task_id,
+                )
+                yield row.name, [entry]
+            after = rows[-1].name
+
+
+def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow]:
+    """Return the queues to export, in order of name."""
+    if names is None:
+        visible = tasks.visible_queues(tx, caller, with_removed=True)
+        return [queue for queue in visible if sees_queue(caller, queue.name)]
+    found = [tasks.get_queue(tx, caller, name) for name in sorted(set(names.split(",")))]
+    for queue in found:
+        require_queue_access(caller, queue.name)
+    return found

@@ -1,0 +1,42 @@
+"""The `reap` operation, which processes expired leases, due retries and other timed changes."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tessera.access.grants import Caller, require_admin
+from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
+from tessera.data.files import stored_blobs
+from tessera.data.recall import backfill
+from tessera.queue.leasing import overdue
+from tessera.queue.models import Reaped
+from tessera.queue.schedules import due_slots, slot_clock
+from tessera.retention import removal
+from tessera.storage.port import Overdue, Transaction
+
+
+def reap(tx: Transaction, runtime: Runtime, caller: Caller, request: Nothing) -> Reaped:
+    """Process expired leases, due retries, due schedules and timed-out waits for input in every queue.
+
+    Also delete abandoned uploads, complete the search index, and remove data past its retention
+    period. The work is committed in a series of small transactions, so a crash does not undo the progress
+    made.
+    """
+    require_admin(caller)
+    if queues := [row.value for row in tx.all("overdue_queues", now=tx.now) if not tx.quiet(row.value)]:
+        raise Overdue(*(partial(overdue.settle_queue, queue) for queue in queues))
+    now = slot_clock.wall_clock(runtime)
+    if due := tx.all("queues_with_slots", now=now, ahead=now + slot_clock.LATE_US):
+        raise Overdue(*(partial(due_slots.settle_schedules, row.value) for row in due))
+    if tx.one("upload_left_behind", now=tx.now) is not None:
+        raise Overdue(stored_blobs.sweep)
+    if backfill.is_due(tx):
+        raise Overdue(backfill.catch_up)
+    if removal.is_due(tx):
+        raise Overdue(removal.remove_next)
+    runtime.reach("reap.read")
+
+    tx.write("set_meta", name="reaper_last_run", value=tx.now)
+    runtime.reach("reap.written")
+    return Reaped(reaped=tx.overdue_processed)

@@ -1,0 +1,334 @@
+"""Check a store's integrity by recomputing its derived data from one read-only snapshot."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import Any, Final
+
+import msgspec
+
+from tessera.core.canonical_json import receipt_hash
+from tessera.core.errors import TesseraError, Unavailable
+from tessera.core.limits import VERIFY_BYTES_PAGE, VERIFY_ROWS_PAGE
+from tessera.core.names import EVENT_NUMBER, TOMBSTONES
+from tessera.core.operations.progress import ProgressCallback
+from tessera.core.runtime import Runtime
+from tessera.core.states import DEAD, STATES
+from tessera.core.times.timestamps import rfc3339
+from tessera.data.files.rows import BlobRow
+from tessera.data.files.stored_blobs import intact
+from tessera.data.recall import backfill
+from tessera.maintenance import budget_audit
+from tessera.maintenance.event_audit import Audit
+from tessera.maintenance.models import Check, Finding, Verified
+from tessera.maintenance.rows import BlobSizes, BriefToCheck, ProblemRow, RestoredAt, ResultToCheck, Sizes
+from tessera.queue.leasing.leases import result_id
+from tessera.queue.rows import RemovedTask
+from tessera.queue.state import removed_tasks, stored_results
+from tessera.queue.steps import blobs, stored_steps
+from tessera.retention import receipt_check
+from tessera.storage.port import Transaction
+
+FINDINGS_PER_CHECK_MAX: Final = 20  # problems reported per check
+
+Problem = tuple[str, str]  # the affected item, and a description of what is wrong with it
+
+
+def verify(
+    tx: Transaction, runtime: Runtime, on_progress: ProgressCallback, roots: Sequence[str] = ()
+) -> Verified:
+    """Run every integrity check on one snapshot of the store. Nothing is repaired.
+
+    The result lists at most `FINDINGS_PER_CHECK_MAX` findings per check.
+
+    Pass `roots` to also detect tampering with the history of deleted tasks. Each is a signed Merkle root of
+    that history, saved at some earlier time.
+    """
+    report = _Report(tx, on_progress)
+    report.check("pages", 1, _check_database(tx))
+    try:
+        _check_contents(tx, report, roots)
+    except TesseraError:
+        raise
+    except Exception as error:  # damaged pages made a query fail, and the first check reported them
+        if report.ok:
+            raise
+        report.add_problem(
+            "pages", "file", f"is too damaged to run the remaining checks: {type(error).__name__}"
+        )
+    return Verified(
+        ok=report.ok, as_of=rfc3339(tx.now), checks=list(report.checks.values()), findings=report.findings
+    )
+
+
+def require_sound(verified: Verified, summary: str, *, unsound: bool) -> None:
+    """Raise `Unavailable` if verification failed, unless the user overrode that with `--unsound`.
+
+    The error starts with `summary` and describes the first problem found. A budget's wrong total is not
+    damage: version 0.5 could miss a charge, and a copy can be repaired just like the original.
+    """
+    first = next((each for each in verified.findings if each.check != budget_audit.CHECK), None)
+    if first and not unsound:
+        detail = f"{summary}: {first.thing} {first.says} (use --unsound to override)"
+        raise Unavailable(detail, definite=True)
+
+
+def _check_contents(tx: Transaction, report: _Report, roots: Sequence[str]) -> None:
+    """Run every check except the database engine's built-in integrity check."""
+    sizes: Sizes = tx.one("sizes_to_check")
+    restores: list[RestoredAt] = tx.all("restores", restored=EVENT_NUMBER["store_restored"])
+    moved = {row.value for row in tx.all("moved_tasks")}
+    audit = Audit(sizes.events_removed, {restore.seq: restore.last_seq for restore in restores}, moved)
+    report.query("references", sizes.tasks, "references_wrong", "labels_wrong")
+    report.check("briefs", sizes.tasks, _check_briefs(tx, report))
+    report.check("receipts", sizes.results, _check_receipts(tx, report, audit))
+    report.query("receipts", sizes.results, "results_twice")
+    report.query("leases", sizes.leases, "leases_wrong", "uses_wrong")
+    report.query(
+        "waits",
+        sizes.tasks,
+        "waits_wrong",
+        "groups_wrong",
+        "waiting_wrong",
+        "relatives_wrong",
+        "members_wrong",
+    )
+    report.check("counts", sizes.queues, _check_counts(tx))
+    report.check("events", sizes.events, _check_events(tx, report, audit))
+    report.check("tasks", sizes.tasks, _check_tasks(tx, report, audit))
+    report.query("records", sizes.records, "record_chains_wrong")
+    report.check("tombstones", sizes.records, _check_tombstones(tx))
+    report.query("documents", sizes.records, "documents_wrong")
+    files: BlobSizes = tx.one("blob_sizes_to_check")
+    report.check("blobs", files.blobs, _check_blobs(tx, report))
+    report.query("blobs", files.blobs, "chunks_wrong")
+    report.query("objects", files.objects, "object_chains_wrong")
+    report.query("buckets", files.buckets, "buckets_wrong")
+    report.check("nouns", sizes.records + files.objects, _check_search_index(tx))
+    report.query("feeds", files.feeds, "feeds_wrong", restored=EVENT_NUMBER["store_restored"])
+    report.query("topics", files.topics, "topics_wrong")
+    report.check("removed", sizes.removed, receipt_check.problems(tx, roots, report.advance))
+    report.query("removed", sizes.removed, "removed_keys_wrong")
+    report.check("steps", files.steps, chain(_check_steps(tx, report), _check_step_blobs(tx)))
+    report.query("steps", files.steps, "steps_wrong")
+    report.check(budget_audit.CHECK, sizes.budgets, budget_audit.problems(tx))
+
+
+def _check_database(tx: Transaction) -> Iterator[Problem]:
+    """Yield the problems that the database engine's built-in integrity check finds.
+
+    If an error aborts the check, yield that error as a problem.
+    """
+    try:
+        messages = [row.value for row in tx.all("pages_wrong")]
+    except Exception as error:
+        messages = [f"cannot be read completely: {error}"]
+    yield from (("file", line) for line in messages if line != "ok")
+
+
+class _Report:
+    """Collector for the totals and findings of all checks. It also reports progress."""
+
+    def __init__(self, tx: Transaction, on_progress: ProgressCallback) -> None:
+        self._tx = tx
+        self._on_progress = on_progress
+        self._current = ("", 0)
+        self.checks: dict[str, Check] = {}
+        self.findings: list[Finding] = []
+
+    @property
+    def ok(self) -> bool:
+        """True if no problem has been found so far."""
+        return not self.findings
+
+    def check(self, name: str, size: int, problems: Iterable[Problem]) -> None:
+        """Record the problems that one check finds. `size` is roughly how many items the check examines."""
+        self._current = (name, size)
+        self._on_progress(name, 0, size)
+        for item, description in problems:
+            self.add_problem(name, item, description)
+        previous = self.checks.get(name, Check(name, 0, 0))
+        self.checks[name] = Check(name, max(size, previous.looked_at), previous.wrong)
+        self._on_progress(name, size, size)
+
+    def query(self, name: str, size: int, *statements: str, **params: object) -> None:
+        """Run the SQL statements of one check, and record the problems that they find."""
+        for statement in statements:
+            self.check(name, size, _query_problems(self._tx, statement, **params))
+
+    def advance(self, looked_at: int) -> None:
+        """Report how many items the current check has covered."""
+        self._on_progress(self._current[0], looked_at, self._current[1])
+
+    def add_problem(self, name: str, item: str, description: str) -> None:
+        """Record a problem found by the check `name`.
+
+        Every problem is counted, but only the first `FINDINGS_PER_CHECK_MAX` of each check are listed.
+        """
+        previous = self.checks.get(name, Check(name, 0, 0))
+        self.checks[name] = Check(name, previous.looked_at, previous.wrong + 1)
+        if previous.wrong < FINDINGS_PER_CHECK_MAX:
+            self.findings.append(Finding(name, item, description))
+
+
+def _query_problems(tx: Transaction, name: str, **params: object) -> Iterable[Problem]:
+    """Return the problems that a SQL statement finds."""
+    return ((row.thing, row.says) for row in tx.all(name, **params))
+
+
+def _pages(
+    tx: Transaction, report: _Report, name: str, key: str, limit: int, first: object = -(1 << 63)
+) -> Iterator[list[Any]]:
+    """Run the SQL statement `name` page by page, yielding each page of rows and reporting progress.
+
+    `key` is the column that orders the rows. `first` must sort before every value in that column.
+    """
+    after = first
+    seen = 0
+    while rows := tx.all(name, after=after, limit=limit):
+        yield rows
+        after = getattr(rows[-1], key)
+        seen = seen + len(rows)
+        report.advance(seen)
+
+
+def _check_briefs(tx: Transaction, report: _Report) -> Iterator[Problem]:
+    row: BriefToCheck
+    for row in chain.from_iterable(_pages(tx, report, "briefs_page", "serial", VERIFY_BYTES_PAGE)):
+        if row.brief is None:
+            yield f"task {row.task_id}", "has no brief"
+        elif (actual := hashlib.sha256(row.brief).hexdigest()) != row.sha256:
+            yield (
+                f"task {row.task_id}",
+                f"has stored brief hash {row.sha256}, but its brief hashes to {actual}",
+            )
+
+
+def _check_receipts(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:
+    row: ResultToCheck
+    for page in _pages(tx, report, "results_page", "result", VERIFY_BYTES_PAGE):
+        emptied = {row.task_id for row in page if row.output == stored_results.REMOVED_OUTPUT and row.task_id}
+        leaves = removed_tasks.of_tasks(tx, emptied)
+        for row in page:
+            audit.result(row.serial, bool(row.ok))
+            yield from _check_receipt(row, leaves)
+
+
+def _check_receipt(row: ResultToCheck, leaves: dict[str, list[RemovedTask]]) -> Iterator[Problem]:
+    """Recompute a result's hash (its receipt), and yield a problem if the stored hash differs.
+
+    If the output has been deleted, the hash cannot be recomputed. It must then be among the hashes in
+    `leaves`, which are kept for deleted data.
+    """
+    item = f"result {result_id(row.result)}"
+    if row.task_id is None:
+        yield item, "belongs to a task that does not exist"
+    elif row.output == stored_results.REMOVED_OUTPUT:
+        if row.sha256 not in {leaf.sha256.hex() for leaf in leaves.get(row.task_id, []) if leaf.sha256}:
+            yield item, f"of task {row.task_id} has no output, and its receipt is not in the signed tree"
+    elif (actual := _compute_receipt(row, row.task_id)) != row.sha256:
+        yield (
+            item,
+            f"of task {row.task_id} has stored receipt {row.sha256}, but the computed receipt is {actual}",
+        )
+
+
+def _compute_receipt(row: ResultToCheck, task_id: str) -> str:
+    """Recompute a result's receipt hash.
+
+    If the output or error is not valid text, an explanation is returned in place of the hash. The caller then
+    reports it as a mismatch.
+    """
+    try:
+        error = None if row.error is None else row.error.decode()
+        return receipt_hash(task_id, row.fencing_token, bool(row.ok), row.output.decode(), error)
+    except (UnicodeDecodeError, TesseraError):
+        return "unavailable (the result is not valid text)"
+
+
+def _check_counts(tx: Transaction) -> Iterator[Problem]:
+    stored_counts, actual_counts = ({row.name: row for row in tx.all(name)} for name in ("counts", "recount"))
+    for name in sorted(stored_counts.keys() | actual_counts.keys()):
+        if name not in stored_counts:
+            yield f"queue {name}", "has no counts"
+            continue
+        for state in STATES:
+            stored = getattr(stored_counts[name], state)
+            actual = getattr(actual_counts[name], state)
+            if stored != actual:
+                yield (
+                    f"queue {name}",
+                    f"has a stored count of {stored} {state} tasks, but the actual count is {actual}",
+                )
+
+
+def _check_blobs(tx: Transaction, report: _Report) -> Iterator[Problem]:
+    row: BlobRow
+    for row in chain.from_iterable(_pages(tx, report, "blobs_to_check", "sha256", VERIFY_BYTES_PAGE, "")):
+        if not intact(tx, row):
+            yield f"blob {row.sha256}", f"does not match its hash or its size of {row.size} bytes"
+
+
+def _check_steps(tx: Transaction, report: _Report) -> Iterator[Problem]:
+    serial = number = seen = 0
+    while rows := tx.all("steps_to_check", serial=serial, number=number, limit=VERIFY_BYTES_PAGE):
+        for row in rows:
+            item = f"step {row.number} of task {row.task_id}"
+            if not stored_steps.is_intact(row):
+                yield item, "does not match its hash"
+                continue
+            for sha256 in msgspec.json.decode(row.blobs):
+                blob = tx.one("step_blob_named", serial=row.serial, sha256=sha256)
+                if blob is None or not blob.is_used:
+                    yield item, f"has lost its blob {sha256}"
+        serial = rows[-1].serial
+        number = rows[-1].number + 1
+        seen = seen + len(rows)
+        report.advance(seen)
+
+
+def _check_step_blobs(tx: Transaction) -> Iterator[Problem]:
+    serial = 0
+    sha256 = ""
+    while rows := tx.all("step_blobs_to_check", serial=serial, sha256=sha256, limit=VERIFY_ROWS_PAGE):
+        for row in rows:
+            if not intact(tx, blobs.as_blob(row)):
+                yield f"blob {row.sha256} of task {row.task_id}", "does not match its hash or its size"
+        serial = rows[-1].serial
+        sha256 = rows[-1].sha256
+
+
+def _check_search_index(tx: Transaction) -> Iterator[Problem]:
+    """Check the search index. Entries may be missing while the index is still being built."""
+    yield from _query_problems(tx, "nouns_wrong", all_indexed=int(not backfill.lacks_entries(tx)))
+    yield from _query_problems(tx, "nouns_unindexed")
+    yield from _query_problems(tx, "search_entries_wrong")
+
+
+def _check_events(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:
+    for page in _pages(tx, report, "events_to_check", "seq", VERIFY_ROWS_PAGE):
+        unknown = {row.task_id for row in page if row.serial is None and row.task_id is not None}
+        removed = removed_tasks.of_tasks(tx, unknown)
+        for row in page:
+            yield from audit.event(row, task_was_removed=row.task_id in removed)
+    yield from audit.gaps()
+
+
+def _check_tombstones(tx: Transaction) -> Iterator[Problem]:
+    """Check that each dead task has a tombstone (a summary of its failure), and vice versa.
+
+    A tombstone without a task is allowed if the retention policy deleted that dead task.
+    """
+    rows: list[ProblemRow] = tx.all("tombstones_wrong", tombstones=TOMBSTONES)
+    removed = removed_tasks.of_tasks(tx, {row.thing.partition(" ")[2] for row in rows})
+    for row in rows:
+        leaves = removed.get(row.thing.partition(" ")[2])
+        if not leaves or leaves[-1].state != DEAD:
+            yield row.thing, row.says
+
+
+def _check_tasks(tx: Transaction, report: _Report, audit: Audit) -> Iterator[Problem]:
+    for row in chain.from_iterable(_pages(tx, report, "tasks_to_check", "serial", VERIFY_ROWS_PAGE)):
+        yield from audit.task(row)

@@ -1,0 +1,59 @@
+"""Explain why joined agents are not working on a queue's tasks, from what any machine can know."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from tessera.monitoring.triage.agent_list import AgentList
+from tessera.monitoring.triage.models import AgentView
+
+
+class Reason(NamedTuple):
+    """Why tasks wait, and any command that fixes it."""
+
+    text: str
+    command: str = ""
+    needs_user: bool = True
+    is_certain: bool = True  # False if the user may intend to prompt the agent by hand
+
+    def __str__(self) -> str:
+        return f"{self.text}. Run: {self.command}" if self.command else self.text
+
+
+@dataclass
+class AgentReasons:
+    """Explanations from a list of agents. The command line adds what only the agents' machine knows."""
+
+    listed: AgentList
+
+    def problem_of(self, agent: AgentView) -> Reason | None:
+        """Return what keeps a joined agent from working, or None."""
+        if agent.problem is None:
+            return None
+        return Reason(f"{agent.name} {self.listed.remark(agent)}", needs_user=agent.takes_tasks)
+
+    def set_up_problems(self) -> Iterator[Reason]:
+        """Yield what keeps agents from joining. Only their own machine knows that."""
+        return iter(())
+
+    def why_waiting(self, queue: str, *, has_workers: bool = False) -> Reason | None:
+        """Return why a claimable task would wait, or None if an agent will be woken or none is expected.
+
+        Set `has_workers` if some of the queue's tasks are running, so that a missing agent is no problem.
+        """
+        members = self.listed.takers(queue)
+        if any(each.problem is None and each.state != "busy" for each in members):
+            return None
+        if members:
+            busy = Reason(
+                f"its agents are busy: {', '.join(each.name for each in members)}", needs_user=False
+            )
+            return next(filter(None, map(self.problem_of, members)), busy)
+        return None if has_workers or self.listed.has_worker(queue) else self._why_no_taker(queue)
+
+    def _why_no_taker(self, queue: str) -> Reason | None:
+        if any(queue in each.queues for each in self.listed.running):
+            return Reason(f"no agent takes its tasks: {self.listed.absence(queue, None)}")
+        return None

@@ -1,0 +1,193 @@
+"""The details that each type of alert stores.
+
+This module also builds an alert's subject: a string that identifies what the alert is about.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from tessera.changes.reviews import questions as review_questions
+from tessera.core.credentials.redaction import Redactor, excerpt, redact
+from tessera.core.failures.causes import headline
+from tessera.core.limits import ALERT_CHARS_MAX, ALERT_TASKS_NAMED
+from tessera.core.purposes import meaning_of
+from tessera.monitoring.alerts.rows import AlertRow, TaskDied, UnalertedQuestion
+from tessera.monitoring.alerts.rules_file import KEY
+from tessera.queue.parking.input_schema import template
+from tessera.queue.state import titles
+
+
+class Question(msgspec.Struct, frozen=True, tag="question"):
+    """Details of an alert about an unanswered question."""
+
+    question_id: str
+    task_id: str
+    queue: str
+    text: str
+    worker: str | None
+    since: int
+    is_parked: bool  # True if the task is waiting for this answer and nothing else
+    due: int | None  # when the task resumes without an answer
+    template: str = '"…"'  # an example of the answer's JSON shape
+    review_of: str | None = None  # the user's task, if the question asks for a review
+    title: str = ""  # of the task
+
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """The name of the queue that holds the question's task, as a one-item tuple."""
+        return (self.queue,)
+
+    @property
+    def task_ids(self) -> list[str]:
+        """The ids of the tasks to list in the alert."""
+        return [self.task_id]
+
+
+class Dead(msgspec.Struct, frozen=True, tag="dead"):
+    """Details of an alert about tasks that were dead-lettered for the same cause."""
+
+    cause: str  # the id shown by `tessera tasks failures`
+    error: str  # the most informative line of the error
+    in_queues: dict[str, int]  # number of dead tasks per queue
+    first: list[str]  # ids of the first few tasks
+    since: int
+    requeued: int = 0  # includes dismissed tasks
+    title: str = ""  # of the first task
+
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """The names of the queues that hold the dead tasks."""
+        return tuple(self.in_queues)
+
+    @property
+    def died(self) -> int:
+        """The total number of dead tasks."""
+        return sum(self.in_queues.values())
+
+    @property
+    def task_ids(self) -> list[str]:
+        """The ids of the tasks to list in the alert."""
+        return self.first
+
+
+class Stalled(msgspec.Struct, frozen=True, tag="stalled"):
+    """Details of an alert about a queue whose ready tasks are not being claimed."""
+
+    queue: str
+    ready: int
+    leased: int
+    since: int
+
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """The name of the stalled queue, as a one-item tuple."""
+        return (self.queue,)
+
+    @property
+    def task_ids(self) -> list[str]:
+        """An empty list, because the alert is about the whole queue."""
+        return []
+
+
+class KeyExpiry(msgspec.Struct, frozen=True, tag="stalled"):
+    """Details of an alert about an API key that expires soon.
+
+    It is stored with the tag and the fields of `Stalled`.
+    """
+
+    key_id: str
+    name: str | None
+    expires_at: int
+    since: int
+    queue: str = "the rotation of an API key"
+    ready: int = 0
+    leased: int = 0
+
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """An empty tuple, because a key belongs to no queue."""
+        return ()
+
+    @property
+    def task_ids(self) -> list[str]:
+        """An empty list, because the alert is about no task."""
+        return []
+
+
+Details = Question | Dead | Stalled | KeyExpiry
+_decode: Final = msgspec.json.Decoder(Question | Dead | Stalled).decode
+
+
+def details_of(row: AlertRow) -> Details:
+    """Decode an alert's stored details."""
+    return msgspec.json.decode(row.details, type=KeyExpiry) if row.about == KEY else _decode(row.details)
+
+
+def question_details(row: UnalertedQuestion, title: str = "", brief: str = "") -> Question:
+    """Build the alert details for a question, given its task's stored title and input."""
+    is_parked = row.park is not None
+    secrets = Redactor(by_context=True).with_input(brief).spans(row.text)
+    text = excerpt(row.text, secrets, 0, ALERT_CHARS_MAX)
+    return Question(
+        question_id=row.question_id,
+        task_id=row.task_id,
+        queue=row.queue,
+        text=text if len(row.text) <= ALERT_CHARS_MAX else f"{text}… [truncated]",
+        worker=row.worker,
+        since=row.asked_at,
+        is_parked=is_parked and row.wait_key is None,
+        due=row.due if is_parked else None,
+        template=Redactor().redact(template(row.answer_schema))[:ALERT_CHARS_MAX],
+        review_of=review_questions.task_of(*meaning_of(row.purpose, row.subject)),
+        title=titles.displayed(title, brief),
+    )
+
+
+def with_deaths(
+    details: Dead | None, cause: str, rows: list[TaskDied], title: str = "", brief: str = ""
+) -> Dead:
+    """Return a copy of an alert's details that also includes the dead tasks in `rows`.
+
+    All tasks in `rows` failed with the same `cause`. To start a new alert, pass None as `details` and the
+    first task's stored `title` and `brief`.
+    """
+    if details is None:
+        details = Dead(
+            cause,
+            headline(redact(rows[0].error or "", brief)),
+            {},
+            [],
+            rows[0].at,
+            title=titles.displayed(title, brief),
+        )
+    return replace(
+        details,
+        in_queues=dict(Counter(details.in_queues) + Counter(row.queue for row in rows)),
+        first=[*details.first, *(row.task_id for row in rows)][:ALERT_TASKS_NAMED],
+    )
+
+
+def question_subject(row: UnalertedQuestion) -> str:
+    """Return the string that identifies the alert for a question.
+
+    The SQL queries that match questions to alerts build this string too, so keep the formats in sync.
+    """
+    return f"question {row.question_id}"
+
+
+def dead_subject(cause: str) -> str:
+    """Return the string that identifies the alert for dead tasks with this cause.
+
+    Tasks that failed for the same cause share one alert.
+    """
+    return f"dead {cause}"
+
+
+def stalled_subject(queue: str) -> str:
+    """Return the string that identifies the alert for a stalled queue."""
+    return f"stalled {queue}"

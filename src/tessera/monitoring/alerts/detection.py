@@ -1,0 +1,364 @@
+"""Poll the store for alerts to open, update or close."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.access import key_expiry
+from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import MARGIN_CHARS
+from tessera.core.limits import ALERT_CHARS_MAX, SECOND_US
+from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED, STATE_WORDS
+from tessera.core.times.timestamps import instant_us
+from tessera.monitoring.alerts import older_alerts
+from tessera.monitoring.alerts.details import (
+    Dead,
+    Details,
+    KeyExpiry,
+    Stalled,
+    dead_subject,
+    details_of,
+    question_details,
+    question_subject,
+    stalled_subject,
+    with_deaths,
+)
+from tessera.monitoring.alerts.due_messages import Messages, due_by_channel
+from tessera.monitoring.alerts.removed_tasks import quoting_survivor
+from tessera.monitoring.alerts.rows import (
+    AlertMessageRow,
+    AlertRow,
+    ClosedQuestion,
+    HandledAlertTask,
+    QueueActivity,
+    TaskDied,
+)
+from tessera.monitoring.alerts.rules_file import DEAD, KEY, QUESTION, STALLED, Rules
+from tessera.monitoring.triage.task_causes import causes_of
+from tessera.queue.leasing.handover import titled_inputs
+from tessera.queue.limits import stalled
+from tessera.queue.rows import HealthRow
+from tessera.queue.state.event_search import first_event_at
+from tessera.queue.state.lineages import Lineages
+from tessera.storage.port import Transaction
+
+ALERTS_PER_CHECK: Final = 1_000  # questions turned into alerts per check; the rest follow in later checks
+ALERT_EVENTS_PER_CHECK: Final = 20_000  # event log entries scanned per check
+
+# Events that may resolve an alert about tasks.
+_RESOLVING_EVENTS: Final = frozenset(EVENT_NUMBER[name] for name in ("requeued", "dismissed", "removed"))
+_WATCHED_EVENTS: Final = json_text(sorted({*stalled.ACTIVITY, *_RESOLVING_EVENTS}))
+# After start-up, give workers this long to reconnect before reporting a stalled queue.
+_GRACE_US: Final = 60 * SECOND_US
+_KEY_CHECK_US: Final = 60 * SECOND_US
+_WITHDRAWN: Final = "no longer needed"  # such a question gets a new alert if it is reopened
+
+
+class AlertTask(Struct, frozen=True):
+    """A link between an alert and one of its tasks."""
+
+    alert_id: str
+    serial: int
+
+
+class AlertChange(Struct, frozen=True):
+    """A new alert (`alert_id` is None) or an update to an open one."""
+
+    alert_id: str | None
+    subject: str
+    about: str
+    details: Details
+    members: list[int] = []  # serials of the tasks to link to the alert
+
+
+class DetectorState(Struct, frozen=True):
+    """What the alert detector remembers from one poll of the store to the next."""
+
+    place: int | None = None  # the last event read, or None before the first poll
+    last_activity: Mapping[str, int] = {}  # time of the latest activity in each queue
+    since: int = 0  # time of the first poll
+    has_more: bool = False  # True if the last poll reached its limit of new questions
+    next_key_check: int = 0
+
+
+class PollResult(Struct, frozen=True):
+    """The result of one poll: which alerts to open, update or close, and what each channel should send."""
+
+    now: int
+    changes: list[AlertChange]
+    closed: dict[str, str]  # outcomes of the alerts to close, by id
+    place: int
+    should_save_place: bool  # True if `place` should be saved even if nothing else changed
+    known: DetectorState
+    due: dict[str, list[AlertRow]]
+    messages: Messages
+
+
+def detect(
+    tx: Transaction, runtime: Runtime, rules: Rules, known: DetectorState, check_stalled: bool
+) -> PollResult:
+    """Find the alerts to open, update and close, and the notifications that are due to be sent.
+
+    Stalled queues are only checked if `check_stalled` is true.
+
+    The first poll of a store reports questions that are still unanswered, but not tasks that failed earlier.
+    """
+    saved_place = tx.one("alerts_place")
+    before = known.place
+    if before is None:
+        before = tx.one("last_seq").value or 0 if saved_place is None else saved_place.value
+        since = tx.now
+        last_activity = _recent_activity(tx, rules, before)
+    else:
+        since = known.since
+        last_activity = dict(known.last_activity)
+    place = tx.one("log_reaches", after=before, limit=ALERT_EVENTS_PER_CHECK).value or before
+    alerts: list[AlertRow] = tx.all("alerts_open")
+    changes: list[AlertChange] = []
+    closed: dict[str, str] = {}
+    if known.place is None or place > before or known.has_more:
+        changes += _new_questions(tx, rules)
+        changes += _new_deaths(tx, rules, alerts, before, place)
+        closed |= _closed_questions(tx)
+        events: list[QueueActivity] = tx.all(
+            "queues_in_log", after=before, until=place, types=_WATCHED_EVENTS
+        )
+        last_activity |= _latest_activity(events)
+        if known.place is None or any(event.type in _RESOLVING_EVENTS for event in events):
+            sizes = {row.alert_id: row.tasks for row in tx.all("open_alert_sizes")}
+            closed |= _erased_questions(alerts, sizes)
+            closed |= _resolved_deaths(tx, alerts, sizes, changes)
+    has_more = len([change for change in changes if change.about == QUESTION]) == ALERTS_PER_CHECK
+    if check_stalled:
+        _check_stalled(tx, rules, alerts, last_activity, since, changes, closed)
+    next_key_check = known.next_key_check
+    if tx.now >= next_key_check:
+        next_key_check = tx.now + _KEY_CHECK_US
+        _check_keys(tx, runtime, rules, alerts, changes, closed)
+    rows: list[AlertMessageRow] = tx.all("alert_messages_going_on")
+    messages = {(row.alert_id, row.channel): row for row in rows}
+    due = due_by_channel(rules, [*alerts, *tx.all("alerts_ending")], messages, tx.now)
+    return PollResult(
+        now=tx.now,
+        changes=changes,
+        closed=closed,
+        place=place,
+        should_save_place=saved_place is None or place - saved_place.value >= ALERT_EVENTS_PER_CHECK,
+        known=DetectorState(place, last_activity, since, has_more, next_key_check),
+        due={channel: older_alerts.redacted(tx, unsent) for channel, unsent in due.items()},
+        messages=messages,
+    )
+
+
+def _new_questions(tx: Transaction, rules: Rules) -> list[AlertChange]:
+    """Return a new alert for each open question that matches a rule and has no alert yet."""
+    queues = [queue.queue for queue in tx.all("all_queues") if rules.covers(QUESTION, queue.name)]
+    if not queues:
+        return []
+    found = tx.all(
+        "questions_to_tell",
+        queues=json_text(queues),
+        chars=ALERT_CHARS_MAX + MARGIN_CHARS,
+        limit=ALERTS_PER_CHECK,
+        now=tx.now,
+        withdrawn=_WITHDRAWN,
+    )
+    tasks = _titles_and_inputs(tx, [row.serial for row in found]) if found else {}
+    return [
+        AlertChange(
+            None,
+            question_subject(row),
+            QUESTION,
+            question_details(row, *tasks.get(row.serial, ())),
+            [row.serial],
+        )
+        for row in found
+    ]
+
+
+def _titles_and_inputs(tx: Transaction, serials: list[int]) -> dict[int, tuple[str, str]]:
+    return {serial: (title, brief) for serial, title, brief in titled_inputs(tx, serials)}
+
+
+def _closed_questions(tx: Transaction) -> dict[str, str]:
+    """Find the alerts whose questions are no longer open.
+
+    Return the reason to close each, keyed by alert id.
+    """
+    rows: list[ClosedQuestion] = tx.all("questions_over", now=tx.now)
+    return {row.alert_id: _outcome(row) for row in rows}
+
+
+def _erased_questions(alerts: list[AlertRow], sizes: Mapping[str, int]) -> dict[str, str]:
+    """Return the reason to close each alert whose question has been erased, keyed by alert id."""
+    return {
+        row.alert_id: "erased" for row in alerts if row.about == QUESTION and sizes.get(row.alert_id) == 0
+    }
+
+
+def _outcome(row: ClosedQuestion) -> str:
+    if row.answered_at is not None and row.closed_as != "withdrawn":
+        return f"answered by {row.answered_by or 'the owner of the store'}"
+    if row.is_withdrawn or row.closed_as == "withdrawn":
+        return _WITHDRAWN
+    return f"the task is {STATE_WORDS[row.state]}" if row.state in ENDED else "not answered in time"
+
+
+def _new_deaths(
+    tx: Transaction, rules: Rules, alerts: list[AlertRow], after: int, until: int
+) -> list[AlertChange]:
+    """Return new or updated alerts for tasks that have failed permanently.
+
+    `after` and `until` are the sequence numbers that bound the search of the event log. Failures with the
+    same cause share one alert.
+    """
+    dead_lettered = EVENT_NUMBER["dead_lettered"]
+    rows: list[TaskDied] = tx.all("tasks_died", after=after, until=until, dead_lettered=dead_lettered)
+    causes = causes_of(tx, {row.serial: row.error for row in rows})
+    by_cause: defaultdict[str, list[TaskDied]] = defaultdict(list)
+    for row in rows:
+        if rules.covers(DEAD, row.queue):
+            by_cause[causes[row.serial]].append(row)
+    open_alerts = {alert.subject: alert for alert in alerts}
+    tasks = _titles_and_inputs(tx, [died[0].serial for died in by_cause.values()]) if by_cause else {}
+    changes = []
+    for cause, died in by_cause.items():
+        subject = dead_subject(cause)
+        alert = open_alerts.get(subject)
+        before = None if alert is None else details_of(alert)
+        assert before is None or isinstance(before, Dead)
+        details = with_deaths(before, cause, died, *tasks.get(died[0].serial, ()))
+        serials = [row.serial for row in died]
+        changes.append(
+            AlertChange(None if alert is None else alert.alert_id, subject, DEAD, details, serials)
+        )
+    return changes
+
+
+def _resolved_deaths(
+    tx: Transaction, alerts: list[AlertRow], sizes: Mapping[str, int], changes: list[AlertChange]
+) -> dict[str, str]:
+    """Find the alerts whose dead tasks have all been requeued, dismissed or erased.
+
+    Return the reason for closing each of these alerts, keyed by alert id. For the alerts that stay open,
+    record in `changes` how many of their tasks have been resolved so far. `sizes` counts their tasks.
+    """
+    by_id = {alert.alert_id: alert for alert in alerts if alert.about == DEAD}
+    rows: list[HandledAlertTask] = tx.all("handled_alert_tasks") if by_id else []
+    lineages = Lineages(tx, (row.serial for row in rows))
+    resolved: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    for row in rows:
+        if lineages.successor(row.serial):  # false if the requeue was undone
+            resolved[row.alert_id]["requeued"] += 1
+        elif row.cancel_reason is not None:
+            resolved[row.alert_id]["dismissed"] += 1
+    change_index = {change.alert_id: index for index, change in enumerate(changes)}
+    closed = {}
+    for alert_id, alert in by_id.items():
+        index = change_index.get(alert_id)
+        resolutions = resolved[alert_id]
+        stored = details_of(alert)
+        details = stored if index is None else changes[index].details
+        assert isinstance(stored, Dead)
+        assert isinstance(details, Dead)
+        if erased := stored.died - sizes.get(alert_id, stored.died):
+            resolutions["erased"] = erased
+        updated = replace(details, requeued=resolutions.total())
+        if erased:
+            updated = quoting_survivor(tx, alert_id, updated)
+        if index is not None:
+            changes[index] = replace(changes[index], details=updated)
+        elif updated.requeued == updated.died:
+            closed[alert_id] = " or ".join(sorted(resolutions, reverse=True))
+        elif updated != details:
+            changes.append(AlertChange(alert_id, alert.subject, DEAD, updated))
+    return closed
+
+
+def _recent_activity(tx: Transaction, rules: Rules, place: int) -> dict[str, int]:
+    """Return the time of each queue's latest activity, keyed by queue name.
+
+    `place` is the sequence number of the last event to read. Only recent events are read: if `rules` report a
+    queue as stalled after 15 minutes, only the last 15 minutes matter.
+    """
+    lookback_us = max((rule.after_us for rule in rules.rules if rule.about == STALLED), default=0)
+    if not lookback_us:
+        return {}
+    first = first_event_at(tx, tx.now - lookback_us, place)
+    return _latest_activity(tx.all("queues_in_log", after=first - 1, until=place, types=_WATCHED_EVENTS))
+
+
+def _latest_activity(events: list[QueueActivity]) -> dict[str, int]:
+    """Return the time of each queue's latest activity (such as a claim or a resume), keyed by queue name."""
+    last_activity = (event for event in events if event.type in stalled.ACTIVITY)
+    return {event.queue: event.at for event in sorted(last_activity, key=lambda event: event.at)}
+
+
+def _check_stalled(
+    tx: Transaction,
+    rules: Rules,
+    alerts: list[AlertRow],
+    last_activity: Mapping[str, int],
+    since: int,
+    changes: list[AlertChange],
+    closed: dict[str, str],
+) -> None:
+    """Decide which alerts about stalled queues to open and which to close.
+
+    If a queue has newly stalled, add an alert to `changes`. If a queue is no longer stalled, add its alert's
+    id and the reason to `closed`.
+    """
+    queues = {queue.name: queue for queue in tx.all("all_queues")}
+    open_alerts = {alert.subject: alert for alert in alerts if alert.about == STALLED}
+    health: list[HealthRow] = tx.all("health", now=tx.now)
+    for row in health:
+        alert = open_alerts.get(stalled_subject(row.name))
+        if alert is not None and last_activity.get(row.name, 0) > alert.opened_at:
+            closed[alert.alert_id] = "tasks are being claimed again"
+            continue
+        queue = queues.get(row.name)
+        if queue is None or (idle_since := stalled.idle_since(tx, queue, row)) is None:
+            if alert is not None:
+                reason = "no task can be claimed now" if row.queued else "no tasks are queued"
+                closed[alert.alert_id] = "paused" if queue is not None and queue.paused else reason
+            continue
+        if alert is not None:
+            continue
+        stalled_since = max(idle_since, last_activity.get(row.name, 0))
+        after = min((rule.after_us for rule in rules.rules if rule.covers(STALLED, row.name)), default=None)
+        if after is None or tx.now - stalled_since < after or tx.now - since < min(after, _GRACE_US):
+            continue
+        last = tx.one("alert_last_opened", subject=stalled_subject(row.name)).value
+        if last is None or last < stalled_since:  # otherwise this stall's alert was already dismissed
+            details = Stalled(row.name, row.queued, row.leased, stalled_since)
+            changes.append(AlertChange(None, stalled_subject(row.name), STALLED, details))
+
+
+def _check_keys(
+    tx: Transaction,
+    runtime: Runtime,
+    rules: Rules,
+    alerts: list[AlertRow],
+    changes: list[AlertChange],
+    closed: dict[str, str],
+) -> None:
+    """Add an alert to `changes` for each newly expiring API key, and the alerts that are over to `closed`."""
+    open_alerts = [alert for alert in alerts if alert.about == KEY]
+    has_rule = rules.covers(KEY, "")
+    if not (has_rule or open_alerts):
+        return
+    keys = {f"key {key.key_id}": key for key in key_expiry.in_use(tx, runtime)}
+    for alert in open_alerts:
+        if alert.subject not in keys:
+            closed[alert.alert_id] = "the key is no longer in use"
+    for subject, key in keys.items():
+        if has_rule and tx.one("alert_last_opened", subject=subject).value is None:
+            details = KeyExpiry(key.key_id, key.name, instant_us(key.expires_at), tx.now)
+            changes.append(AlertChange(None, subject, KEY, details))

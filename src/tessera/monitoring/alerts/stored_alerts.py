@@ -1,0 +1,154 @@
+"""Transactions that save alerts and their delivery state."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.core.canonical_json import json_text
+from tessera.core.runtime import Runtime
+from tessera.monitoring.alerts import bulk
+from tessera.monitoring.alerts.detection import AlertChange, AlertTask, PollResult
+from tessera.monitoring.alerts.due_messages import Messages
+from tessera.monitoring.alerts.node_role import holds_role
+from tessera.monitoring.alerts.removed_tasks import quoted_task, without_quotes
+from tessera.monitoring.alerts.rows import AlertMessageRow, AlertRow
+from tessera.queue.state import tasks
+from tessera.storage.port import Transaction
+
+
+class Delivery(Struct, frozen=True):
+    """A message about an alert, on its way to a channel.
+
+    `sent_before` counts earlier messages about this alert, including those whose delivery is uncertain.
+    `was_delivered` is true if at least one of them definitely arrived.
+    """
+
+    alert: AlertRow
+    sent_before: int
+    was_delivered: bool
+
+    @property
+    def is_closing(self) -> bool:
+        """True if this message announces that the alert has closed."""
+        return self.alert.closed_at is not None
+
+
+def save_poll(tx: Transaction, runtime: Runtime, holder: str, found: PollResult) -> bool:
+    """Save the new, updated and closed alerts that a poll of the store found.
+
+    `holder` identifies this process. Return False, and save nothing, if another process is now in charge of
+    alerts, or if an alert in `found` has been closed since the poll.
+    """
+    changes = _without_removed_tasks(tx, found.changes)
+    if not holds_role(tx, holder):
+        return False
+    alert_ids = {
+        change.alert_id for change in found.changes if change.alert_id is not None
+    } | found.closed.keys()
+    if any(closed_at is not None for closed_at in bulk.closing_times(tx, alert_ids).values()):
+        return False
+    messages = bulk.deliveries(tx, found.closed)
+    runtime.reach("alerts.read")
+
+    added: list[AlertRow] = []
+    changed: list[AlertRow] = []
+    members: list[AlertTask] = []
+    for change in changes:
+        alert_id = change.alert_id or runtime.new_id("al_")
+        row = AlertRow(alert_id, change.about, change.subject, json_text(change.details), tx.now, None, None)
+        (added if change.alert_id is None else changed).append(row)
+        members += [AlertTask(alert_id, serial) for serial in change.members]
+    for statement, rows in (("add_alert", added), ("change_alert", changed), ("add_alert_task", members)):
+        if rows:
+            tx.save_all(statement, rows)
+    bulk.close(tx, found.closed, messages)
+    tx.write("set_meta", name="alerts_place", value=found.place)
+    runtime.reach("alerts.written")
+    return True
+
+
+def _without_removed_tasks(tx: Transaction, changes: list[AlertChange]) -> list[AlertChange]:
+    """Drop the quotes of, and the links to, the tasks that were removed since the poll."""
+    quoted = tasks.named(tx, (quoted_task(change.details) for change in changes))
+    members = json_text([serial for change in changes for serial in change.members])
+    existing = {row.value for row in tx.all("existing_tasks", serials=members)} if changes else set()
+    return [
+        replace(
+            change,
+            details=change.details
+            if quoted_task(change.details) in quoted
+            else without_quotes(change.details),
+            members=[serial for serial in change.members if serial in existing],
+        )
+        for change in changes
+    ]
+
+
+def begin_delivery(
+    tx: Transaction, runtime: Runtime, holder: str, channel: str, wanted: list[AlertRow], seen: Messages
+) -> list[Delivery]:
+    """Record an attempt to send the `wanted` alerts to a channel, and return the messages to send.
+
+    `holder` identifies this process. Nothing is returned if another process is now in charge of alerts.
+
+    `seen` is the caller's snapshot of each alert's delivery state. An alert is skipped if it has been closed,
+    or its delivery state has changed, since that snapshot.
+    """
+    if not holds_role(tx, holder):
+        return []
+    closed_at, stored = _current(tx, channel, [alert.alert_id for alert in wanted])
+    sent = []
+    rows = []
+    for alert in wanted:
+        before = stored.get(alert.alert_id)
+        if before != seen.get((alert.alert_id, channel)) or closed_at[alert.alert_id] != alert.closed_at:
+            continue
+        row = before or AlertMessageRow(alert.alert_id, channel, 0, 0, None, None, 0)
+        delivery = Delivery(alert, row.sends + row.ends, row.told_at is not None)
+        rows.append(
+            replace(
+                row,
+                sends=row.sends + (not delivery.is_closing),
+                ends=row.ends + delivery.is_closing,
+                sent_at=tx.now,
+            )
+        )
+        sent.append(delivery)
+    if rows:
+        tx.save_all("put_alert_message", rows)
+    return sent
+
+
+def finish_delivery(
+    tx: Transaction, runtime: Runtime, channel: str, sent: list[Delivery], delivered: bool, was_reached: bool
+) -> None:
+    """Record whether messages were delivered. Do not call this if the outcome is unknown.
+
+    If the request never reached the receiver (`was_reached` is false), it does not count as an attempt.
+    """
+    closed_at, stored = _current(tx, channel, [delivery.alert.alert_id for delivery in sent])
+    rows = []
+    for delivery in sent:
+        row = stored[delivery.alert.alert_id]
+        if delivered:
+            rows.append(replace(row, told_at=tx.now, is_over=int(delivery.is_closing)))
+        else:
+            never_delivered = (
+                closed_at[row.alert_id] is not None and row.told_at is None and not delivery.is_closing
+            )
+            sends = row.sends
+            ends = row.ends
+            if not was_reached:
+                sends = sends - (not delivery.is_closing)
+                ends = ends - delivery.is_closing
+            rows.append(replace(row, sends=sends, ends=ends, sent_at=None, is_over=int(never_delivered)))
+    tx.save_all("put_alert_message", rows)
+
+
+def _current(
+    tx: Transaction, channel: str, alert_ids: list[str]
+) -> tuple[dict[str, int | None], dict[str, AlertMessageRow]]:
+    """Return the alerts' closing times and their delivery states for `channel`, both keyed by alert id."""
+    closed_at = bulk.closing_times(tx, alert_ids)
+    return closed_at, {row.alert_id: row for row in bulk.deliveries(tx, alert_ids) if row.channel == channel}

@@ -1,0 +1,375 @@
+"""The problems in a store that need a person's attention, for `status`, `top` and the web UI.
+
+Alerts have their own rules, because users configure them.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Any, Final
+
+from msgspec import Struct, structs
+
+from tessera import models
+from tessera.changes.problems import Kind, description_in, idle_since, kind_of
+from tessera.core.agent_names import agent_name
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import TesseraError
+from tessera.core.limits import PAGE_MAX, SECOND_US
+from tessera.core.names import WORKER_RESOURCE_PREFIX
+from tessera.core.text.safe_text import shortened
+from tessera.core.times.durations import format_duration
+from tessera.core.times.timestamps import instant_us, moment, rfc3339
+from tessera.library import Tessera
+from tessera.monitoring import queue_advice, team_report
+from tessera.monitoring.agent_reasons import AgentReasons, Reason
+from tessera.monitoring.triage.agent_list import AgentList
+
+SUMMARY_CHARS_MAX: Final = 200
+TIMED_PAUSES_MAX: Final = 10  # queues that are checked; each costs a request
+
+
+class Problem(Struct, frozen=True):
+    """A problem that needs the user's attention, and the command to run for it, as JSON output has it."""
+
+    # question, review, blocked, idle, dead, doubt, stalled, paused, worker, session, agent, mail, unread,
+    # killed or key
+    type: str
+    summary: str
+    command: str
+    queue: str | None = None
+    task_id: str | None = None
+    count: int = 1
+    title: str | None = None  # of the coding task that asks a question
+
+
+class Finding(Problem, frozen=True, kw_only=True):
+    """A problem, with the details that tables and pages show or act on."""
+
+    subject: str = ""  # the cause, key, queue, worker or session, which identifies the problem over time
+    question_id: str = ""  # set if an answer solves it
+    what: str = ""  # replaces the summary in a table that has columns for the age and the worker
+    since: str | None = None
+    worker: str | None = None
+    queues: Collection[str] = ()  # of a group of tasks, which may have several
+
+    def as_problem(self) -> Problem:
+        """Return the problem without the details."""
+        return Problem(*structs.astuple(self)[: len(Problem.__struct_fields__)])
+
+
+class Report(Struct, frozen=True):
+    """A store's problems, and the reports that some of them summarize."""
+
+    problems: list[Finding]
+    doubts: models.DoubtGroups
+    team: team_report.TeamReport
+
+    def of(self, type: str) -> list[Finding]:
+        """Return the problems of one type."""
+        return [each for each in self.problems if each.type == type]
+
+    @property
+    def count(self) -> int:
+        """The number of problems, in which each task that has failed, is blocked or has doubts is one."""
+        others = (each for each in self.problems if each.type != "doubt")  # a task may be in several groups
+        return self.doubts.count + sum(
+            each.count if each.type in ("dead", "blocked") else 1 for each in others
+        )
+
+
+def read(
+    store: Tessera,
+    agents: AgentReasons,
+    health: models.Health,
+    paused: Collection[str],
+    *,
+    questions: Sequence[models.Question],
+    failures: Sequence[models.FailureGroup],
+    workers: models.Workers,
+    dead_tasks: Iterable[models.FoundTask] = (),
+    limit: int | None = None,
+) -> Report:
+    """Find a store's problems, with a bounded number of requests.
+
+    The caller reads the open `questions`, the `failures` and the `workers`, because it decides how many
+    pages it can afford, and which questions its user may answer. `limit` caps what each rule finds, except
+    unread results and paused queues. A single failure among `dead_tasks` shows its title and worker.
+    """
+    now_us = instant_us(health.time)
+    queues = {name: each.as_shown() for name, each in health.queues.items()}
+    team = team_report.read(store, agents.listed, health, paused)
+    reasons = {
+        name: agents.why_waiting(name, has_workers=bool(queue.leased))
+        for name, queue in queues.items()
+        if queue.oldest_ready_age_seconds is not None and name not in paused
+    }
+    doubts = store.doubt_groups()
+    problems = [
+        *islice(_expiring_keys(store), limit),
+        *islice((_question(each) for each in questions if kind_of(each) is None), limit),
+        *islice((_idle(each, now_us) for each in questions if kind_of(each) is Kind.IDLE), limit),
+        *islice(_blocked(questions), limit),
+        *_failures(failures[:limit], dead_tasks),
+        *(advice("unread", each.summary, each.command, count=len(each.tasks)) for each in team.unread),
+        *islice(_agents(agents, reasons), limit),
+        *map(_stuck, team.stuck[:limit]),
+        *islice(_set_up(agents, reasons) if team.stuck else (), limit),
+        *islice(_stalled(store, queues, reasons, workers, now_us), limit),
+        *islice(_unresponsive(workers, agents), limit),
+        *_paused(store, queues, paused, agents.listed),
+        *(_doubt(group, doubts.more) for group in doubts.groups[:limit]),
+    ]
+    return Report(problems, doubts, team)
+
+
+def advice(type: str, summary: str, command: str, **details: Any) -> Finding:
+    """Return a problem whose command is shown in tables too."""
+    return Finding(type, summary, command, what=str(Reason(summary, command)), **details)
+
+
+def short(text: str) -> str:
+    """Shorten text for a summary or a table's cell."""
+    return shortened(text, SUMMARY_CHARS_MAX)
+
+
+def age(since: str, now_us: int) -> str:
+    """Format the time since `since` in its largest unit."""
+    return format_duration((now_us - instant_us(since)) // SECOND_US, units=1)
+
+
+def answer_command(question: models.Question) -> str:
+    """Return the command that answers a question, with a template for the answer."""
+    from tessera.changes import acceptance
+    from tessera.changes.reviews import questions as review_questions
+    from tessera.queue.parking.input_schema import template
+
+    if task_id := review_questions.task_of(question.purpose, question.subject):
+        return review_questions.command_for(task_id)
+    if task_id := acceptance.task_of(question.purpose, question.subject):
+        return acceptance.command_for(task_id)
+    schema = None if question.answer_schema is None else json_text(question.answer_schema)
+    shape = template(schema)
+    answer = shlex.quote(shape)
+    remark = ""
+    if shape in ("true|false", '"allow"|"refuse"'):
+        answer, other = shape.replace('"', "").split("|")
+        remark = f"  # or {other}"
+    return f"tessera answer {question.question_id} {answer}{remark}"
+
+
+def timed_pauses(store: Tessera, queue: str, resources: int = 1) -> list[models.InUse]:
+    """Return the pauses of a whole queue, of its kinds, and of the first of its resources."""
+    try:
+        return [each for each in store.limits(queue, limit=resources).used if each.paused_until]
+    except TesseraError:  # a workspace's queue has no limits
+        return []
+
+
+def timed_pause(store: Tessera, queue: str) -> str | None:
+    """Describe the pause that `tessera limits pause` has put on a whole queue, or return None."""
+    whole = (each for each in timed_pauses(store, queue) if not (each.kind or each.resource))
+    return next((pause_finding(queue, each).summary for each in whole), None)
+
+
+def paused_queue(queue: str) -> Finding:
+    """Describe a queue that is paused until it is resumed."""
+    return Finding("paused", f"queue {queue} is paused", f"tessera queues resume {queue}", queue)
+
+
+def pause_finding(queue: str, pause: models.InUse) -> Finding:
+    """Describe a pause, with the command that ends it."""
+    part = ["kind", pause.kind] if pause.kind else ["resource", pause.resource] if pause.resource else []
+    text = f"queue {queue} is paused until {moment(pause.paused_until or '')}"
+    command = f"tessera limits pause {queue} 0"
+    if part:
+        return Finding(
+            "paused", f"{text}, for the {' '.join(part)}", f"{command} --{shlex.join(part)}", queue
+        )
+    return Finding("paused", text, command, queue)
+
+
+def _expiring_keys(store: Tessera) -> Iterator[Finding]:
+    for key in store.expiring_keys().keys:
+        yield Finding("key", key.summary, "tessera keys expiring", subject=key.key_id)
+
+
+def _question(asked: models.Question) -> Finding:
+    type = "review" if asked.purpose == "review" else "question"
+    return _about(asked, type, short(asked.question), answer_command(asked), question_id=asked.question_id)
+
+
+def _idle(flag: models.Question, now_us: int) -> Finding:
+    """Describe an agent that its worker has flagged as idle."""
+    text = short(flag.question)
+    since = rfc3339(idle_since(flag))
+    summary = f"{text} (for {age(since, now_us)})"
+    return _about(
+        flag, "idle", summary, f"tessera logs {flag.task_id}", since, subject=flag.task_id, what=text
+    )
+
+
+def _blocked(questions: Iterable[models.Question]) -> Iterator[Finding]:
+    """Group by queue and cause the questions that report a blocked task, such as a failed setup command."""
+    groups: dict[tuple[str, Kind], list[models.Question]] = {}
+    for question in questions:
+        if (kind := kind_of(question)) and kind is not Kind.IDLE:
+            groups.setdefault((question.queue, kind), []).append(question)
+    for (_, kind), (first, *others) in groups.items():
+        first_line, message = description_in(first.question)
+        tasks = f"{len(others) + 1} tasks" if others else first_line
+        yield _about(
+            first,
+            "blocked",
+            short(f"{tasks}: {message}" if tasks else message),
+            f"tessera answer {first.question_id}",
+            count=len(others) + 1,
+            subject=kind,
+            # Only these can be overridden by an answer. Other tasks resume once the problem is fixed.
+            question_id=first.question_id if kind in (Kind.TARGET_FAILS, Kind.MISSING_WORK) else "",
+        )
+
+
+def _about(
+    asked: models.Question, type: str, summary: str, command: str, since: str = "", **details: Any
+) -> Finding:
+    asker = agent_name(asked.asked_by, asked.task_id, asked.queue)
+    details |= {"since": since or asked.asked_at, "worker": asker}
+    return Finding(type, summary, command, asked.queue, asked.task_id, **details)
+
+
+def _failures(groups: Iterable[models.FailureGroup], known: Iterable[models.FoundTask]) -> Iterator[Finding]:
+    """Describe each group of dead tasks with a similar error."""
+    tasks = {task.task_id: task for task in known}
+    for group in groups:
+        task_id = group.last_task_id
+        cause = group.cause if group.count > 1 else ""
+        task = None if cause else tasks.get(task_id)
+        name = f"{group.count} tasks" if cause else (task.title or task.kind) if task else task_id
+        yield Finding(
+            "dead",
+            short(f"{name}: {group.error}"),
+            f"tessera retry --cause {cause}" if cause else f"tessera retry {task_id}",
+            _only(group.queues),
+            task_id,
+            group.count,
+            subject=cause or task_id,
+            since=group.last_at,
+            worker=agent_name(task.worker, task.task_id, task.queue) if task else None,
+            queues=group.queues,
+        )
+
+
+def _doubt(group: models.DoubtGroup, has_more: bool) -> Finding:
+    tasks = f"{group.count:,}{'+' if has_more else ''} task{'' if group.count == 1 else 's'}"
+    first_sentence = re.split(r"(?<=\D)\. ", group.text)[0]
+    return Finding(
+        "doubt",
+        short(f"{tasks} of {group.kind}: {first_sentence}"),
+        f"tessera tasks doubts --cause {group.cause}",
+        _only(group.queues),
+        group.task_id,
+        group.count,
+        subject=group.cause,
+        since=group.last_at,
+        queues=group.queues,
+    )
+
+
+def _only(queues: Collection[str]) -> str | None:
+    return next(iter(queues)) if len(queues) == 1 else None
+
+
+def _agents(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Iterator[Finding]:
+    """Yield each joined agent that needs the user, and each queue that waits for another such reason."""
+    own = list(filter(None, map(agents.problem_of, agents.listed.running)))
+    yield from (advice("agent", each.text, each.command) for each in own if each.needs_user)
+    for queue, reason in reasons.items():
+        if reason and reason.needs_user and reason not in own:
+            yield advice("stalled", reason.text, reason.command, queue=queue, subject=queue)
+
+
+def _set_up(agents: AgentReasons, reasons: Mapping[str, Reason | None]) -> Iterator[Finding]:
+    """Yield what keeps agents from joining, unless it is already the reason why a queue waits."""
+    known = {reason.command for reason in reasons.values() if reason}
+    problems = (each for each in agents.set_up_problems() if each.command not in known)
+    return (advice("agent", each.text, each.command) for each in problems)
+
+
+def _stuck(waiting: team_report.Waiting) -> Finding:
+    command = f"tessera tasks list --state queued --label {shlex.quote(waiting.label)}"
+    return advice("stalled", waiting.summary, command, queue=waiting.queue, count=waiting.tasks)
+
+
+def _stalled(
+    store: Tessera,
+    queues: Mapping[str, models.QueueHealth],
+    reasons: Mapping[str, Reason | None],
+    workers: models.Workers,
+    now_us: int,
+) -> Iterator[Finding]:
+    """Yield the tasks that no worker has a handler for, and the stalled queues that wait for no agent."""
+    has_workers = any((workers.alive or {}).values())
+    for name, queue in queues.items():
+        is_offered = has_workers and name in reasons and not reasons[name]
+        unknown = queue_advice.unknown_kinds(store, name) if is_offered else {}
+        for kind, count in unknown.items():
+            text = f"{count} queued, but {queue_advice.describe_unknown([kind])}"
+            command = f"tessera tasks list --queue {name} --kind {kind} --state queued"
+            yield advice("stalled", text, command, queue=name, subject=name, count=count)
+        if queue.stalled and not (unknown or reasons.get(name)):
+            text = f"{queue.ready} queued, but no worker is claiming"
+            since = rfc3339(now_us - round((queue.oldest_ready_age_seconds or 0) * SECOND_US))
+            arguments = f"{name} --worker NAME -- COMMAND"
+            command = f"tessera work {'MODULE:APP' if queue_advice.has_app(store, name) else arguments}"
+            summary = f"{text} (for {age(since, now_us)})"
+            yield Finding("stalled", summary, command, name, subject=name, what=text, since=since)
+
+
+def _unresponsive(workers: models.Workers, agents: AgentReasons) -> Iterator[Finding]:
+    """Yield the agents that have exited with a task, and the workers that are silent since a lease expired.
+
+    `count` counts those leases.
+    """
+    alive = (workers.alive or {}) | {agent.name: True for agent in agents.listed.running}
+    for each in workers.workers:
+        if each.tasks and agents.listed.has_exited(each.worker):
+            title = short(each.tasks[0].title or each.tasks[0].kind)
+            text = f'{each.worker} has exited with "{title}", which is retried unless you resume that agent'
+            yield advice("agent", text, "")
+        if each.lapsed_at and not (each.tasks or each.has_recovered or alive.get(each.worker)):
+            yield Finding(
+                "worker",
+                f"{each.worker} stopped responding",
+                "tessera workers",
+                count=each.lapses,
+                subject=each.worker,
+                what="stopped responding",
+                since=each.lapsed_at,
+                worker=each.worker,
+            )
+
+
+def _paused(
+    store: Tessera, queues: Mapping[str, models.QueueHealth], paused: Collection[str], agents: AgentList
+) -> Iterator[Finding]:
+    """Yield the paused queues and workers, and the timed pauses of idle queues and of those of agents."""
+    yield from map(paused_queue, sorted(paused))
+    joined = {queue for each in agents.known for queue in each.queues}
+    workers = {WORKER_RESOURCE_PREFIX + each.name: each for each in agents.workers}
+    served = {queue for each in agents.workers for queue in each.queues}
+    waiting = [name for name, each in queues.items() if each.ready and (name in served or not each.leased)]
+    waiting.sort(key=lambda name: queues[name].leased)
+    checked = [*sorted(joined & queues.keys())[:TIMED_PAUSES_MAX], *waiting[:TIMED_PAUSES_MAX]]
+    for name in dict.fromkeys(checked):
+        for pause in timed_pauses(store, name, PAGE_MAX if name in joined | served else 1):
+            if worker := workers.get(pause.resource or ""):
+                text = f"{worker.name} waits for its provider, until {moment(pause.paused_until or '')}"
+                yield Finding("paused", text, pause_finding(name, pause).command, name)
+            elif (pause.resource or "").startswith(WORKER_RESOURCE_PREFIX):
+                continue  # that worker has exited
+            elif name in joined or not (pause.kind or pause.resource or queues[name].leased):
+                yield pause_finding(name, pause)

@@ -1,0 +1,270 @@
+"""Search for tasks, count them, and group failures by cause."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import FAILURES_SCANNED_MAX, INTEGER_MAX
+from tessera.core.names import EFFECT_CLASSES
+from tessera.core.runtime import Runtime
+from tessera.core.states import DONE, LEASED, STATES
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
+from tessera.monitoring.triage.filters import TaskScan, workers
+from tessera.monitoring.triage.models import (
+    AskFailures,
+    CountTasks,
+    FailureGroup,
+    FailureGroups,
+    FindTasks,
+    FoundTask,
+    FoundTasks,
+    TaskCount,
+)
+from tessera.monitoring.triage.rows import DeadTask
+from tessera.monitoring.triage.task_causes import causes_of
+from tessera.queue.handover.rows import OverviewRow
+from tessera.queue.leasing import handover
+from tessera.queue.rows import TaskRow
+from tessera.queue.state import tasks
+from tessera.queue.state.lineages import Lineages, successors
+from tessera.queue.waits.reasons import wait_reasons
+from tessera.storage.port import Transaction
+
+OUTPUT_BYTES_MAX: Final = 16 << 10  # of each output in a page
+_CHILDREN_CHUNK: Final = 200  # tasks whose parents are read together
+# Sort keys for the orders other than by age.
+_SORT_KEYS: Final[dict[str, Callable[[TaskRow], tuple[int, int]]]] = {
+    "changed": lambda row: (-row.updated_at, -row.serial),
+    "priority": lambda row: (-row.priority, row.serial),
+}
+
+
+def find_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks) -> FoundTasks:
+    """Search for tasks in the queues that the caller can read, newest first by default.
+
+    One call scans at most 10,000 tasks or 32 MiB of text. If the call reaches that limit, the page ends early
+    and `next` continues the scan.
+
+    Sorting by `changed` or `priority` considers only the newest tasks, up to that limit. Older tasks are
+    never returned.
+    """
+    return _find(tx, caller, request, once=False)
+
+
+def find_once(tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks) -> FoundTasks:
+    """Search for tasks, and list a retried task once."""
+    return _find(tx, caller, request, once=True)
+
+
+def _find(tx: Transaction, caller: Caller, request: FindTasks, *, once: bool) -> FoundTasks:
+    scan = TaskScan(tx, caller, request, oldest_first=request.sort == "oldest", once=once)
+    sort_key = _SORT_KEYS.get(request.sort)
+    if sort_key is not None:
+        begin = None if not request.after else sort_key(tasks.get_task(tx, caller, request.after))
+        found = sorted(
+            (row for row in scan.after(None) if begin is None or sort_key(row) > begin), key=sort_key
+        )
+        rows = found[: request.limit + 1]
+        last = None
+    else:
+        rows = list(islice(scan.after(_serial(tx, caller, request.after)), request.limit + 1))
+        last = None if scan.ended else scan.last
+    page = _page(tx, caller, scan, rows, request.limit, last)
+    return _with_outputs(tx, caller, page, rows) if request.outputs else page
+
+
+def _with_outputs(tx: Transaction, caller: Caller, page: FoundTasks, rows: Sequence[TaskRow]) -> FoundTasks:
+    done = {row.serial: row.task_id for row in rows if row.state == DONE and tasks.shows_brief(caller, row)}
+    short = tx.all("short_outputs", serials=json_text(list(done)), bytes=OUTPUT_BYTES_MAX)
+    texts = {done[row.serial]: row.text.decode(errors="replace") for row in short}
+    return replace(
+        page, tasks=[replace(task, output_json=texts.get(task.task_id, msgspec.UNSET)) for task in page.tasks]
+    )
+
+
+def find_top_level(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: FindTasks
+) -> tuple[FoundTasks, bool]:
+    """List the newest tasks, leaving out child tasks and the earlier tries of retried tasks.
+
+    Return the page of tasks, and True if any children were left out. A child whose parent is outside the
+    searched queues is still listed. The request may filter only by queue.
+    """
+    scan = TaskScan(tx, caller, request, once=True)
+    parents: set[int] = set()
+
+    def top_level(rows: Iterator[TaskRow]) -> Iterator[TaskRow]:
+        covered = tasks.covered(tx, caller, request.queue)
+        queues = None if covered is None else set(msgspec.json.decode(covered))
+        while chunk := list(islice(rows, _CHILDREN_CHUNK)):
+            listed = {row.parent for row in chunk if row.parent is not None}
+            if queues is not None and listed:
+                listed = {row.serial for row in tasks.numbered(tx, listed).values() if row.queue in queues}
+            for row in chunk:
+                if row.parent is not None and row.parent in listed:
+                    parents.add(row.parent)
+                else:
+                    yield row
+
+    rows = list(islice(top_level(scan.after(_serial(tx, caller, request.after))), request.limit + 1))
+    return _page(tx, caller, scan, rows, request.limit, None if scan.ended else scan.last), bool(parents)
+
+
+def _page(
+    tx: Transaction, caller: Caller, scan: TaskScan, rows: list[TaskRow], limit: int, last: TaskRow | None
+) -> FoundTasks:
+    """Build a page of search results from the first `limit` of `rows`.
+
+    `last` is the task at which the scan stopped, or None if the scan reached the end. The next page starts
+    after `last`. If `rows` does not fit on one page, the next page starts with the first row left over.
+    """
+    if len(rows) > limit:
+        last = rows[limit - 1]
+    after = None if last is None else last.task_id
+    return FoundTasks(
+        tasks=_summaries(tx, caller, rows[:limit]),
+        as_of=rfc3339(tx.now),
+        looked=scan.scanned,
+        next=after,
+    )
+
+
+def count_tasks(tx: Transaction, runtime: Runtime, caller: Caller, request: CountTasks) -> TaskCount:
+    """Count the tasks that match a filter.
+
+    Simple filters, such as queue and state, are counted in full. For other filters, one call scans up to
+    10,000 tasks, so the count may be partial. Continue from the response's `next` cursor and add up the
+    counts.
+    """
+    return _count(tx, caller, request, once=False)
+
+
+def count_once(tx: Transaction, runtime: Runtime, caller: Caller, request: CountTasks) -> TaskCount:
+    """Count the tasks that match a filter, and a retried task once."""
+    return _count(tx, caller, request, once=True)
+
+
+def _count(tx: Transaction, caller: Caller, request: CountTasks, *, once: bool) -> TaskCount:
+    scan = TaskScan(tx, caller, request, once=once)
+    if scan.by_index:
+        count = scan.count()
+        return TaskCount(count=count, looked=count, next=None)
+    count = sum(1 for _ in scan.after(_serial(tx, caller, request.beyond)))
+    after = None if scan.ended or scan.last is None else scan.last.task_id
+    return TaskCount(count=count, looked=scan.scanned, next=after)
+
+
+def failures(tx: Transaction, runtime: Runtime, caller: Caller, request: AskFailures) -> FailureGroups:
+    """Group the dead tasks that still need attention by their error.
+
+    Tasks that were requeued, or marked as needing no attention, are left out. Errors that differ only in
+    numbers, ids, paths, addresses and times form one group. A Python worker's exceptions are grouped by their
+    type and place instead. One call scans up to 5,000 dead tasks, newest first.
+    """
+    queues = tasks.covered(tx, caller, request.queue)
+    before = _serial(tx, caller, request.beyond) or INTEGER_MAX
+    rows: list[DeadTask] = tx.all("latest_dead", queues=queues, before=before, limit=FAILURES_SCANNED_MAX)
+    lineages = Lineages(tx, (row.serial for row in rows if row.related is not None))
+    causes = causes_of(tx, {row.serial: row.last_error for row in rows})
+    groups: defaultdict[str, list[DeadTask]] = defaultdict(list)
+    for row in rows:
+        if row.cancel_reason is None and (row.related is None or not lineages.successor(row.serial)):
+            groups[causes[row.serial]].append(row)
+    names = {queue.queue: queue.name for queue in tx.all("all_queues")} if groups else {}
+    found = [
+        FailureGroup(
+            cause=cause,
+            error=_headline(dead[0].last_error),
+            count=len(dead),
+            queues={names[queue]: count for queue, count in Counter(row.queue for row in dead).most_common()},
+            first_at=rfc3339(min(row.updated_at for row in dead)),
+            last_at=rfc3339(max(row.updated_at for row in dead)),
+            last_task_id=dead[0].task_id,
+        )
+        for cause, dead in groups.items()
+    ]
+    found.sort(key=lambda group: (-group.count, group.error))
+    after = rows[-1].task_id if len(rows) == FAILURES_SCANNED_MAX else None
+    return FailureGroups(failures=found, as_of=rfc3339(tx.now), looked=len(rows), next=after)
+
+
+def _headline(error: str | None) -> str:
+    from tessera.core.failures.causes import headline  # imported lazily, like `cause_of`
+
+    return headline(error)
+
+
+def _excerpt(error: str) -> str:
+    from tessera.core.failures.causes import error_excerpt
+
+    return error_excerpt(error)
+
+
+def titles(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> dict[int, str]:
+    """Return the tasks' titles, keyed by each task's serial (row id).
+
+    The result is empty if the caller's API key is restricted to a workspace (a tenant). Such a key may read a
+    task's input only while it holds the lease, and a title can reveal part of the input.
+    """
+    if not rows or caller.workspace_id is not None:
+        return {}
+    return handover.titles_of(tx, [row.serial for row in rows])
+
+
+def overview_rows(tx: Transaction, rows: Sequence[TaskRow]) -> dict[int, OverviewRow]:
+    """Return each task's overview, including its latest progress, keyed by the task's serial (row id)."""
+    serials = json_text([row.serial for row in rows])
+    return {row.serial: row for row in tx.all("overview_of", serials=serials)} if rows else {}
+
+
+def _serial(tx: Transaction, caller: Caller, after: str | None) -> int | None:
+    return None if not after else tasks.get_task(tx, caller, after).serial
+
+
+def _summaries(tx: Transaction, caller: Caller, rows: Sequence[TaskRow]) -> list[FoundTask]:
+    if not rows:
+        return []
+    title_of = titles(tx, caller, rows)
+    worker_of = workers(tx, rows)
+    successor_of = successors(tx, rows)
+    held = {row.serial: row.fencing_token for row in rows if row.state == LEASED}
+    overview = overview_rows(tx, [row for row in rows if row.serial in held])
+    current = {serial: entry for serial, entry in overview.items() if entry.fencing_token == held[serial]}
+    reasons = wait_reasons(tx, rows)
+    lineages = Lineages(tx, (row.serial for row in rows if row.requeued_from))
+    causes = causes_of(tx, {row.serial: row.last_error for row in rows if row.last_error is not None})
+    return [
+        FoundTask(
+            task_id=row.task_id,
+            title=title_of.get(row.serial, ""),
+            queue=tasks.queue_of(tx, row).name,
+            kind=row.kind,
+            effect_class=EFFECT_CLASSES[row.effect],
+            priority=row.priority,
+            state=STATES[row.state],
+            wait_reason=reasons.get(row.serial),
+            attempts=row.attempts,
+            failures=row.failures,
+            worker=worker_of.get(row.serial),
+            expires_at=rfc3339_or_none(row.expires_at),
+            created_at=rfc3339(row.created_at),
+            updated_at=rfc3339(row.updated_at),
+            last_error=None if row.last_error is None else _excerpt(row.last_error),
+            cause=causes.get(row.serial),
+            requeued_as=successor_of.get(row.serial),
+            progress=current[row.serial].line if row.serial in current else None,
+            fraction=current[row.serial].fraction if row.serial in current else None,
+            labels=label_text.decode(row.labels) if row.labels else msgspec.UNSET,
+            original_id=lineages.original_id(row) if row.requeued_from else msgspec.UNSET,
+        )
+        for row in rows
+    ]

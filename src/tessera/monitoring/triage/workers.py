@@ -1,0 +1,169 @@
+"""Track which workers are alive, hold leases, or have recently lost leases."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Final
+
+from msgspec import UNSET
+
+from tessera.access import grants, key_expiry
+from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import ANNOUNCE_SECONDS, PAGE_MAX, SECOND_US, WORKER_GONE_SECONDS
+from tessera.core.names import EVENT_NUMBER
+from tessera.core.runtime import Runtime
+from tessera.core.states import LEASED
+from tessera.core.times.timestamps import rfc3339
+from tessera.monitoring.triage import worker_addresses
+from tessera.monitoring.triage.models import AskWorkers, HeldTask, RunningWorker, Workers, WorkerView
+from tessera.monitoring.triage.search import overview_rows, titles
+from tessera.queue.handover.rows import OverviewRow
+from tessera.queue.limits import resources
+from tessera.queue.models import Announced, AnnounceWorker
+from tessera.queue.rows import EventRow, TaskRow
+from tessera.queue.state import tasks
+from tessera.queue.state.event_search import first_event_at
+from tessera.storage.port import Transaction
+
+LEASES_SCANNED_MAX: Final = 5_000  # leases scanned for the list of workers
+WORKER_KEPT_SECONDS: Final = 86_400
+LAPSES_SHOWN_SECONDS: Final = 3_600
+LAPSES_SEARCHED_MAX: Final = 200_000  # event log entries scanned for expired leases
+
+
+def announce_worker(tx: Transaction, runtime: Runtime, caller: Caller, request: AnnounceWorker) -> Announced:
+    """Report that a worker is running.
+
+    The worker counts as alive for a minute. Its claims keep tasks that have crashed apart from each other.
+    """
+    queues = {tasks.accessible_queue(tx, caller, name).queue for name in request.queues}
+    warning = key_expiry.warning_for(tx, caller)
+    kinds = json_text(request.kinds) if request.kinds else None
+    runtime.reach("announce_worker.read")
+
+    tx.save_any("forget_workers", [SimpleNamespace(before=tx.now - WORKER_KEPT_SECONDS * SECOND_US)])
+    for queue in sorted(queues):
+        tx.write(
+            "announce_worker",
+            worker=request.worker,
+            queue=queue,
+            slots=request.slots,
+            kinds=kinds,
+            now=tx.now,
+        )
+    if request.addresses:
+        gone = SimpleNamespace(before=tx.now - WORKER_GONE_SECONDS * SECOND_US)
+        tx.save_any("forget_worker_addresses", [gone])
+        worker_addresses.save(tx, request.worker, request.queues, request.addresses)
+    if warning:
+        tx.write("note_key_use", key_id=caller.key_id, now=tx.now)
+    runtime.reach("announce_worker.written")
+    return Announced(ANNOUNCE_SECONDS, warning)
+
+
+def workers(tx: Transaction, runtime: Runtime, caller: Caller, request: AskWorkers) -> Workers:
+    """List the workers that hold leases, sorted by name, each with its leased tasks.
+
+    Workers whose lease expired in the last hour are included too. Only queues that the caller can read are
+    covered.
+    """
+    queues = tasks.all_covered(tx, caller)
+    rows: list[TaskRow] = tx.all(
+        "tasks_page_of",
+        after=0,
+        limit=LEASES_SCANNED_MAX + 1,
+        queues=queues,
+        kind=None,
+        states=json_text([LEASED]),
+    )
+    held: dict[str, list[TaskRow]] = {}
+    for row in rows[:LEASES_SCANNED_MAX]:
+        if row.worker is not None:
+            held.setdefault(row.worker, []).append(row)
+    visible = {row.name for row in tasks.visible_queues(tx, caller) if grants.sees_queue(caller, row.name)}
+    lapses = [event for event in _lapses(tx) if event.queue in visible]
+    seen = tx.all("announcements", since=tx.now - WORKER_KEPT_SECONDS * SECOND_US, limit=LEASES_SCANNED_MAX)
+    times = Counter(event.worker for event in lapses)
+    lapsed_at = {event.worker: event.at for event in reversed(lapses)}
+    recovered = {row.worker for row in seen if row.seen_at > lapsed_at.get(row.worker, tx.now)}
+    names = sorted(name for name in {*held, *lapsed_at} if name is not None and name > (request.beyond or ""))
+    page = names[:PAGE_MAX]
+    shown = [row for name in page for row in held.get(name, [])]
+    title_of = titles(tx, caller, shown)
+    overview = overview_rows(tx, shown)
+    return Workers(
+        workers=[
+            WorkerView(
+                worker=name,
+                tasks=[
+                    _held(tx, row, title_of.get(row.serial, ""), overview[row.serial])
+                    for row in held.get(name, [])
+                ],
+                lapsed_at=rfc3339(lapsed_at[name]) if name in lapsed_at else None,
+                lapses=times[name],
+                has_recovered=name in recovered or UNSET,
+            )
+            for name in page
+        ],
+        whole=len(rows) <= LEASES_SCANNED_MAX,
+        next=page[-1] if len(page) < len(names) else None,
+        alive={
+            row.worker: tx.now - row.seen_at < WORKER_GONE_SECONDS * SECOND_US
+            for row in reversed(seen)
+            if row.queue in visible
+        }
+        or UNSET,
+    )
+
+
+def running(tx: Transaction, queues: str | None) -> list[RunningWorker]:
+    """List the workers that are alive and serve one of `queues`, a JSON array or None for all."""
+    after = tx.now - WORKER_GONE_SECONDS * SECOND_US
+    addresses_of = worker_addresses.by_announcement(tx, after)
+    served: dict[tuple[str, ...], list[str]] = {}  # workers that share a name may have different addresses
+    for row in tx.all("running_workers", after=after, queues=queues, limit=LEASES_SCANNED_MAX):
+        served.setdefault((row.worker, *addresses_of.get(row, ())), []).append(row.queue)
+    return [
+        RunningWorker(name, sorted(names), addresses) for (name, *addresses), names in sorted(served.items())
+    ]
+
+
+def _lapses(tx: Transaction) -> Sequence[EventRow]:
+    """Return an event for each lease that expired in the last hour, latest first."""
+    last = tx.one("last_seq").value or 0
+    hour_ago = tx.now - LAPSES_SHOWN_SECONDS * SECOND_US
+    first = max(first_event_at(tx, hour_ago, last), last - LAPSES_SEARCHED_MAX)
+    return tx.all(
+        "events_of_type",
+        first=first,
+        until=last + 1,
+        type=EVENT_NUMBER["lease_lapsed"],
+        limit=LEASES_SCANNED_MAX,
+    )
+
+
+def _held(tx: Transaction, row: TaskRow, title: str, overview: OverviewRow) -> HeldTask:
+    """Describe a leased task. The time of its last heartbeat is derived from the lease's expiry time."""
+    assert row.claimed_at is not None
+    assert row.expires_at is not None
+    assert row.hard_expires_at is not None
+    queue = tasks.queue_of(tx, row)
+    current = overview.fencing_token == row.fencing_token
+    heard_at = row.expires_at - queue.heartbeat_seconds * queue.miss_limit * SECOND_US
+    return HeldTask(
+        task_id=row.task_id,
+        title=title,
+        queue=queue.name,
+        kind=row.kind,
+        attempts=row.attempts,
+        claimed_at=rfc3339(row.claimed_at),
+        heard_at=rfc3339(min(tx.now, max(row.claimed_at, heard_at))),
+        expires_at=rfc3339(row.expires_at),
+        hard_expires_at=rfc3339(row.hard_expires_at),
+        progress=overview.line if current else None,
+        fraction=overview.fraction if current else None,
+        alone=resources.named(row.uses, resources.ALONE),
+    )

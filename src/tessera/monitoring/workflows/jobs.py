@@ -1,0 +1,178 @@
+"""Present a workflow with delegated tasks as a job: a tree with one node for each piece of work.
+
+The swarm board's cards supply the nodes, so a change's rounds, reviews and landings count as one task.
+
+Why: docs/decisions/web-ui.md#a-job-is-a-workflow
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.access.grants import Caller
+from tessera.changes import attempts, stored
+from tessera.changes.cards import Card, CardMaker
+from tessera.changes.chains import Chain
+from tessera.changes.loading import CardTask, Loader, swarm_queues
+from tessera.changes.names import STARTED_WORKER, with_landings
+from tessera.changes.stages import Stage, Stages
+from tessera.core.agent_names import agent_name
+from tessera.core.credentials.redaction import redact
+from tessera.core.task_addresses import RECIPIENT, SENDER, WORKTREE_PREFIX
+from tessera.core.text.label_text import value_of
+from tessera.core.times.timestamps import rfc3339
+from tessera.monitoring.workflows.members import Member, Workflow
+from tessera.monitoring.workflows.models import TeamJob, TeamTask
+from tessera.queue.leasing import handover
+from tessera.queue.state import tasks
+from tessera.storage.port import Transaction
+
+UNFINISHED: Final = ("needs-you", "working", "in-review", "checking", "blocked", "queued")
+# In the order in which tasks are chosen for a short list.
+STAGES: Final = (
+    "needs-you", "failed", *UNFINISHED[1:], "submitted", "returned", "landed", "unchanged", "done",
+    "cancelled",
+)  # fmt: skip
+_JOINED_NAME: Final = re.compile(r"[^.@]+\.[^@]+-([a-z]+-\d+)")  # such as laptop.api-claude-1
+
+
+class Job:
+    """The stored facts about a job, from which its tree and its conversation are built."""
+
+    def __init__(self, tx: Transaction, caller: Caller, flow: Workflow) -> None:
+        self._flow = flow
+        self.loader = Loader(tx, caller, {member.queue for member in flow.members})
+        self.loader.add(tasks.numbered(tx, {member.serial for member in flow.members}).values())
+        stages = Stages(self.loader)
+        chain_of = {step.task_id: chain for chain in stages.chains for step in chain.tasks}
+        firsts = {id(chain_of.get(member.task_id)): member for member in reversed(flow.members)}
+        self.chains = {each: chain_of[each.task_id] for each in firsts.values() if each.task_id in chain_of}
+        self.maker = CardMaker(self.loader, stages, [*self.chains.values()])
+        cards = self.maker.cards([(chain, stages.position(chain)) for chain in self.chains.values()])
+        self.cards = dict(zip(self.chains, cards, strict=True))
+        self._questions = stages.questions
+        swarms = with_landings({row.name for row in tx.all("all_queues")})
+        self._unreadable = {*swarms} - {*swarm_queues(tx, caller)}  # the key cannot read their landings
+        senders = [value_of(step.row.labels, SENDER) for _, step in sorted(self.loader.steps.items())]
+        self.lead = next(filter(None, senders), "")
+        names = {*filter(None, senders), *(card.worker for card in cards)}
+        self._namesakes = Counter(found[1] for name in names if (found := _JOINED_NAME.fullmatch(name)))
+        self._queues = {step.task_id: step.queue for step in self.loader.steps.values()}
+
+    def short_name(self, name: str | None, task_id: str = "") -> str:
+        """Return an agent's name without its machine and directory, unless that would be ambiguous."""
+        name = agent_name(name, task_id, self._queues.get(task_id))
+        if started := STARTED_WORKER.fullmatch(name):  # a swarm has taken a part, or a retry
+            return f"{started[1]} (started)"
+        found = _JOINED_NAME.fullmatch(name)
+        if found and self._namesakes[found[1]] <= 1:
+            return found[1]
+        return re.sub(r"@[^@]*:.*", "", name)
+
+    def view(self, limit: int, *, focus: bool = False, stage: str | None = None) -> TeamJob:
+        """Return the job with its `limit` most urgent tasks, and the tasks above those.
+
+        With `focus`, the requested task and its parts are chosen first. With `stage`, only tasks in it are.
+        """
+        start = self._flow.start
+        roots = [member for member in self._flow.members if member.parent is None]
+        nodes = {member: self._node(member) for member in _outline(roots) if member in self.chains}
+        ranked = sorted(
+            (member for member in nodes if stage in (None, nodes[member].stage)),
+            key=lambda each: (focus and start not in (each, each.parent), STAGES.index(nodes[each].stage)),
+        )
+        listed = {each for member in ranked[:limit] for each in (member, *member.ancestors)}
+        counts = Counter(node.stage for node in nodes.values())
+        first = next(iter(nodes.values()), None)
+        return TeamJob(
+            task_id=first.task_id if first else start.task_id,
+            title=first.title if first else start.kind,
+            lead=self.short_name(self.lead),
+            created_at=rfc3339(min(member.first_created_at for member in self._flow.members)),
+            updated_at=rfc3339(max(step.row.updated_at for step in self.loader.steps.values())),
+            counts={name: counts[name] for name in STAGES if name in counts},
+            is_finished=counts.keys().isdisjoint(UNFINISHED),
+            cost_usd=self._cost_usd(nodes.values()),
+            unmeasured=sum(node.is_unmeasured for node in nodes.values()),
+            is_truncated=self._flow.is_truncated or self._flow.has_hidden or "submitted" in counts,
+            tasks=[node for member, node in nodes.items() if member in listed],
+        )
+
+    def _cost_usd(self, nodes: Iterable[TeamTask]) -> float | None:
+        """Return the recorded cost, with that of the children that a restart from scratch has discarded."""
+        discarded = round(self._flow.cost_usd - sum(each.cost_usd for each in self._flow.members), 9)
+        is_recorded = discarded or any(node.cost_usd is not None for node in nodes)
+        return self.maker.cost_usd + discarded if is_recorded else None
+
+    def _node(self, member: Member) -> TeamTask:
+        chain = self.chains[member]
+        card = self.cards[member]
+        ask = card.position.ask
+        asked = self._questions.get(chain.last.row.serial, ())
+        question = next((row for row in asked if ask and row.question_id == ask.question_id), None)
+        outcomes = [self.loader.outcomes.get(each.task_id) for each in chain.landings]
+        landed = [each for each in outcomes if isinstance(each, stored.Landed)]
+        recipient = value_of(chain.tasks[-1].row.labels, RECIPIENT) or ""
+        node = TeamTask(
+            task_id=member.task_id,
+            parent_id=member.parent.task_id if member.parent else None,
+            depth=len(member.ancestors),
+            title=card.title,
+            stage=self._stage(chain, card),
+            note=redact(self._note(member, card)),
+            agent=self.short_name(card.worker)
+            or self.short_name(question.worker if question else "", card.last_id),
+            recipient=self.short_name(recipient.removeprefix(WORKTREE_PREFIX).partition("@")[0]),
+            question=handover.question(question, self.loader.tx.now) if question else None,
+            review=self._review(chain),
+            commits=[each.landed for each in landed],
+            branch=landed[-1].into if landed and not landed[-1].pushed_to else "",
+            has_diff=any(not isinstance(each, stored.Accepted) for each in outcomes),
+            cost_usd=card.cost_usd if self.maker.has_prices(chain) else None,
+            is_unmeasured=card.is_unmeasured,
+        )
+        return self._with_attempt(node, chain)
+
+    def _with_attempt(self, node: TeamTask, chain: Chain[CardTask]) -> TeamTask:
+        """Add what the user compares, if a task is a competing attempt. Only its newest round counts."""
+        group = attempts.group_of(chain.tasks[0].task_id)
+        review = self.maker.checkpoints.get(chain.last.row.serial, stored.Checkpoint()).review
+        if not (group and review):
+            return replace(node, attempt_of=group)
+        summary = redact(review.summary)
+        return replace(node, attempt_of=group, summary=summary, check=review.check, size=review.diff.size)
+
+    def _stage(self, chain: Chain[CardTask], card: Card) -> str:
+        if card.position.stage is Stage.UNCHANGED and chain.outcome in (None, stored.Accepted(None)):
+            return "submitted" if card.queue in self._unreadable else "done"
+        return card.position.stage.value
+
+    def _note(self, member: Member, card: Card) -> str:
+        if card.waits_for:
+            return f"Waits for: {', '.join(each.title for each in card.waits_for)}"
+        parts = [self.cards[each] for each in member.children if each.origin and each in self.cards]
+        pending = sum(part.can_cancel for part in parts)
+        if pending and card.position.stage is Stage.WORKING and not card.position.note:
+            return f"Waits for {pending:,} of {len(parts):,} delegated parts"
+        return card.position.note
+
+    def _review(self, chain: Chain[CardTask]) -> str:
+        for landing in reversed(chain.landings):
+            review = self.maker.checkpoints.get(landing.row.serial, stored.Checkpoint()).review
+            if review and review.approvers:
+                names = (name.removesuffix(", reviewer agent") for name in review.approvers)
+                return f"{' and '.join(names)} approved"
+            if review and review.verdict:
+                return f"{review.reviewer} {review.verdict.verb}"
+        return ""
+
+
+def _outline(members: Sequence[Member]) -> Iterator[Member]:
+    for member in sorted(members, key=lambda each: each.first_created_at):
+        yield member
+        yield from _outline(member.children)

@@ -1,0 +1,1 @@
+"""Read plan files, such as checklists and issue exports, into tasks with dependencies."""

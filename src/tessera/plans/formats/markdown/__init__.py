@@ -1,0 +1,105 @@
+"""Read plans written in Markdown or plain text."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+from tessera.core.errors import InvalidRequest
+from tessera.plans.formats.markdown import (
+    backlog,
+    bullets,
+    checklist,
+    detection,
+    elements,
+    items,
+    kiro,
+    lines,
+    plausibility,
+    prose,
+    sections,
+    spec_kit,
+    steps,
+    tables,
+    todos,
+    whole,
+)
+from tessera.plans.formats.markdown.backlog import read_directory
+from tessera.plans.formats.markdown.document import Document
+from tessera.plans.formats.markdown.outline import parse
+from tessera.plans.model import Item, Place, Plan, Remark
+from tessera.plans.references import hold_dependents
+
+__all__ = ["FORMATS", "read", "read_directory"]
+
+_READERS: Final[dict[str, Callable[[Document], Plan]]] = {
+    module.NAME: module.read
+    for module in (
+        *(backlog, spec_kit, kiro, steps, checklist),
+        *(sections, todos, elements, tables, lines, bullets, whole),
+    )
+} | {checklist.OPENSPEC: checklist.read, checklist.RALPH: checklist.read_with_priorities}
+FORMATS: Final = tuple(_READERS)
+_SELF_CONTAINED: Final = (backlog.NAME, whole.NAME)  # the task is the whole file
+_WITHOUT_BACKGROUND: Final = (*_SELF_CONTAINED, spec_kit.NAME, lines.NAME)
+_NUMBERED: Final = re.compile(r"[*_]{0,2}(?:Step \d|\d+[.)])", re.I)
+
+
+def read(text: str, file: str, format: str | None = None) -> Plan:
+    """Parse the Markdown or plain-text plan in `text`.
+
+    `format` is one of `FORMATS`, optionally followed by a colon and the only heading to read below. By
+    default it is detected, and the plan may have `doubts`. Raise `InvalidRequest` if `text` cannot be parsed.
+    """
+    document = parse(text, file)
+    chosen = format or detection.format_of(document)
+    name, _, heading = chosen.partition(":")
+    part = document.below(heading) if heading else document
+    if heading and not (part.sections[1:] or part.entries or part.tables):
+        raise InvalidRequest(f"{file}: there is no list or section below a heading {heading!r}")
+    plan = _READERS[name](part)
+    plan.format = chosen
+    plan.remarks += document.remarks if name not in _SELF_CONTAINED else ()
+    plan.remarks += (Remark(doubt.place, doubt.cause, format is not None) for doubt in document.doubts)
+    if name not in _WITHOUT_BACKGROUND:
+        prose.attach_background(document, plan.items)
+    if any(item.spans for item in plan.items):
+        plan.list_items = _list_items(replace(document, remarks=[], doubts=[]))
+    hold_dependents(plan)
+    if document.is_sequential is None:
+        plan.is_sequential |= bool(heading) and all(each.marker[:1].isdigit() for each in part.entries[:1])
+        plan.unordered_steps = _unordered_steps(document, plan)
+    else:
+        plan.is_sequential = document.is_sequential
+        plan.is_declared_parallel = not document.is_sequential
+    if format is None:
+        plan.doubts = [*plausibility.doubts(document, plan), *document.doubts]
+    plan.remarks = sorted(dict.fromkeys(plan.remarks), key=lambda remark: remark.place.line)
+    return plan
+
+
+def _list_items(document: Document) -> list[Item]:
+    """Return an item for each checkbox, or else for each row, line or bullet."""
+    name = detection.list_format(document)
+    if name in (checklist.OPENSPEC, checklist.RALPH, checklist.NAME):
+        return items.finish(document, items.of_boxes(document))
+    return _READERS[name](document).items if name else []
+
+
+def _unordered_steps(document: Document, plan: Plan) -> Place | None:
+    """Detect tasks that are numbered, as if they should run in order, but have no dependencies.
+
+    Return the file and line of the first numbered task. Return None if fewer than two open tasks are
+    numbered, or if any of them has a dependency.
+    """
+    numbered = {document.place(entry.line) for entry in document.entries if entry.marker[:1].isdigit()}
+    found = [
+        item
+        for item in plan.items
+        if item.is_open and (item.place in numbered or _NUMBERED.match(item.title))
+    ]
+    return (
+        found[0].place if len(found) > 1 and not any(item.after or item.follows for item in found) else None
+    )

@@ -1,0 +1,159 @@
+"""Checklists, such as a TODO.md or a roadmap. Only checkboxes are tasks.
+
+OpenSpec's `tasks.md` and the `fix_plan.md` of the Ralph agent loop are checklists too.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tessera.plans import numbering
+from tessera.plans.formats.markdown import (
+    headings,
+    items,
+    lines,
+    marks,
+    parts,
+    phases,
+    prose,
+    sections,
+    series,
+    tables,
+)
+from tessera.plans.formats.markdown.document import Document, Entry, Section
+from tessera.plans.model import CRITERION, DONE, PLACEHOLDER, Item, Plan
+
+NAME: Final = "checklist"
+OPENSPEC: Final = "openspec"
+RALPH: Final = "ralph-fix-plan"
+_UNNUMBERED_TASK: Final = re.compile(r"[*_]{0,2}Task[*_]{0,2}:")
+
+
+def matches(document: Document) -> bool:
+    """Return True if the file has at least one open or checked checkbox.
+
+    Plain text with one task per line does not count, even if its finished lines start with `[x]`. The `lines`
+    format reads such files.
+    """
+    if all(entry.mark and not entry.marker for entry in document.boxes) and _has_plain_lines(document):
+        return False
+    return any(marks.of_box(entry.mark or "") in (None, DONE) for entry in document.boxes)
+
+
+def read(document: Document) -> Plan:
+    """Return a plan with one task for each checkbox.
+
+    A task waits for the tasks nested under it. Below an item such as "Task 2", they are its steps instead.
+    """
+    found = items.of_boxes(document, has_steps=lambda entry: entry.mark == "" and _is_one_change(entry.text))
+    items.report_ignored(document, found, has_notes=headings.is_design(document))
+    tables.report_ignored(document)
+    if _has_plain_lines(document):
+        line = next(section.prose[0] for section in document.sections if section.prose)
+        document.warn(line, "Lines without a checkbox are not tasks in this file.")
+    prose.attach_to_lone_items(document, found)
+    _skip_criteria(document, found)
+    placed = _place_summaries(document, found)
+    listed = items.finish(document, found)
+    parts.merge(document, found)
+    return Plan(
+        NAME, listed + phases.order(document, listed, placed), is_sequential=_is_ordered(document, found)
+    )
+
+
+def variant(document: Document) -> str:
+    """Return the name of a checklist's format. OpenSpec numbers the checkboxes under `## 2.` as `2.1`."""
+    numbers = ((re.match(r"(\d+\.)\d", box.text), box.section.title) for box in document.boxes)
+    if 2 * sum(title.startswith(number[1]) for number, title in numbers if number) > len(document.boxes):
+        return OPENSPEC
+    names = map(marks.words, (document.file, *(section.title for section in document.sections)))
+    return RALPH if any("fix plan" in name or name == "high priority" for name in names) else NAME
+
+
+def read_with_priorities(document: Document) -> Plan:
+    """Read a checklist, taking priorities from headings such as "High Priority"."""
+    plan = read(document)
+    priorities = {
+        title: marks.priority(title)
+        for title in {title for item in plan.items for title in item.headings}
+        if "priority" in title.lower() or marks.words(title).startswith(("critical", "urgent", "p0", "p1"))
+    }
+    for item in plan.items:
+        item.priority = next((priorities[title] for title in item.headings[::-1] if title in priorities), 0)
+    return plan
+
+
+def _is_one_change(title: str) -> bool:
+    number = numbering.split(title)
+    is_id = number is not None and number.label in ("t", "us")  # these only name an item
+    return bool(
+        _UNNUMBERED_TASK.match(title)
+        or (number and number.kind in (numbering.Kind.TASK, numbering.Kind.STEP) and not is_id)
+    )
+
+
+def _is_ordered(document: Document, found: dict[Entry, Item]) -> bool:
+    """Return True if the items are the successive steps of one change, and state no order of their own."""
+    if any(item.after or item.given_key or item.alone for item in found.values()):
+        return False
+    titles = [entry.text for entry, item in found.items() if not item.is_group and not item.parent]
+    ordered = sum(
+        _is_one_change(title)
+        or number.kind is numbering.Kind.PHASE
+        or (not number.label and not number.value.isdigit())
+        for title in titles
+        if (number := numbering.split(title) or numbering.Number("", "0", title))
+    )
+    return (len(titles) > 1 and 2 * ordered > len(titles)) or (
+        not headings.is_list(document) and (headings.is_design(document) or headings.has_tracker(document))
+    )
+
+
+def _skip_criteria(document: Document, found: dict[Entry, Item]) -> None:
+    """Skip checkboxes such as acceptance criteria, unless the file has no others."""
+    roles = headings.criteria_roles(document)
+    criteria = [
+        item
+        for entry, item in found.items()
+        if headings.role_above(entry) in roles and not numbering.split(entry.text)
+    ]
+    if len(criteria) < len(found) and (unticked := [item for item in criteria if item.is_open]):
+        document.warn(
+            unticked[0].place.line - 1,
+            f"Criteria are background for the tasks ({len(unticked)}, from here). Move one to run it.",
+        )
+        for item in unticked:
+            item.skipped = CRITERION
+
+
+def _place_summaries(document: Document, found: dict[Entry, Item]) -> dict[Item, Section]:
+    """Map each checkbox that stands for a phase to that phase.
+
+    If the phase has a checklist, that has the tasks, unless the summary is ticked.
+    """
+    named = [each for each in document.sections if phases.is_phase(each.title) and not each.is_title]
+    summaries = sections.tracking_boxes(document, named)
+    placed = {}
+    is_tracked = headings.has_tracker(document)
+    for section in named:
+        boxes = [
+            box
+            for box in series.boxes_in(document, section)
+            if box in found and found[box].skipped not in (CRITERION, PLACEHOLDER)
+        ]
+        has_tasks = any(map(series.is_work, boxes))
+        own = [found[box] for box in summaries.get(section, ()) if box in found]
+        for box in boxes if own and all(item.skipped == DONE for item in own) else ():
+            found[box].skipped = found[box].skipped or DONE
+        for item in own:
+            placed[item] = section
+            item.skipped = item.skipped or ("its section lists the tasks" if has_tasks else None)
+        if not (boxes or own or is_tracked or sections.stated(document, section)):
+            document.warn(section.line, f"'{section.title[:60]}' has no checkbox, so it does not run.")
+    return placed
+
+
+def _has_plain_lines(document: Document) -> bool:
+    has_title = document.is_markdown and len(document.sections) > 1
+    return not has_title and any(section.prose for section in document.sections) and lines.matches(document)

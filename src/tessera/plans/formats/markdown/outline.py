@@ -1,0 +1,203 @@
+"""Find the headings, list items and tables of a Markdown file.
+
+Parsing follows Markdown's rules, but is more lenient about checkboxes. A checkbox starts a list item even if
+the bullet is missing, the space after the bullet is missing, or the line is indented too far.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from markdown_it.token import Token
+
+from tessera.plans.formats.markdown import front_matter, syntax
+from tessera.plans.formats.markdown.document import Document, Entry, Section, Table, split_lines
+
+_BULLET: Final = r"(?:[-*+]|\d{1,9}[.)])"
+_MARKER: Final = re.compile(rf"[\s>]*+({_BULLET})\s*+")
+_BOX: Final = re.compile(
+    r"\[( {0,2}(?:[^\w\s\]]\ufe0f?|[a-zXV_])? {0,2})\](?!\(|\[[^\]]*\]\S)(\\?\*(?=\s))?\s*+"
+)
+_LOOSE_BOX: Final = re.compile(rf"[\s>]*+(?:({_BULLET}|•)\s*+)?(?=\[[ xX]\](?![(\[]|:\s*\S+$))")
+_LABEL: Final = re.compile(r"(?:\*\*|__)([^*_]{1,60})(?:\*\*|__):?|(\w[^.:|]{0,60}):")
+_ORDER: Final = re.compile(r"<!--\s*+(?:tessera:\s*+)?(?:order:\s*+)?(sequential|parallel)\s*+-->", re.I)
+_HEADING_MAX: Final = 300  # characters; headings are copied into every item below them
+
+
+def parse(text: str, file: str) -> Document:
+    """Parse a file. Raise `InvalidRequest` if it is nested too deeply."""
+    lines = split_lines(text)
+    document = _parse(lines, lines, file)
+    if (
+        any(remark.is_warning for remark in document.remarks)
+        and (nested := syntax.with_nested_fences(lines)) != lines
+    ):
+        repaired = _parse(lines, nested, file)
+        if len(repaired.boxes) > len(document.boxes):
+            line = next(index for index, text in enumerate(nested) if text != lines[index])
+            repaired.remark(
+                line, "Code blocks are read as nested, although their fences have the same length."
+            )
+            return repaired
+    return document
+
+
+def _parse(lines: list[str], source: list[str], file: str) -> Document:
+    document = Document(file, lines, front_matter.length(lines))
+    document.is_sequential = front_matter.is_sequential(lines[: document.start])
+    _Builder(document).add(syntax.tokens([""] * document.start + source[document.start :], file))
+    return document
+
+
+class _Builder:
+    """Builds a `Document` from Markdown tokens, assigning each line to a list item or a section."""
+
+    def __init__(self, document: Document) -> None:
+        self.document = document
+        self.section = Section(document.start, 0, (), end=len(document.lines))
+        document.sections.append(self.section)
+        self.open: list[Entry] = []  # the list items that enclose the current token
+        self.last: Entry | None = None  # the latest item, until text outside the list follows
+        self.label: str | None = None
+        self.content = 0  # the column after the latest marker
+
+    def add(self, tokens: list[Token]) -> None:
+        """Add a file's tokens to the document."""
+        for index, token in enumerate(tokens):
+            if token.type == "list_item_close":
+                self.open.pop()
+            if token.map is None:
+                continue
+            span = range(*token.map)
+            if token.type == "list_item_open":
+                self._item(span.start)
+            elif token.type == "heading_open" and not self.open and self._is_title(span):
+                self._heading(span.start, int(token.tag[1]), tokens[index + 1].content)
+            elif token.type in ("paragraph_open", "code_block", "heading_open"):
+                self._text(span)
+            elif token.type in ("fence", "html_block"):
+                self._literal(span, token)
+            elif token.type == "table_open":
+                self._keep(span)
+                self.document.tables.append(Table(span.start, self.section, []))
+            elif token.type == "tr_open" and self.document.tables[-1].columns:
+                self.document.tables[-1].rows.append((span.start, []))
+            elif token.type == "inline" and tokens[index - 1].type in ("th_open", "td_open"):
+                table = self.document.tables[-1]
+                (table.rows[-1][1] if table.rows else table.columns).append(token.content)
+            elif token.type == "hr" and not self.open:
+                self.last = self.label = None
+
+    def _is_title(self, span: range) -> bool:
+        """Return True if the lines in `span`, which Markdown parsed as a heading, were meant as one.
+
+        A checkbox or a multi-line paragraph followed by `---` is not a heading. There, the dashes are a
+        separator and not an underline.
+        """
+        return len(span) <= 2 and not _LOOSE_BOX.match(self.document.lines[span.start])
+
+    def _heading(self, line: int, level: int, title: str) -> None:
+        parent = self.section
+        while parent.parent and parent.level >= level:
+            parent.end = line
+            parent = parent.parent
+        self.section = Section(line, level, (*parent.path, title[:_HEADING_MAX]), parent, end=parent.end)
+        parent.children.append(self.section)
+        self.document.sections.append(self.section)
+        self.last = self.label = None
+
+    def _item(self, line: int) -> None:
+        parent = self.open[-1] if self.open else None
+        is_same_line = parent is not None and parent.line == line
+        marker = _MARKER.match(self.document.lines[line], self.content if is_same_line else 0)
+        assert marker is not None
+        if parent is None and not marker[1][0].isdigit():
+            # People indent bullets below "1." by two columns, which is too little for Markdown.
+            outer = self._enclosing(marker.start(1))
+            parent = outer if outer and outer.marker.endswith(".") else None
+        self.open.append(self._entry(line, marker, parent))
+
+    def _enclosing(self, indent: int) -> Entry | None:
+        """Return the list item under which a line indented by `indent` columns is nested, or None.
+
+        Nesting takes at least two extra columns.
+        """
+        entry = self.last
+        while entry and entry.indent + 2 > indent:
+            entry = entry.parent
+        return entry
+
+    def _entry(self, line: int, marker: re.Match[str], parent: Entry | None) -> Entry:
+        source = self.document.lines[line]
+        self.content = marker.end()
+        indent = len(source[: marker.start(1) if marker[1] else marker.end()].expandtabs(4))
+        entry = Entry(line, indent, marker[1] or "", source[marker.end() :].strip(), self.section, parent)
+        entry.label = self.label
+        if box := _BOX.match(source, marker.end()):
+            entry.mark = box[1].strip()
+            entry.text = source[box.end() :].strip()
+            entry.box = box.start(1) if box[1] else None
+            entry.is_optional = bool(box[2])
+        self.document.entries.append(entry)
+        self.last = entry
+        return entry
+
+    def _text(self, span: range) -> None:
+        owner = self.open[-1] if self.open else None
+        for index in span:
+            line = self.document.lines[index]
+            if owner and owner.line == index:
+                continue
+            if marker := _LOOSE_BOX.match(line):
+                indent = len(line[: marker.start(1) if marker[1] else marker.end()].expandtabs(4))
+                owner = self._entry(index, marker, self._enclosing(indent))
+                if self.open:
+                    self.open[-1] = owner
+            elif owner and not (line[:1].strip() and (not owner.marker or _is_separate(line))):
+                owner.lines.append(index)
+            elif line.strip():
+                owner = self.last = None
+                label = _LABEL.fullmatch(line.strip())
+                self.label = label and (label[1] or label[2]).rstrip(": ")
+                self.section.prose.append(index)
+
+    def _keep(self, span: range) -> None:
+        if self.open:
+            self.open[-1].lines += (index for index in span if index != self.open[-1].line)
+        else:
+            self.section.prose += span
+            self.last = self.label = None
+
+    def _literal(self, span: range, token: Token) -> None:
+        """Record a code block or HTML comment, and tell the user that checkboxes in it are ignored."""
+        document = self.document
+        is_code = token.type == "fence"
+        (document.code if is_code else document.comments).update(span)
+        if is_code or self.open:
+            self._keep(span)
+        if not is_code and (order := _ORDER.match(token.content.strip())):
+            document.is_sequential = order[1].lower() == "sequential"
+        content = token.content.removesuffix("\n").split("\n") if token.content else []
+        is_closed = len(content) == len(span) - 2 if is_code else "-->" in token.content
+        kind = "code block" if is_code else "comment"
+        hidden = sum(bool(_LOOSE_BOX.match(line)) for line in content)
+        if not is_closed and (hidden or not self.open):
+            document.warn(
+                span.start,
+                f"This {kind} is never closed, so no tasks are read up to line {span.stop}. Close it.",
+            )
+        elif hidden:
+            # A fence that was meant to close a block opens one if an inner block closed the outer.
+            is_suspect = is_code and any(line.startswith(token.markup) for line in content)
+            text = f"Checkboxes in this {kind} are not tasks ({hidden} ignored)."
+            text += " If blocks are nested, give the outer one a longer fence." if is_suspect else ""
+            document.remark(span.start, text, is_warning=is_suspect)
+
+
+def _is_separate(line: str) -> bool:
+    """Return True if an unindented line is an HTML tag or a label such as "Backend:".
+
+    Such a line does not continue the list item above it.
+    """
+    return line.startswith("<") or bool(_LABEL.fullmatch(line.rstrip()))

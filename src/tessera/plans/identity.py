@@ -1,0 +1,181 @@
+"""Derive a stable task id for each item of a plan.
+
+The id is a hash of the item's file, headings, parents and title, without their numbers and status marks.
+Checking the checkbox, moving the item to another line, or editing its body or dependencies does not change
+the id. Items that share all of these are numbered, and `namesakes` distinguishes them.
+
+Earlier releases hashed the numbers and marks too. Their ids are called *verbatim*, and are still recognized.
+
+Do not change either hash: existing items would get new ids, and finished work would run again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.changes.names import PLAN_ID_PREFIX
+from tessera.core.documents import lenient
+from tessera.plans import numbering, vocabulary
+from tessera.plans.model import Item, Plan
+
+ID_PREFIX: Final = PLAN_ID_PREFIX
+SOURCE: Final = "plan_item"  # the key of `Source` in a brief
+_DEPENDENCIES: Final = re.compile(r"\((?:depends on|blocked by)[^()]*\)")
+_DECORATION: Final = re.compile(r"\(\d+/\d+\)|[*_`:\u2600-\u27bf\ufe0f\U0001f300-\U0001faff]")
+_POSITIONS: Final = (numbering.Kind.TASK, numbering.Kind.STEP, numbering.Kind.PHASE)
+_FIRST_LINE: Final = re.compile(r"^(?![-*> ]*+(?:Status\b|\[.\])).*\w.*", re.MULTILINE)
+_SECTION: Final = re.compile(r"\n(?:\n|Plan: .*\n)Section: (.*)")
+
+
+class Source(Struct, frozen=True, omit_defaults=True):
+    """Identifies the plan item that a task was created from. It is stored in the task's input."""
+
+    id: str
+    file: str  # relative to its repository, or else absolute; empty for a pipe
+    title: str  # a digest
+    section: str  # a digest of the headings
+    heading: str = ""  # a digest of the innermost heading
+    alone: tuple[str, ...] = ()
+    format: str | None = None  # if the user chose it
+    encoding: str | None = None
+    key: str = ""  # from `id=`
+    checkout: str = ""  # the directory that `file` is relative to, unless it is the agents' repository
+    was_ticked: bool = False  # the user asked for this task although the item is marked as done
+    in_order: bool = False  # the user chose to run the plan in order
+    number: int = 0  # as the preview shows it, counted for each queue; tasks stored before 0.7 have none
+
+
+class Names:
+    """Hashes the titles and headings of one plan."""
+
+    def __init__(self, plan: Plan, *, verbatim: bool = False) -> None:
+        self._is_verbatim = verbatim or plan.is_excerpt  # a tracker's titles are data
+        titles = {text for item in plan.items for text in (item.title, *item.headings)}
+        numbers = filter(None, map(numbering.split, titles))
+        self._counted = {each.label for each in numbers if each.is_first and " " not in each.label} | {""}
+
+    def digest(self, text: str, body: str = "") -> str:
+        """Hash a title without its status and its position, such as "Task 2".
+
+        If it is only a number, the first line of `body` is used in its place.
+        """
+        if not self._is_verbatim:
+            text = vocabulary.split_tag(text)[0].removeprefix("[ ] ").removeprefix("[x] ")
+            number = numbering.split(text)
+            if number and (number.kind in _POSITIONS if number.kind else number.label in self._counted):
+                first = _FIRST_LINE.search(body) if number.kind else None
+                text = number.rest or (first[0] if first else text)
+        return text_digest(text)
+
+    def digests_in(self, brief: Mapping[str, object]) -> tuple[str, str]:
+        """Return the `title` and `section` that a stored task's `Source` would have today."""
+        text = str(brief.get("do"))
+        headings = [each for line in _SECTION.findall(text)[:1] for each in line.split(" > ")]
+        title, _, body = text.partition("\n")
+        return self.digest(title, body), digest(*map(self.digest, headings))
+
+
+def sources_of(plan: Plan, known_file: str | None = None) -> dict[Item, Source]:
+    """Compute a `Source` for every plan item: the task id, file and title hash that identify it.
+
+    Finished items are included. Task ids depend on the plan's file name. Pass `known_file` to use that name
+    instead of deriving it from the plan's path.
+    """
+    return {item: source for item, _, source in named_sources(plan, known_file)}
+
+
+def named_sources(
+    plan: Plan, known_file: str | None = None, *, verbatim: bool = False
+) -> Iterator[tuple[Item, str, Source]]:
+    """Yield each plan item, the hash that it shares with its namesakes, and its `Source`."""
+    names = Names(plan, verbatim=verbatim)
+    name_of = cache(_name_of)
+    digest_of = cache(names.digest)
+    seen: Counter[str] = Counter()
+    paths: dict[Item | None, str] = {None: ""}
+    for item in plan.items:
+        file = known_file or name_of(item.place.file)
+        title = names.digest(_without_key(item), item.body)
+        headings = [digest_of(heading) for heading in item.id_headings or item.headings]
+        section = digest(*headings)
+        heading = "".join(headings[-1:])
+        paths[item] = digest(paths[item.parent], title)
+        if plan.is_excerpt and item.key is not None:  # the next export has another name and other sections
+            name = digest(item.key, title)
+        else:
+            name = digest(file, section, paths[item])
+        seen[name] += 1
+        settings = tuple(item.alone), plan.given_format, plan.given_encoding, item.given_key, plan.checkout
+        task_id = id_of(name, seen[name])
+        source = Source(task_id, file, title, section, heading, *settings, in_order=plan.has_chosen_order)
+        yield item, name, source
+
+
+def id_of(name: str, number: int) -> str:
+    """Return the task id for one of the items that share the hash `name`. They are numbered from 1."""
+    return ID_PREFIX + digest(name, str(number))
+
+
+def replacement_id(planned_id: str, stored_id: str) -> str:
+    """Return the id of the task that replaces `stored_id`, for the item whose own id is `planned_id`."""
+    return ID_PREFIX + digest(planned_id, stored_id)
+
+
+def source_in(brief: object) -> Source | None:
+    """Return the plan item reference stored in a task's input, or None if there is none."""
+    return lenient.convert(brief, Source, key=SOURCE)
+
+
+def number_in(brief: object) -> int:
+    """Return the number of the plan item in a task's input, or 0 if it has none."""
+    source = source_in(brief)
+    return source.number if source else 0
+
+
+def text_digest(text: str) -> str:
+    """Hash a title or heading, ignoring case, spacing and formatting.
+
+    Annotations such as "(2/5)" and "(depends on T001)" are ignored too.
+    """
+    text = unicodedata.normalize("NFC", text).casefold()
+    return digest(*_DECORATION.sub("", _DEPENDENCIES.sub("", text)).split())
+
+
+def digest(*parts: str) -> str:
+    """Return a short hash of some strings."""
+    return hashlib.sha256("\0".join(parts).encode(errors="replace")).hexdigest()[:12]
+
+
+def repository_of(path: Path) -> Path | None:
+    """Return the root of the checkout that contains an absolute path."""
+    return next((directory for directory in (path, *path.parents) if (directory / ".git").exists()), None)
+
+
+def _without_key(item: Item) -> str:
+    """Return an item's title without a leading number such as "T012".
+
+    Task ids are computed from this shortened title, so renumbering a plan does not change them.
+    """
+    first, _, rest = item.title.partition(" ")
+    return rest if rest and first.strip("*_`[]:.)") == item.key else item.title
+
+
+def _name_of(file: str) -> str:
+    """Return a stable name for `file`: its path within its repository, or else its absolute path.
+
+    Return "" for a pipe, or anything else that is not a regular file.
+    """
+    path = Path(file).resolve()
+    if not path.is_file():
+        return ""
+    root = repository_of(path)
+    return str(path.relative_to(root) if root else path).encode(errors="replace").decode()

@@ -1,0 +1,265 @@
+"""Match the items of a plan to the tasks that were created from them earlier."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+from itertools import product
+from pathlib import Path
+from typing import Any, Final
+
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_items
+from tessera.core.states import ENDED_STATES
+from tessera.library import Tessera
+from tessera.plans import identity, legacy_ids, namesakes
+from tessera.plans.model import DONE, Item, Plan
+from tessera.queue.models import TaskView
+from tessera.queue.state.removed_tasks import was_removed
+
+_OWN_ID: Final = re.compile(rf"{identity.ID_PREFIX}[0-9a-f]{{12}}")
+_GENERATED_PREFIX: Final = "t_"
+
+
+class StoredTasks:
+    """An in-memory snapshot of the tasks in a queue."""
+
+    def __init__(self, store: Tessera, queue: str) -> None:
+        self._store = store
+        self.by_id = {task.task_id: task for task in _all_tasks(store, queue)}  # oldest first
+        self._successors = {task.requeued_from: task for task in self.by_id.values() if task.requeued_from}
+        self.from_plans = [task for task in self.by_id.values() if _is_from_plan(task)]
+
+    def latest(self, task_id: str) -> TaskView | None:
+        """Return the task `task_id`, or its newest replacement if it was requeued.
+
+        Return None if the task is not stored.
+        """
+        task = self._successors.get(task_id) or self.by_id.get(task_id)
+        while task is not None and task.task_id in self._successors:
+            task = self._successors[task.task_id]
+        return task
+
+    def unfinished(self, task_id: str) -> TaskView | None:
+        """Return the task `task_id` or its newest replacement, or None if that has ended."""
+        task = self.latest(task_id)
+        return task if task and task.state not in ENDED_STATES else None
+
+    def is_taken(self, task_id: str) -> bool:
+        """Return True if `task_id` is in use in any queue, or was used by a task that has been deleted."""
+        if task_id not in self.by_id:
+            try:
+                self.by_id[task_id] = self._store.task(task_id, follow=True)
+            except NotFound as error:
+                return was_removed(error)
+        return True
+
+
+def match(
+    plan: Plan, stored: StoredTasks, *, with_done: bool = False
+) -> tuple[dict[Item, str], dict[Item, identity.Source]]:
+    """Return the id of each item's existing task, if it has one, and every item's `Source`.
+
+    An item that was moved within the plan file, or to another file, is matched by its title. A warning about
+    the move is added to `plan`. Removed tasks are looked up for open items, and `with_done` for ticked ones.
+    """
+    unclaimed = {  # a replacement overwrites its predecessor
+        source.id: (source, task.task_id)
+        for task in stored.from_plans
+        if (source := identity.source_in(task.brief))
+    }
+    recorded = {task.task_id for task in stored.from_plans if identity.SOURCE in task.brief}
+
+    def brief_of(source_id: str) -> dict[str, Any] | None:
+        task = stored.latest(unclaimed[source_id][1]) if source_id in unclaimed else None
+        return task.brief if task else None
+
+    @cache
+    def is_taken(source_id: str) -> bool:
+        return source_id not in recorded and stored.is_taken(source_id)
+
+    sources, verbatim = (
+        namesakes.renumbered(plan, identity.named_sources(plan, verbatim=each), brief_of, is_taken)
+        for each in (False, True)
+    )
+    wanted = {item for item in sources if item.is_open or (with_done and item.skipped == DONE)}
+    found: dict[Item, str] = {}
+    current = {source.id for source in sources.values()}
+    earlier = [(item, source) for item, source in verbatim.items() if source.id not in current]
+    for item, source in (*earlier, *sources.items()):
+        if item not in found and source.id in unclaimed:
+            found[item] = unclaimed.pop(source.id)[1]
+        elif item not in found and item in wanted and is_taken(source.id):
+            found[item] = source.id
+    # In a tracker's export, another key is another issue, even if it has the same title.
+    movable = [item for item in sources if item not in found and not (plan.is_excerpt and item.key)]
+    for is_open in (True, False):  # an item is often moved when it is ticked
+        missing = {item: sources[item] for item in movable if item.is_open is is_open and not item.is_group}
+        taken = set(found.values())
+        found |= _moved(plan, missing, [each for each in unclaimed.values() if each[1] not in taken], stored)
+    found |= _legacy(plan, [item for item in sources if item.is_open and item not in found], stored)
+    return found | _replacements(plan, found, stored), sources
+
+
+def _replacements(plan: Plan, found: dict[Item, str], stored: StoredTasks) -> dict[Item, str]:
+    """Return the newest task of each item whose task in `found` has been removed."""
+    newest = {item: task_id for item, task_id in found.items() if stored.latest(task_id) is None}
+    sources = identity.sources_of(plan) if newest else {}
+    for item in newest:
+        while stored.is_taken(task_id := identity.replacement_id(sources[item].id, newest[item])):
+            newest[item] = task_id
+    return newest
+
+
+def stored_unasked(store: Tessera, plan: Plan, queue: str) -> set[Item]:
+    """Return the items that have, or once had, a task for which the user did not choose a format."""
+    stored = StoredTasks(store, queue)
+    chosen = {
+        task.task_id
+        for task in stored.from_plans
+        if (source := identity.source_in(task.brief)) and source.format
+    }
+    return {
+        item for item, task_id in match(replace(plan, remarks=[]), stored)[0].items() if task_id not in chosen
+    }
+
+
+def earlier_parts(
+    plan: Plan, stored: StoredTasks, claimed: Collection[str]
+) -> dict[Item, dict[Item, str | None]]:
+    """Find the items whose steps were separate tasks in an earlier reading of the plan.
+
+    Map each of them to its list items, and those to their task ids. An item without a task is left out if
+    it is finished, and otherwise maps to None. `claimed` are the ids of the tasks of the plan's own items.
+    """
+    found = match(replace(plan, items=plan.list_items, remarks=[]), stored)[0] if plan.list_items else {}
+    found = {item: task_id for item, task_id in found.items() if task_id not in claimed}
+    owners = {line: item for item in plan.items for span in item.spans for line in span} if found else {}
+    parts: dict[Item, dict[Item, str | None]] = defaultdict(dict)
+    for part in plan.list_items:
+        owner = owners.get(part.place.line)
+        if owner and (part.is_open or part in found):
+            parts[owner][part] = found.get(part)
+    return {item: ids for item, ids in parts.items() if any(ids.values())}
+
+
+def _moved(
+    plan: Plan,
+    missing: dict[Item, identity.Source],
+    unclaimed: list[tuple[identity.Source, str]],
+    stored: StoredTasks,
+) -> dict[Item, str]:
+    """Find the task ids of plan items that were moved to another heading, parent or file.
+
+    Moving an item changes its computed id. So the items whose id matched no task (`missing`) are paired by
+    title with the tasks that matched no item (`unclaimed`).
+    """
+    if not missing or not unclaimed:
+        return {}
+    names = identity.Names(plan)
+    texts = {line.strip("# ") for line in plan.text.split("\n")}
+    texts |= {text for item in plan.items for text in item.headings[-1:]}
+    headings = {"", *map(identity.text_digest, texts), *map(names.digest, texts)}
+    former_name = _former_name(missing, [source for source, _ in unclaimed])
+    candidates: dict[tuple[str, str, str], list[str]] = defaultdict(list)
+    for source, task_id in reversed(unclaimed):
+        title, section = names.digests_in(stored.by_id[task_id].brief)  # the source may be verbatim
+        # If its heading is gone, one section has replaced another.
+        sections = {source.section, section, *([""] if source.heading in headings else [])}
+        for key in product([source.file], {source.title, title}, sections):
+            candidates[key].append(task_id)
+    traits_of = cache(lambda task_id: namesakes.Traits.of_brief(stored.by_id[task_id].brief))
+    found: dict[str, Item] = {}
+    for is_same_section in (True, False):
+        matched = set(found.values())
+        for item, source in missing.items():
+            ids = candidates[former_name or source.file, source.title, source.section * is_same_section]
+            while ids and ids[-1] in found:
+                ids.pop()
+            if ids and item not in matched:
+                own = namesakes.Traits.of_item(item, source)
+                for task_id in reversed(ids):
+                    if task_id not in found and not own.excludes(traits_of(task_id)):
+                        found[task_id] = item
+                        break
+    for task_id, item in found.items():
+        if item.is_open:
+            plan.warn(item, f"seems to have moved, and is still the task {task_id}. Reword it for a new task")
+    return {item: task_id for task_id, item in found.items()}
+
+
+def _former_name(missing: dict[Item, identity.Source], unclaimed: Sequence[identity.Source]) -> str | None:
+    """Detect a renamed plan file, and return its old name or None.
+
+    `missing` and `unclaimed` are the plan items and stored tasks that could not be matched by id. A file
+    counts as renamed if it no longer exists and its tasks have the same titles and sections as most of
+    `missing`.
+    """
+    wanted = {(source.section, source.title) for source in missing.values()}
+    shared = Counter(source.file for source in unclaimed if (source.section, source.title) in wanted)
+    root = identity.repository_of(Path(next(iter(missing)).place.file).resolve()) or Path.cwd()
+    files = (file for file, count in shared.most_common() if count > max(1, len(missing) / 2))
+    return next((file for file in files if not (root / file).exists()), None)
+
+
+def _legacy(plan: Plan, missing: Sequence[Item], stored: StoredTasks) -> dict[Item, str]:
+    """Map the plan items in `missing` to the ids of tasks that earlier Tessera releases created.
+
+    Those releases created a single task for identical items. Unless that task is done, only the first of the
+    items is mapped to it.
+    """
+    by_line = legacy_ids.items_by_line(plan.text) if missing else {}
+    items_per_line = Counter(item.place.line for item in plan.items if not item.is_group)
+    listed = {old.task_id for old in by_line.values()}
+    edited = {
+        legacy_ids.outline_of(str(task.brief.get("do"))): task.task_id
+        for task in stored.from_plans
+        if identity.SOURCE not in task.brief and task.task_id not in listed
+    }
+    first: dict[str, Item] = {}
+    found: dict[Item, str] = {}
+    for item in missing:
+        old = by_line.get(item.place.line)
+        if old is None or items_per_line[item.place.line] > 1 or not _has_title(old.text, item):
+            continue
+        task_id = (
+            old.task_id
+            if stored.is_taken(old.task_id)
+            else edited.get(legacy_ids.outline_of(old.instructions))
+        )
+        task = stored.by_id.get(task_id or "")
+        if task_id is None or (task and identity.SOURCE in task.brief):
+            continue
+        other = first.setdefault(task_id, item)
+        latest = stored.latest(task_id)
+        if other is item or (other.headings == item.headings and (latest is None or latest.state == "done")):
+            found[item] = task_id
+    return found
+
+
+def _is_from_plan(task: TaskView) -> bool:
+    """Return True if `task` was created from a plan item.
+
+    A copy made by requeuing does not count while the original task is still stored.
+    """
+    if task.task_id.startswith(_GENERATED_PREFIX):
+        return identity.SOURCE in task.brief and task.requeued_from is None
+    return bool(_OWN_ID.fullmatch(task.task_id))
+
+
+def _has_title(text: str, item: Item) -> bool:
+    """Return True if `text` contains the first two words of the plan item's title.
+
+    This is a quick check that `text`, which comes from the legacy parser, describes the same item.
+    """
+    return all(word in text for word in re.findall(r"[A-Za-z]+", item.title)[:2])
+
+
+def _all_tasks(store: Tessera, queue: str) -> Iterator[TaskView]:
+    with suppress(NotFound):  # the queue has not been created yet
+        yield from all_items(store.tasks, queue, limit=PAGE_MAX)

@@ -1,0 +1,370 @@
+"""Enqueue the tasks of a plan file. If the file has been edited, update the tasks that are still queued.
+
+Every write is idempotent and dependencies are stored first, so an interrupted run can simply be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+from itertools import groupby
+from typing import Final
+
+from tessera.api.admin_check import is_admin
+from tessera.changes.acceptance import REPORT
+from tessera.changes.names import CLOSED_IN_PLAN, JOIN_KIND, LEFT_PLAN, REPLACED, identity, matching
+from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
+from tessera.core.states import ENDED_STATES
+from tessera.core.task_addresses import recipient_of
+from tessera.library import Tessera
+from tessera.plans.comparison import ENQUEUED, UNSTARTED, WRITTEN, Counts, History, Status
+from tessera.plans.model import Item, Plan
+from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
+from tessera.queue.models import TaskView
+
+_FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a swarm's agent saves
+_WORKED_ON: Final = "\n\nEarlier tasks have worked on these steps. Check what the repository already has:"
+
+
+def compare(
+    store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str, history: History | None = None
+) -> Counts:
+    """Report which of the planned tasks are new, changed or already in `queue`, without writing.
+
+    `planned` is modified: a task that is already in the queue gets its existing id. Any warnings are added to
+    `plan`.
+    """
+    return _Changes(store, plan, planned, queue, history or History()).counts
+
+
+def store(
+    store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str, history: History | None = None
+) -> Counts:
+    """Enqueue the new tasks in `planned`, update the changed ones, and return what `compare` would."""
+    changes = _Changes(store, plan, planned, queue, history or History())
+    changes.write()
+    return changes.counts
+
+
+class _Changes:
+    """The enqueues, edits and cancellations that bring a queue's tasks in line with a plan."""
+
+    def __init__(
+        self, store: Tessera, plan: Plan, planned: Sequence[PlannedTask], queue: str, history: History
+    ) -> None:
+        self._history = history
+        self._holding: set[str] = set()  # the planned ids of the tasks for which others are held back
+        self._store = store
+        self._plan = plan
+        self._queue = queue
+        self._stored = stored = matching.StoredTasks(store, queue)
+        self._ids: dict[str, str] = {}  # from the planned id to the one in the store
+        self._new: dict[str, PlannedTask] = {}
+        self._edited: dict[str, PlannedTask] = {}
+        self._cancelled: dict[str, str] = {}  # the reason for each id
+        self._fingerprints: dict[str, int] = {}
+        self._overtaken: list[str] = []  # in a chosen order, what the previous item does not wait for
+        self._last_number = max((identity.number_in(task.brief) for task in stored.from_plans), default=0)
+        self.counts = Counts()
+        matched, self._sources = matching.match(plan, stored)
+        listed = {*matched.values()}
+        parts = matching.earlier_parts(plan, stored, listed)
+        for task in planned:
+            if task.is_join or task.item not in parts:
+                self._add(task, matched.get(task.item))
+            else:
+                self._add_in_place_of(task, matched.get(task.item), parts[task.item])
+        for item in (item for item in plan.items if item.skipped):
+            # An item that was stored separately keeps its task if the merged text cannot reach an agent.
+            if self.counts.statuses.get(item.merged_into or item) in (None, *WRITTEN):
+                self._close(item, [matched.get(item), *parts.get(item, {}).values()])
+        listed.update(task_id for ids in parts.values() for task_id in ids.values() if task_id)
+        unlisted = [each.task_id for each in stored.from_plans if each.task_id not in listed]
+        self.counts.unmatched_landings = self._landing(unlisted)
+        for old in self._unfinished(unlisted):
+            if old.task_id in history.dropped:
+                self._cancelled[old.task_id] = CLOSED_IN_PLAN
+                self.counts.closed[old.task_id] = old
+            else:
+                self.counts.unmatched.append(old)
+
+    def write(self) -> None:
+        """Apply the changes. Agents may have started or finished some tasks since those were read."""
+        self._keep(self._cancel())
+        for task_id, task in self._edited.items():
+            fields = {name: task.request[name] for name in ("brief", "title", "priority")}
+            if self._store.edit_tasks([task_id], **fields).passed_over:
+                self.counts.statuses[task.item] = self._refuse_change(task.item, task_id)
+        needed: set[str] = set()
+        for task in reversed(self._new.values()):
+            if not task.is_join or task.task_id in needed:
+                needed.update((task.task_id, *task.request.get("depends_on", ())))
+        for task in self._new.values():  # the tasks of a batch would be equally old, and start in any order
+            if task.task_id in needed:
+                self._store.enqueue(task.request)
+
+    def _keep(self, ended: set[str]) -> None:
+        """Withdraw the replacements of tasks that ended before they could be cancelled."""
+        kept: dict[str, str] = {}  # from the replacement's id to the stored one
+        for task in list(self._new.values()):
+            old = self.counts.outdated.get(task.item)
+            if old and old.task_id in ended and not task.is_join:
+                kept[task.task_id] = old.task_id
+                del self._new[task.task_id]
+                task.task_id = old.task_id
+                self.counts.statuses[task.item] = self._refuse_change(task.item, old.task_id)
+            elif after := task.request.get("depends_on"):
+                task.request["depends_on"] = [kept.get(each, each) for each in after]
+        for task_id in sorted(ended & self.counts.closed.keys()):
+            self.counts.unmatched_landings.append(self.counts.closed.pop(task_id))
+
+    def _close(self, item: Item, task_ids: Sequence[str | None]) -> None:
+        """Cancel the unstarted tasks of an item that was ticked, or is skipped for another reason."""
+        for task in (*self._unfinished(task_ids), *self._landing(task_ids)):
+            source = identity.source_in(task.brief)
+            if source and source.was_ticked:
+                continue
+            if self._may_replace([task]):
+                self._cancelled[task.task_id] = CLOSED_IN_PLAN
+                self.counts.closed[task.task_id] = task
+            else:
+                started = f"has already started. To stop it: tessera tasks cancel {task.task_id}"
+                why = started if self._may_edit else "can be cancelled only with an admin key"
+                self._refuse(item, f"is skipped ({item.skipped}), but its task {task.task_id} {why}")
+
+    def _refuse(self, item: Item, why: str) -> None:
+        self._plan.warn(item, why)
+        self.counts.refused.append(self._plan.remarks[-1].text)
+
+    def _refuse_change(self, item: Item, task_id: str) -> Status:
+        if self._store.task(task_id).state in ENDED_STATES:
+            self._refuse(
+                item, f"is not queued, so changes do not reach it. Use: tessera retry {task_id} -m TEXT"
+            )
+        else:
+            self._refuse(
+                item, f"has already started, so changes do not reach it. Use: tessera tell {task_id} TEXT"
+            )
+        return Status.QUEUED
+
+    def _add_in_place_of(
+        self, task: PlannedTask, stored_id: str | None, parts: dict[Item, str | None]
+    ) -> None:
+        """Add a task for an item whose steps were separate tasks, unless those have started."""
+        latest = {part: self._stored.latest(task_id) for part, task_id in parts.items() if task_id}
+        done = [part for part, old in latest.items() if old is None or old.state == "done"]
+        unfinished = self._unfinished(parts.values())
+        if stored_id is None and (len(done) == len(parts) or not self._may_replace(unfinished)):
+            self._plan.warn(task.item, "was stored as one task for each of its steps, and stays so")
+            self.counts.statuses[task.item] = Status.QUEUED if unfinished else Status.DONE
+            last_id = unfinished[-1].task_id if unfinished else str(parts[done[-1]])
+            self._register(task, last_id)
+            return
+        if self._may_replace(unfinished):
+            self._cancelled |= dict.fromkeys((old.task_id for old in unfinished), REPLACED)
+        if done:
+            task.request["brief"]["do"] += _WORKED_ON + "".join(f"\n- {part.title}" for part in done)
+        self._add(task, stored_id)
+
+    def _unfinished(self, task_ids: Iterable[str | None]) -> list[TaskView]:
+        found = (self._stored.unfinished(task_id) for task_id in task_ids if task_id)
+        return [task for task in found if task and task.queue == self._queue]
+
+    def _landing(self, task_ids: Iterable[str | None]) -> list[TaskView]:
+        found = (self._stored.latest(task_id) for task_id in task_ids if task_id)
+        return [task for task in found if task and self._is_landing(task)]
+
+    def _is_landing(self, task: TaskView) -> bool:
+        return task.state == "done" and task.task_id in self._history.landing
+
+    def _may_replace(self, tasks: Sequence[TaskView]) -> bool:
+        return not tasks or (self._may_edit and not any(map(self._has_started, tasks)))
+
+    def _add(self, task: PlannedTask, stored_id: str | None) -> None:
+        request = task.request
+        is_held = not self._holding.isdisjoint(request.get("depends_on", ()))
+        after = [self._ids[name] for name in request.get("depends_on", ()) if name in self._ids]
+        after = list(dict.fromkeys([*after, *self._overtaken]))[:DEPENDENCIES_PER_TASK_MAX]
+        if "depends_on" in request:
+            request["depends_on"] = after
+        if "needs" in request:
+            request["needs"] = after
+        if task.is_join and is_held:
+            self._holding.add(task.task_id)
+            return
+        if task.is_join:
+            task_id = JOIN_PREFIX + identity.digest(*after)
+            while self._stored.is_taken(task_id) and not self._is_usable(task_id):
+                task_id = JOIN_PREFIX + identity.digest(task_id)
+            self._new[task_id] = task
+            self._fingerprints[task_id] = self._fingerprint(after)
+        else:
+            task_id = request["brief"][identity.SOURCE]["id"] = self._sources[task.item].id
+            status = self._history.statuses.get(task.item) or self._status(task, stored_id, after, is_held)
+            task_id = self._id_for(task, status, stored_id or task_id)
+            if is_held and status in ENQUEUED:
+                status = Status.HELD
+            if status is Status.HELD or task.item in self._history.holding:
+                self._holding.add(task.task_id)
+            if task.item in self._history.ticked:
+                request["brief"][identity.SOURCE]["was_ticked"] = True
+            if status in ENQUEUED:
+                self._new[task_id] = task
+            self.counts.statuses[task.item] = status
+            old = self._stored.latest(stored_id) if stored_id else None
+            self._number(task, old, status)
+            if status in WRITTEN or (old and old.state in UNSTARTED and not old.attempts):
+                self.counts.unstarted.add(task.item)
+            has_stopped = status in (Status.FAILED, Status.CANCELLED)
+            if old and (has_stopped or self._is_landing(old)) and _has_new_text(task, old):
+                self._refuse_change(task.item, old.task_id)
+        self._register(task, task_id)
+        if self._plan.has_chosen_order and task.item not in self._plan.out_of_order:
+            self._overtaken = self._overtaken_by(task_id, after)
+
+    def _number(self, task: PlannedTask, old: TaskView | None, status: Status) -> None:
+        """Give an item the number of its `old` task, so that earlier previews stay valid."""
+        number = identity.number_in(old.brief) if old else 0
+        if not number and status in WRITTEN:
+            self._last_number += 1
+            number = self._last_number
+        if number:
+            task.request["brief"][identity.SOURCE]["number"] = number
+            self.counts.numbers[task.item] = number
+
+    def _overtaken_by(self, task_id: str, after: list[str]) -> list[str]:
+        """Return the tasks in `after` that are not done, and that `task_id` has started ahead of."""
+        if task_id in self._new:
+            return []
+        task = self._stored.latest(task_id)
+        awaited = task.depends_on if task else ()
+        return [each for each in after if each not in awaited and self._fingerprint([each])]
+
+    def _id_for(self, task: PlannedTask, status: Status, task_id: str) -> str:
+        """Return `task_id`, or another id if the item needs a new task and that one is taken."""
+        if status is Status.REPLACED:
+            return identity.replacement_id(task.task_id, task_id)
+        while status is Status.AGAIN and self._stored.is_taken(task_id):
+            task_id = identity.replacement_id(task.task_id, task_id)
+        while status is Status.NEW and task_id in self._stored.by_id:  # that task's item has moved
+            task_id = identity.ID_PREFIX + identity.digest(task_id)
+        return task_id
+
+    def _register(self, task: PlannedTask, task_id: str) -> None:
+        """Give a planned task its id in the store, and make later tasks wait for that."""
+        if task_id in self._new:
+            self._ids[task.task_id] = task_id
+        elif latest := self._stored.latest(task_id):  # nothing can wait for a removed task
+            self._ids[task.task_id] = latest.task_id
+        task.task_id = task.request["task_id"] = task_id
+
+    def _is_usable(self, join_id: str) -> bool:
+        join = self._stored.latest(join_id)
+        return join is not None and join.state != "cancelled"
+
+    def _status(self, task: PlannedTask, stored_id: str | None, after: list[str], is_held: bool) -> Status:
+        if stored_id is None:
+            return Status.NEW
+        old = self._stored.latest(stored_id)
+        if old is None or old.state == "done":
+            return Status.DONE
+        if old.state == "cancelled":
+            return Status.REPLACED if old.cancel_reason in LEFT_PLAN else Status.CANCELLED
+        if old.state == "dead":
+            self._plan.warn(task.item, f"failed earlier. To retry it: tessera retry {old.task_id}")
+            return Status.FAILED
+        if old.queue != self._queue:
+            self._plan.warn(task.item, f"is already on the queue {old.queue}, and stays there")
+            return Status.QUEUED
+        request = task.request
+        source = identity.source_in(old.brief)
+        has_new_rules = (
+            is_held
+            or self._fingerprint(after) != self._fingerprint(old.depends_on)
+            or any(each not in self._landing(old.depends_on) for each in self._landing(after))
+            or request.get("effect_class", "read") != old.effect_class
+            or request.get("recipient") not in (None, recipient_of(old.labels))
+            or (source is not None and list(source.alone) != task.item.alone)
+            or (source is not None and old.brief.get(REPORT, False) != task.item.is_report)
+        )
+        if not (has_new_rules or _has_new_text(task, old) or request["priority"] != old.priority):
+            return Status.QUEUED
+        if self._has_started(old):
+            return self._refuse_change(task.item, old.task_id)
+        if not self._may_edit:
+            self._refuse(
+                task.item, "has changed, but stays as it was stored. Only an admin key can update it"
+            )
+            return Status.QUEUED
+        self.counts.outdated[task.item] = old
+        if has_new_rules:
+            self._cancelled[old.task_id] = REPLACED
+            return Status.REPLACED
+        self._edited[old.task_id] = task
+        return Status.UPDATED
+
+    @cached_property
+    def _may_edit(self) -> bool:
+        """True if the API key may edit and cancel tasks."""
+        return is_admin(self._store)
+
+    def _has_started(self, task: TaskView) -> bool:
+        """Return True if the task is running or finished, or has child tasks or a checkpoint.
+
+        A task that was claimed and then released untouched does not count. This happens when a worker finds
+        that the task's dependencies are not merged yet. Nor does a checkpoint that a retry has inherited,
+        unless it holds an agent's final result, in which case no agent would read the new text.
+        """
+        if task.state not in UNSTARTED or task.children:
+            return True
+        if not (task.attempts or task.requeued_from):
+            return False
+        checkpoint = self._store.handover(task.task_id).checkpoint
+        if checkpoint is None:
+            return False
+        if task.requeued_from is None:
+            return True
+        if isinstance(checkpoint, dict) and any(checkpoint.get(name) is not None for name in _FINAL_RESULT):
+            return True
+        return bool(task.attempts) and checkpoint != self._store.handover(task.requeued_from).checkpoint
+
+    def _fingerprint(self, task_ids: Iterable[str]) -> int:
+        """Hash a task's dependencies, `task_ids`, to detect whether they have changed.
+
+        Finished tasks are left out, because they no longer hold anything back. A join task (a no-op that only
+        waits for other tasks) is replaced by the tasks that it waits for.
+        """
+        total = 0
+        for task_id in task_ids:
+            if task_id not in self._fingerprints:
+                task = self._stored.latest(task_id)
+                if task is None:
+                    value = hash(task_id) if task_id in self._new else 0
+                elif task.kind == JOIN_KIND:
+                    value = self._fingerprint(task.depends_on)
+                else:
+                    value = 0 if task.state == "done" else hash(task.task_id)
+                self._fingerprints[task_id] = value
+            total += self._fingerprints[task_id]
+        return total
+
+    def _cancel(self) -> set[str]:
+        """Cancel the tasks that an edit of the plan has replaced or closed. Return those that are done now.
+
+        A join task, which does no work and only bundles dependencies, is cancelled too if it waits for a
+        cancelled task. Dependents are cancelled first, because cancelling their dependency would let them
+        start.
+        """
+        obsolete: dict[str, str] = {}
+        for task in self._stored.by_id.values():
+            is_obsolete_join = task.kind == JOIN_KIND and not obsolete.keys().isdisjoint(task.depends_on)
+            if task.task_id in self._cancelled or is_obsolete_join:
+                obsolete[task.task_id] = self._cancelled.get(task.task_id, REPLACED)
+        missed: set[str] = set()
+        for reason, task_ids in groupby(reversed(obsolete), obsolete.__getitem__):
+            missed.update(self._store.cancel_tasks(list(task_ids), reason).passed_over)
+        return {task_id for task_id in missed if self._store.task(task_id).state == "done"}
+
+
+def _has_new_text(task: PlannedTask, old: TaskView) -> bool:
+    return identity.source_in(old.brief) is not None and task.request["brief"]["do"] != old.brief.get("do")

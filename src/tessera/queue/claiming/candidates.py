@@ -1,0 +1,229 @@
+"""Find the next tasks to lease, for all the claims in one transaction."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from itertools import islice
+from operator import attrgetter
+from typing import Final
+
+from msgspec import Struct, field
+
+from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import RETRY_AFTER_SECONDS_MAX
+from tessera.queue.claiming import pipelines, retry_after, similar_claims
+from tessera.queue.claiming.suspects import Suspects
+from tessera.queue.leasing import overdue
+from tessera.queue.limits import shared_usage
+from tessera.queue.limits.rows import GroupedRow
+from tessera.queue.limits.shared_usage import SharedResources
+from tessera.queue.limits.startable_tasks import Filters, Start, StartableTasks, first_start
+from tessera.queue.models import Claim
+from tessera.queue.rows import QueueRow, TaskRow
+from tessera.queue.state import briefs
+from tessera.storage.port import Transaction
+
+RETRY_HELD_SECONDS: Final = 5  # suggested retry delay when limits block tasks until a lease ends
+RETRY_SHARED_SECONDS: Final = 2  # suggested retry delay of a queue that awaits its turn at a resource
+SUSPECTS_SKIPPED_MAX: Final = 1_024  # how far a claim searches past crashed tasks that it may not take
+
+_LAPSE = attrgetter("lapse")
+Scan = tuple[int, Filters]  # the first item is a queue's number
+
+
+class LimitCapacity(Struct):
+    """Enforces concurrency limits, rate limits and locks for all the claims in one transaction."""
+
+    tx: Transaction
+    _by_queue: dict[int, StartableTasks] = field(default_factory=dict)
+    _fast_starts: dict[int, Start] = field(default_factory=dict)  # by task serial
+    _fast_start_taken: Start | None = None
+    _shared: SharedResources | None = None
+
+    def first(
+        self, queue: QueueRow, filters: Filters, limit: int, demand: int, taken: set[int], *, single: bool
+    ) -> list[TaskRow]:
+        """Return up to `limit` tasks that may start now, given the queue's limits and locks.
+
+        Args:
+            demand: How many tasks to prefetch. Later claims in the same transaction use the extra tasks.
+            single: True if the whole transaction claims just one task, which allows a fast path.
+        """
+        startable = self._by_queue.get(queue.queue)
+        if startable is None:
+            shared = self._shared = self._shared or SharedResources(self.tx, overdue.require_none)
+            if (
+                single
+                and queue.limited == 1
+                and not shared.rules
+                and not filters.addresses
+                and (start := first_start(self.tx, queue, filters))
+            ):
+                self._fast_starts[start.task.serial] = start
+                return [start.task]
+            startable = self._by_queue[queue.queue] = StartableTasks(self.tx, queue, shared)
+        return startable.first(filters, limit, demand, taken)
+
+    def own_tasks(self, queue: QueueRow, filters: Filters) -> frozenset[int]:
+        """Return the serials of the tasks that `first` skipped because the claiming agent has sent them."""
+        return self._by_queue[queue.queue].own_tasks(filters) if filters.addresses else frozenset()
+
+    def admits(self, task: TaskRow) -> bool:
+        """Return True if the cross-queue limits still allow `task` to start.
+
+        The result can change during a transaction, because tasks from other queues use up the same limits.
+        """
+        return not (self._shared and self._shared.usages) or self._by_queue[task.queue].admits(task)
+
+    def take(self, task: TaskRow) -> None:
+        """Count a claimed task against the limits of its queue."""
+        if task.queue in self._by_queue:
+            self._by_queue[task.queue].take(task)
+        else:
+            self._fast_start_taken = self._fast_starts[task.serial]
+
+    def try_take(self, queue: QueueRow, task: TaskRow) -> bool | None:
+        """Count the transaction's only task against its limits, with `StartableTasks.try_take`."""
+        if shared_usage.apply_to(self.tx, [queue]):
+            shared_usage.lock(self.tx)
+        self._shared = SharedResources(self.tx, overdue.require_none)
+        self._by_queue[queue.queue] = StartableTasks(self.tx, queue, self._shared)
+        return self._by_queue[queue.queue].try_take(task)
+
+    def write(self) -> None:
+        """Save the updated usage of every limit."""
+        if self._fast_start_taken is not None:
+            self._fast_start_taken.write(self.tx)
+        for startable in self._by_queue.values():
+            startable.write()
+        if self._shared is not None:
+            self._shared.write()
+
+    def seconds_until_available(self, queue: QueueRow) -> int:
+        """Return how many seconds a worker should wait after one of the queue's limits blocked its claim."""
+        startable = self._by_queue.get(queue.queue)
+        if startable is None:
+            return RETRY_AFTER_SECONDS_MAX
+        if startable.passed_over():
+            return 1
+        seconds = retry_after.seconds_until(startable.soonest(), self.tx.now)
+        if startable.waits_for_turn():
+            return min(seconds, RETRY_SHARED_SECONDS)
+        return min(seconds, RETRY_HELD_SECONDS) if startable.waits_for_leases() else seconds
+
+
+class CandidateTasks(Struct):
+    """A per-transaction cache of the ready tasks that can be leased to workers.
+
+    One transaction can serve several claim requests. Requests with the same queue and filters share one
+    query, and each task goes to only one request.
+    """
+
+    tx: Transaction
+    requests: Sequence[tuple[Caller, Claim]]
+    capacity: LimitCapacity
+    taken: set[int] = field(default_factory=set)  # serials of the tasks already given to a claim
+    intact_briefs: dict[int, briefs.Brief] = field(default_factory=dict)  # by task serial
+    # The first tasks of each scan, and True if there are no more.
+    _scans: dict[Scan, tuple[deque[TaskRow], bool]] = field(default_factory=dict)
+    _demands: dict[tuple[object, ...], int] = field(default_factory=dict)  # tasks wanted, by claim signature
+    suspects: Suspects | None = None  # set once a claim finds a task that has lost a lease
+    has_skipped_suspects: bool = False
+
+    def first(self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim) -> list[TaskRow]:
+        """Return the queue's next ready tasks, except those already assigned in this transaction."""
+        found = self._first_admitted(queue, filters, caller, request)
+        while request.runner and (narrower := pipelines.narrowed(self.tx, queue, filters, found)):
+            filters = narrower
+            found = self._first_admitted(queue, filters, caller, request)
+        return found
+
+    def _first_admitted(
+        self, queue: QueueRow, filters: Filters, caller: Caller, request: Claim
+    ) -> list[TaskRow]:
+        depth = limit = similar_claims.limit(request)
+        demand = self._demand(caller, request, limit)
+        found = self._first(queue, filters, limit, demand)
+        while any(map(_LAPSE, found)):
+            suspects = self.suspects = self.suspects or Suspects(self.tx)
+            fitting = (task for task in found if not task.lapse or suspects.admit(request.worker, task))
+            admitted = list(islice(fitting, limit))
+            if len(admitted) == limit or len(found) < depth or depth >= SUSPECTS_SKIPPED_MAX:
+                self.has_skipped_suspects |= not admitted
+                return admitted
+            depth = min(16 * depth, SUSPECTS_SKIPPED_MAX)
+            found = self._first(queue, filters, depth, max(depth, demand))
+        return found[:limit]
+
+    def _first(self, queue: QueueRow, filters: Filters, limit: int, demand: int) -> list[TaskRow]:
+        if queue.limited or filters.addresses:
+            return self._first_within_limits(queue, filters, limit, demand)
+        scan = (queue.queue, filters)
+        if scan not in self._scans:
+            self._read(scan, demand)
+        while True:
+            ready, exhausted = self._scans[scan]
+            while ready and ready[0].serial in self.taken:
+                ready.popleft()
+            if limit == 1 and ready:
+                return [ready[0]]
+            free = list(islice((task for task in ready if task.serial not in self.taken), limit))
+            if len(free) == limit or exhausted:
+                return free
+            self._read(scan, limit)
+
+    def skipped_locked(self, queue: QueueRow, filters: Filters) -> bool:
+        """Return True if ready tasks were skipped because another transaction has locked them."""
+        taken = json_text(sorted(self.taken | self.capacity.own_tasks(queue, filters)))
+        if filters.has_all_lanes:
+            found = self.tx.one("passed_over", queue=queue.queue, taken=taken)
+        else:
+            lanes = filters.lanes(self.tx, queue.queue)
+            found = self.tx.one("passed_over_in_lanes", lanes=lanes, taken=taken)
+        return bool(found.value)
+
+    def _demand(self, caller: Caller, request: Claim, limit: int) -> int:
+        """Return how many tasks to prefetch for `request`.
+
+        One transaction can serve several claim requests. The result is the total number of tasks wanted by
+        those that have the same API key and filters as `request`.
+        """
+        if len(self.requests) == 1:
+            return limit
+        if not self._demands:
+            for other_caller, other in self.requests:
+                signature = similar_claims.signature(other_caller, other)
+                self._demands[signature] = self._demands.get(signature, 0) + similar_claims.limit(other)
+        return self._demands[similar_claims.signature(caller, request)]
+
+    def _first_within_limits(
+        self, queue: QueueRow, filters: Filters, limit: int, demand: int
+    ) -> list[TaskRow]:
+        single = len(self.requests) == 1 and limit == 1
+        found = self.capacity.first(queue, filters, limit, demand, self.taken, single=single)
+        if found and isinstance(found[0], GroupedRow):  # the fast path reads the brief with the task
+            brief = briefs.read(found[0])
+            if brief is not None:
+                self.intact_briefs[found[0].serial] = brief
+        elif unread := [task for task in found if task.serial not in self.intact_briefs]:
+            self.intact_briefs |= briefs.each_intact(self.tx, unread)
+        return found
+
+    def _read(self, scan: Scan, count: int) -> None:
+        """Read up to `count + len(self.taken)` ready tasks from the database.
+
+        Tasks that were assigned earlier in this transaction (`self.taken`) are not saved as leased yet. The
+        query may return them again, so it asks for that many extra rows.
+        """
+        queue, filters = scan
+        limit = count + len(self.taken)
+        if filters.has_all_lanes:
+            found = self.tx.all("next_ready", queue=queue, limit=limit)
+        else:
+            lanes = filters.lanes(self.tx, queue)
+            found = self.tx.all("next_ready_in_lanes", lanes=lanes, limit=limit)
+        self._scans[scan] = deque(found), len(found) < limit
+        if found:
+            self.intact_briefs |= briefs.each_intact(self.tx, found)

@@ -1,0 +1,44 @@
+"""Identify claims that compete for the same tasks, so that they can share a query."""
+
+from __future__ import annotations
+
+from tessera.access.grants import Caller
+from tessera.queue.models import Claim, ClaimBatch, SubmitAndClaim
+
+
+def signature(caller: Caller, request: Claim) -> tuple[object, ...]:
+    """Return a key for grouping claim requests. Requests with equal keys compete for the same tasks."""
+    return (
+        caller.key_id,
+        request.queue,
+        tuple(request.queues or ()),
+        tuple(request.kinds or ()),
+        tuple(request.effect_classes or ()),
+        addresses(request),
+    )
+
+
+def addresses(request: Claim) -> tuple[str, ...]:
+    """Return the distinct addresses of a claim request, in order."""
+    return tuple(sorted(set(request.addresses))) if request.addresses else ()
+
+
+def claim_of(request: SubmitAndClaim) -> ClaimBatch:
+    """Return the claim half of a `submit_and_claim` request, as a `ClaimBatch`."""
+    return ClaimBatch(
+        worker=request.worker,
+        queue=request.queue,
+        queues=request.queues,
+        kinds=request.kinds,
+        effect_classes=request.effect_classes,
+        idempotency_key=request.idempotency_key,
+        handover=request.handover,
+        limit=request.limit,
+        addresses=request.addresses,
+        runner=request.runner,
+    )
+
+
+def limit(request: Claim) -> int:
+    """Return how many tasks a claim request asks for."""
+    return request.limit if isinstance(request, ClaimBatch) else 1

@@ -1,0 +1,219 @@
+"""The `split` and `fan_out` operations, which create child tasks and make the parent wait for them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.access.grants import Caller, require_effect_class, require_task_access
+from tessera.core import task_addresses
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidRequest, ScopeDenied
+from tessera.core.names import EFFECT_RANK, LITE
+from tessera.core.network.trace_context import well_formed
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED
+from tessera.core.text import label_text
+from tessera.queue.creating import requirements
+from tessera.queue.leasing import leases
+from tessera.queue.limits import resources, task_groups
+from tessera.queue.models import Child, Children, FanOut, Split
+from tessera.queue.rows import QueueRow, TaskRow
+from tessera.queue.state import (
+    brief_details,
+    briefs,
+    new_tasks,
+    removed_tasks,
+    task_facts,
+    tasks,
+    transitions,
+)
+from tessera.storage.port import Transaction
+
+NESTING_LEVELS_MAX: Final = 4
+DESCENDANTS_UNFINISHED_MAX: Final = 10_000
+
+
+def split(tx: Transaction, runtime: Runtime, caller: Caller, request: Split) -> Children:
+    """Create child tasks and end the lease. The parent waits until every child has finished."""
+    return _create_children(tx, runtime, caller, request)
+
+
+def fan_out(tx: Transaction, runtime: Runtime, caller: Caller, request: FanOut) -> Children:
+    """Create up to 10,000 child tasks and end the lease. The parent waits until every child has finished.
+
+    Use this for large workflows. Unlike `split`, it allows more than 10,000 unfinished tasks under one
+    top-level task. That cap still applies in a tenant's private queues, to bound how many tasks the tenant's
+    agents can create.
+    """
+    return _create_children(tx, runtime, caller, request)
+
+
+def _create_children(tx: Transaction, runtime: Runtime, caller: Caller, request: Split | FanOut) -> Children:
+    documents = accepted_briefs(request.children)
+    parent, _ = leases.held(tx, caller, request.task_id, request.fencing_token)
+    new = NewChildren(tx, runtime, caller, parent, request.children, documents, {})
+    if isinstance(request, Split):
+        _check_descendant_limit(tx, parent, len(documents))
+    runtime.reach("split.read")
+
+    new.write(tx, caller.key_id)
+    after = transitions.split(parent, tx.now, len(documents))
+    tasks.move(tx, parent, after, "split", caller.key_id, children=len(documents))
+    runtime.reach("split.written")
+    return Children(children=[child.task_id for child in new.tasks])
+
+
+class NewChildren:
+    """The validated children to create for a leased task. The constructor only reads.
+
+    `omitted` has the ids of the entries that must not be created. Its values are the existing tasks that
+    stand for them as dependencies, if any.
+    """
+
+    def __init__(
+        self,
+        tx: Transaction,
+        runtime: Runtime,
+        caller: Caller,
+        parent: TaskRow,
+        entries: Sequence[Child],
+        documents: Sequence[str],
+        omitted: Mapping[str, TaskRow | None],
+        traceparent: str | None = None,
+    ) -> None:
+        if parent.depth >= NESTING_LEVELS_MAX:
+            raise InvalidRequest(
+                f"children: tasks cannot be nested more than {NESTING_LEVELS_MAX} levels deep"
+            )
+        task_ids = tuple(child.task_id or runtime.new_id("t_") for child in entries)
+        chosen = [child.task_id for child in entries if child.task_id and child.task_id not in omitted]
+        if tasks.named(tx, chosen) or removed_tasks.of_tasks(tx, chosen):
+            raise InvalidRequest(
+                "children: the `task_id` of a child is already in use: choose new ids, or omit them"
+            )
+        queue = tasks.queue_of(tx, parent)
+        trace = well_formed(traceparent) or briefs.trace_of(tx, runtime, parent.task_id)
+        children = [
+            _child(tx, caller, parent, queue, task_ids, index, child, documents[index], trace)
+            for index, child in enumerate(entries)
+            if task_ids[index] not in omitted
+        ]
+        if omitted:
+            children = [_with_existing_dependencies(child, omitted) for child in children]
+        # A workspace's agents cannot enqueue, so this limit is all that bounds the tasks that they create.
+        if queue.workspace_id is not None:
+            _check_descendant_limit(tx, parent, len(children))
+        self._lanes = tasks.missing_lanes(tx, {(child.queue, child.kind, child.effect) for child in children})
+        self._unlimited = task_groups.unlimited(tx, children)
+        self._event_data = dict.fromkeys(task_ids, json_text({"parent": parent.task_id}))
+        self.tasks, self._requirements = requirements.inherited(tx, parent, children)
+
+    def write(self, tx: Transaction, key_id: str | None) -> None:
+        """Insert the children. The parent's row is not changed."""
+        tasks.add_lanes(tx, self._lanes)
+        task_groups.limit(tx, self._unlimited)
+        requirements.add(tx, self._requirements)
+        tasks.add_all(tx, self.tasks, "enqueued", key_id, self._event_data)
+
+
+def accepted_briefs(children: Sequence[Child]) -> list[str]:
+    """Validate the children's ids, order and inputs, and return the inputs as canonical JSON."""
+    named = [child.task_id for child in children if child.task_id is not None]
+    if len(set(named)) < len(named):
+        raise InvalidRequest("children: two children have the same task id")
+    for index, child in enumerate(children):
+        if child.after and any(not 0 <= earlier < index for earlier in child.after):
+            raise InvalidRequest(f"children[{index}].after: must contain only indexes of earlier children")
+    return [briefs.accepted(child.brief, f"children[{i}].brief") for i, child in enumerate(children)]
+
+
+def _with_existing_dependencies(
+    child: transitions.NewTask, omitted: Mapping[str, TaskRow | None]
+) -> transitions.NewTask:
+    is_pending = {task_id: True for task_id in child.depends_on if task_id not in omitted}
+    is_pending |= {row.task_id: row.state not in ENDED for row in map(omitted.get, child.depends_on) if row}
+    return replace(child, depends_on=tuple(is_pending), pending_deps=sum(is_pending.values()))
+
+
+def _check_descendant_limit(tx: Transaction, parent: TaskRow, children: int) -> None:
+    unfinished = tx.one("unfinished_under_root", serial=parent.serial).value
+    if unfinished + children > DESCENDANTS_UNFINISHED_MAX:
+        raise InvalidRequest(
+            f"children: a top-level task can have at most {DESCENDANTS_UNFINISHED_MAX:,} unfinished "
+            "descendants: create fewer children at a time"
+        )
+
+
+def _child(
+    tx: Transaction,
+    caller: Caller,
+    parent: TaskRow,
+    queue: QueueRow,
+    task_ids: tuple[str, ...],
+    index: int,
+    child: Child,
+    brief: str,
+    trace: str | None,
+) -> transitions.NewTask:
+    """Build a child task with defaults from its parent, and check that the caller may create it."""
+    effect = parent.effect if child.effect_class is None else EFFECT_RANK[child.effect_class]
+    parent_queue, queue = queue, queue if child.queue is None else tasks.get_queue(tx, caller, child.queue)
+    kind = child.kind or parent.kind
+    require_task_access(caller, queue.name, kind)
+    require_effect_class(caller, effect)
+    if effect > parent.effect:
+        raise ScopeDenied(
+            f"children[{index}].effect_class: must not be broader than the parent's (from narrowest to "
+            "broadest: read, write-internal, write-repo, public)"
+        )
+    _check_workspace(parent_queue, queue, kind, brief, f"children[{index}]")
+    if child.labels and queue.workspace_id is not None:  # its agents could charge other tenants' budgets
+        raise InvalidRequest(f"children[{index}].labels: a task in a workspace cannot have labels: omit them")
+    depends_on = tuple(task_ids[earlier] for earlier in dict.fromkeys(child.after)) if child.after else ()
+    labels = _labels(parent, child) if child.labels or parent.labels else None
+    facts = task_facts.stored(child, parent)
+    uses = _uses(parent, child)
+    return replace(
+        new_tasks.build(tx, facts, task_ids[index], queue, kind, effect, brief, child.title, uses, labels),
+        depends_on=depends_on,
+        pending_deps=len(depends_on),
+        parent=parent.serial,
+        depth=parent.depth + 1,
+        traceparent=trace,
+        budget=parent.budget,
+    )
+
+
+def _labels(parent: TaskRow, child: Child) -> str | None:
+    own = task_addresses.with_addresses(child.labels, sender=None, recipient=None)
+    return label_text.encode(label_text.extended(label_text.decode(parent.labels), own))
+
+
+def _uses(parent: TaskRow, child: Child) -> str | None:
+    """Return the encoded list of resources, such as `account:acme`, that a child task uses or locks.
+
+    A child that specifies no resources inherits those of its parent.
+    """
+    if child.uses is None and child.alone is None:
+        return parent.uses
+    return resources.encode(child.uses or [], child.alone or [])
+
+
+def _check_workspace(parent_queue: QueueRow, queue: QueueRow, kind: str, brief: str, place: str) -> None:
+    """Raise `InvalidRequest` if a child task breaks the rules of workspaces (tenants).
+
+    The child must be in the same workspace as its parent, or both must be in none. Workspaces allow only one
+    task kind, named `lite`, and only inputs that `brief_details.of_brief` can parse.
+    """
+    if queue.workspace_id != parent_queue.workspace_id:
+        raise InvalidRequest(f"{place}.queue: must be in the same workspace as the parent's queue")
+    if parent_queue.workspace_id is None:
+        return
+    if kind != LITE:
+        raise InvalidRequest(
+            f"{place}.kind: must be `{LITE}`, the only task kind allowed in a workspace's queue"
+        )
+    brief_details.of_brief(brief, place)

@@ -1,0 +1,102 @@
+"""Operations that add and list notes on tasks and queues."""
+
+from __future__ import annotations
+
+from tessera.access.grants import Caller, require_task_access
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.limits import NOTE_BYTES_MAX, NOTES_SHOWN_MAX, WORKER_CHARS_MAX
+from tessera.core.operations.paging import page_of
+from tessera.core.purposes import PERSON_LABEL
+from tessera.core.runtime import Runtime
+from tessera.core.states import LEASED
+from tessera.core.text import text_sizes
+from tessera.queue.handover.models import AddNote, AskInstructions, ListNotes, Notes
+from tessera.queue.leasing import handover
+from tessera.queue.models import Note
+from tessera.queue.rows import NoteRow
+from tessera.queue.state import tasks
+from tessera.storage.port import Transaction
+
+
+def note(tx: Transaction, runtime: Runtime, caller: Caller, request: AddNote) -> Note:
+    """Add a note to a task, even a finished one, or to a queue.
+
+    Workers that claim the task later receive the note. A note on a queue goes out with every task in that
+    queue.
+    """
+    text_sizes.check_text_size(request.text, "text", NOTE_BYTES_MAX)
+    if (request.task_id is None) == (request.queue is None):
+        raise InvalidRequest("task_id: specify exactly one of task_id and queue")
+    serial = None
+    worker = request.worker
+    if request.task_id is not None:
+        task = tasks.get_task(tx, caller, request.task_id)
+        queue = tasks.queue_of(tx, task)
+        require_task_access(caller, queue.name, task.kind)
+        serial = task.serial
+        if worker is None and task.state == LEASED and task.key_id == caller.key_id:
+            worker = task.worker
+    else:
+        assert request.queue is not None
+        queue = tasks.accessible_queue(tx, caller, request.queue)
+    kind = request.kind or "general"
+    if kind == "message":
+        name = (request.worker or caller.name or "somebody").removesuffix(PERSON_LABEL)
+        worker = name[: WORKER_CHARS_MAX - len(PERSON_LABEL)] + PERSON_LABEL
+    note_id = runtime.new_id("n_")
+    runtime.reach("note.read")
+
+    values = dict(queue=queue.queue, serial=serial, worker=worker, key_id=caller.key_id, text=request.text)
+    tx.write("insert_note", note_id=note_id, now=tx.now, kind=kind, subject=request.subject, **values)
+    data = json_text({"note_id": note_id})
+    tx.event("noted", queue.queue, request.task_id, worker, key_id=caller.key_id, data=data)
+    runtime.reach("note.written")
+    return handover.note(
+        NoteRow(
+            note=0,
+            note_id=note_id,
+            queue=queue.name,
+            task_id=request.task_id,
+            worker=worker,
+            key_id=caller.key_id,
+            text=request.text,
+            created_at=tx.now,
+            kind=kind,
+            subject=request.subject,
+        )
+    )
+
+
+def notes_on_queue(tx: Transaction, runtime: Runtime, caller: Caller, request: AskInstructions) -> list[Note]:
+    """Return a queue's latest notes, oldest first, for the web UI. Notes on tasks are not included."""
+    queue = tasks.accessible_queue(tx, caller, request.queue)
+    rows = tx.all("newest_notes", serials="[]", queue=queue.queue, limit=NOTES_SHOWN_MAX)
+    return [handover.note(row) for row in rows]
+
+
+def notes(tx: Transaction, runtime: Runtime, caller: Caller, request: ListNotes) -> Notes:
+    """List the notes on a task, or all notes in the queues that the caller can access, oldest first."""
+    queues = tasks.covered(tx, caller, request.queue)
+    if request.note_id:
+        rows = tx.all("notes_page", after=_number(tx, request.note_id, queues) - 1, limit=1)
+        found = [handover.note(row) for row in rows if row.note_id == request.note_id]
+        return Notes([each for each in found if request.task_id in (None, each.task_id)], None)
+    last = _number(tx, request.after, queues) if request.after else 0
+    paging = dict(after=last, limit=request.limit + 1)
+    if request.task_id is not None:
+        task = tasks.readable_task(tx, caller, request.task_id)
+        rows = tx.all("notes_of_task", serial=task.serial, **paging)
+    elif queues is not None:
+        rows = tx.all("notes_page_of", queues=queues, **paging)
+    else:
+        rows = tx.all("notes_page", **paging)
+    page, after = page_of(rows, request.limit, "note_id")
+    return Notes([handover.note(row) for row in page], after)
+
+
+def _number(tx: Transaction, note_id: str, queues: str | None) -> int:
+    found = tx.one("note_numbered", note_id=note_id, queues=queues)
+    if found is None:
+        raise NotFound("the note does not exist")
+    return int(found.value)

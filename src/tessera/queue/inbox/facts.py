@@ -1,0 +1,81 @@
+"""What a call must know about the store before it adds tasks to the inbox.
+
+`storage/postgres/inbox_insertion.py` reads the same facts on the application's connection.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from tessera.access.rows import KeyRow
+from tessera.core.runtime import Runtime
+from tessera.queue.rows import TaskRow
+from tessera.queue.state import briefs, removed_tasks, tasks
+from tessera.storage.port import Transaction
+
+
+class Wanted(Struct, frozen=True):
+    """What a call refers to. `packed_ids` maps its own id and its dependencies to their packed form."""
+
+    queue: str
+    task_id: str | None
+    packed_ids: dict[str, str]
+    key_sha256: str | None
+    signatures: tuple[str, str]  # the store and key of the record that lists the function's versions
+
+
+class Queue(Struct, frozen=True):
+    """A queue, and the workspace to which it belongs."""
+
+    name: str
+    workspace_id: str | None = None
+
+
+class KnownTask(Struct, frozen=True):
+    """A task whose id is taken. `kind` is None if retention has removed it."""
+
+    queue: Queue
+    kind: str | None = None
+    labels: str | None = None
+    cancel_reason: str | None = None
+    was_in_queue: bool = False  # an edit has moved it out of the wanted queue
+    brief: str | None = None
+    original_brief: str | None = None  # before the first edit
+
+
+class Facts(Struct, frozen=True):
+    """What the store has of the `Wanted` things. `undelivered` is the payload of an inbox row with the id."""
+
+    now: int = 0
+    queue: Queue | None = None
+    key: KeyRow | None = None
+    tasks: dict[str, KnownTask] = {}
+    undelivered: str | None = None
+    signatures: str | None = None
+
+
+def read(tx: Transaction, runtime: Runtime, wanted: Wanted) -> Facts:
+    """Read the facts on the store's own connection, except for the signatures and the inbox."""
+    queue = tx.one("queue_named", name=wanted.queue)
+    known = {
+        task_id: KnownTask(Queue(task.queue_name, task.workspace_id))
+        for task_id, task in removed_tasks.named(tx, wanted.packed_ids).items()
+    }
+    for task_id, task in tasks.tasks_by_id(tx, list(wanted.packed_ids)).items():
+        known[task_id] = _known(tx, task, queue and queue.queue)
+    key = tx.one("key_hashed", key_sha256=wanted.key_sha256) if wanted.key_sha256 else None
+    return Facts(tx.now, queue and Queue(queue.name, queue.workspace_id), key, known)
+
+
+def _known(tx: Transaction, task: TaskRow, wanted_queue: int | None) -> KnownTask:
+    queue = tasks.queue_of(tx, task)
+    original = briefs.before_edits(tx, task)
+    return KnownTask(
+        queue=Queue(queue.name, queue.workspace_id),
+        kind=task.kind,
+        labels=task.labels,
+        cancel_reason=task.cancel_reason,
+        was_in_queue=bool(tx.one("was_in_queue", serial=task.serial, queue=wanted_queue)),
+        brief=briefs.for_holder(tx, task).text,
+        original_brief=None if original is None else bytes(original).decode(),
+    )

@@ -1,0 +1,156 @@
+"""The `heartbeat` and `heartbeat_batch` operations, which keep leases alive.
+
+A heartbeat normally moves the lease's expiry time. With `renew`, it issues a new lease with a new fencing
+token.
+"""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from msgspec import Struct, structs
+
+from tessera.access.grants import Caller
+from tessera.core.canonical_json import canonical
+from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
+from tessera.core.limits import CHECKPOINT_BYTES_MAX, PROGRESS_BYTES_MAX
+from tessera.core.models import NULL
+from tessera.core.operations.batch_outcomes import with_problems
+from tessera.core.runtime import Runtime
+from tessera.core.states import LEASED
+from tessera.core.text import text_sizes
+from tessera.queue.jobs import cancelled_jobs
+from tessera.queue.leasing import handover, leases
+from tessera.queue.models import Extended, Heartbeat, HeartbeatBatch, Lease
+from tessera.queue.rows import ProgressRow, QueueRow, TaskRow
+from tessera.queue.state import briefs, event_log, tasks, transitions
+from tessera.storage.port import Overdue, OverdueStep, Transaction
+
+_TWICE = "task_id: an earlier heartbeat in this batch extends the same lease; send one per task"
+
+
+class _Planned(Struct, frozen=True):
+    """An accepted heartbeat that is not written yet."""
+
+    queue: QueueRow
+    before: TaskRow
+    after: TaskRow
+    contents: leases.Contents
+    progress: ProgressRow | None
+    renews: bool
+    has_jobs: bool  # running model jobs must move to the renewed lease
+
+
+def heartbeat(tx: Transaction, runtime: Runtime, caller: Caller, request: Heartbeat) -> Lease:
+    """Extend a live lease, at most until its `hard_expires_at` time.
+
+    The new expiry is computed from the queue's current `heartbeat_seconds` and `miss_limit`.
+
+    To keep working beyond `hard_expires_at`, set `renew`. This replaces the lease with a new one that has a
+    full duration and a new fencing token, and does not count as a failed attempt. The old token is then
+    rejected. If the response to a renewal is lost, repeat the request with the old token to get the new
+    lease.
+    """
+    return extend(tx, runtime, caller, request, tx.one("task_named", task_id=request.task_id))
+
+
+def extend(
+    tx: Transaction, runtime: Runtime, caller: Caller, request: Heartbeat, task: TaskRow | None
+) -> Lease:
+    """Apply a heartbeat to a task that is already loaded."""
+    planned = _plan(tx, caller, request, task, {})
+    runtime.reach("heartbeat.read")
+
+    lease = _write(tx, caller, planned)
+    runtime.reach("heartbeat.written")
+    return lease
+
+
+def heartbeat_batch(tx: Transaction, runtime: Runtime, caller: Caller, request: HeartbeatBatch) -> Extended:
+    """Extend several leases. A rejected heartbeat does not affect the others."""
+    outcomes: list[_Planned | TesseraError] = []
+    lapsed: list[OverdueStep] = []
+    accepted: set[str] = set()
+    found = tasks.tasks_by_id(tx, [entry.task_id for entry in request.heartbeats])
+    leased = [task for task in found.values() if task.state == LEASED]
+    intact = briefs.each_intact(tx, leased) if leased else {}
+    for entry in request.heartbeats:
+        try:
+            planned = _plan(tx, caller, entry, found.get(entry.task_id), intact)
+        except Overdue as overdue:  # collected, so that the batch is rerun once instead of once per lease
+            lapsed.append(overdue.settle)
+        except TesseraError as error:
+            outcomes.append(error)
+        else:
+            outcomes.append(InvalidRequest(_TWICE) if entry.task_id in accepted else planned)
+            accepted.add(entry.task_id)
+    if lapsed:
+        raise Overdue(*lapsed)
+    runtime.reach("heartbeat.read")
+
+    results = [_write(tx, caller, each) if isinstance(each, _Planned) else each for each in outcomes]
+    runtime.reach("heartbeat.written")
+    return Extended(results=with_problems(results))
+
+
+def _plan(
+    tx: Transaction, caller: Caller, request: Heartbeat, row: TaskRow | None, intact: dict[int, briefs.Brief]
+) -> _Planned:
+    """Validate a heartbeat and return the changes to write.
+
+    Args:
+        row: The task, or None if it was not found.
+        intact: Task inputs that are already loaded and known not to be corrupt, by serial (row number).
+    """
+    text_sizes.check_text_size(request.progress, "progress", PROGRESS_BYTES_MAX)
+    checkpoint = None
+    if request.checkpoint != NULL:
+        checkpoint = canonical(request.checkpoint, "checkpoint", CHECKPOINT_BYTES_MAX)
+    is_replay = request.renew and _was_renewed(tx, request, row)
+    task, queue = leases.held(tx, caller, request.task_id, request.fencing_token + is_replay, row)
+    renews = request.renew and not is_replay
+    if renews and task.requirement is not None:
+        raise Forbidden(
+            "this lease cannot be renewed, because workspace (tenant) queues do not support renewal: "
+            "request a longer lease when claiming"
+        )
+    after = transitions.renewed(task, queue, tx.now) if renews else transitions.extended(task, queue, tx.now)
+    contents = leases.heartbeat_contents(tx, task, intact.get(task.serial))
+    progress = None
+    if renews or checkpoint is not None or request.progress is not None or request.fraction is not None:
+        progress = handover.updated_progress(tx, task, request.progress, request.fraction, checkpoint)
+        progress = structs.replace(progress, fencing_token=after.fencing_token)
+    running = cancelled_jobs.running(tx, [task.serial]) if renews else {}
+    return _Planned(queue, task, after, contents, progress, renews, bool(running))
+
+
+def _write(tx: Transaction, caller: Caller, planned: _Planned) -> Lease:
+    after = planned.after
+    if planned.renews:
+        tasks.renew(tx, planned.before, after, caller.key_id)
+        if planned.has_jobs:
+            tokens = {"fencing_token": after.fencing_token, "replaced": planned.before.fencing_token}
+            tx.save_any("renew_jobs", [SimpleNamespace(serial=after.serial, **tokens)])
+    else:
+        _extend(tx, after, caller)
+    if planned.progress is not None:
+        tx.save("save_progress", planned.progress)
+    return leases.shown(planned.queue, after, planned.contents)
+
+
+def _extend(tx: Transaction, after: TaskRow, caller: Caller) -> None:
+    assert after.expires_at is not None
+    tx.save("extend_lease", after)
+    tx.alarm(after.queue, after.expires_at)
+    event_log.note(tx, "heartbeat", after, caller.key_id)
+
+
+def _was_renewed(tx: Transaction, request: Heartbeat, task: TaskRow | None) -> bool:
+    """Return True if `request` is a retry of a lease renewal that has already succeeded.
+
+    A heartbeat with `renew` set increments the fencing token, so a retry carries the previous token.
+    """
+    if task is None or task.state != LEASED or task.fencing_token != request.fencing_token + 1:
+        return False
+    before = tx.one("lease_renewed_from", serial=task.serial)
+    return before is not None and before.value == request.fencing_token

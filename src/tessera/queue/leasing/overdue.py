@@ -1,0 +1,152 @@
+"""Apply the changes that become due with time, such as lease expiries, retries and timeouts.
+
+An operation that finds such a change pending aborts by raising `Overdue`. The exception carries a callback
+that applies the change. The storage engine runs the callback in its own transaction, and then reruns the
+operation.
+
+Why: docs/decisions/leases-and-claims.md#overdue-work-is-processed-first
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import NEVER_US, OVERDUE_BATCH_MAX
+from tessera.core.runtime import Runtime
+from tessera.core.states import INPUT, LEASED, READY, WAITING
+from tessera.queue.finishing import cancel, endings, failures
+from tessera.queue.jobs import cancelled_jobs
+from tessera.queue.leasing import lapses
+from tessera.queue.limits import held_locks, queue_limits, task_groups
+from tessera.queue.rows import TIMED_OUT, QueueRow, TaskRow
+from tessera.queue.state import event_log, tasks, transitions
+from tessera.queue.waits import cleanup, suspensions
+from tessera.storage.port import Overdue, Transaction
+
+EXPIRED = "expired: the task did not finish before its deadline"
+UNREADABLE = "the stored brief does not match its hash"
+
+
+def require_none(tx: Transaction, queue: QueueRow) -> None:
+    """Raise `Overdue` if the queue has an expired lease, a due retry or another missed deadline.
+
+    The storage engine catches the exception, processes those items, and reruns the current operation.
+    """
+    if tx.quiet(queue.queue):
+        return
+    earliest = tx.one("earliest_due", queue=queue.queue).value
+    if earliest is not None and earliest <= tx.now:
+        raise Overdue(partial(settle_queue, queue.queue))
+    tx.nothing_due_before(queue.queue, NEVER_US if earliest is None else earliest)
+
+
+def settle_queue(queue: int, tx: Transaction, runtime: Runtime) -> int:
+    """Process one batch of a queue's expired leases, due retries and other timed changes.
+
+    Items are taken oldest first. Return how many were processed.
+    """
+    expired = tx.all("expired_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    if expired:
+        return _expire(tx, runtime, expired)
+    lapsed = tx.all("lapsed_in_queue", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    room = OVERDUE_BATCH_MAX - len(lapsed)
+    due = tx.all("due_in_queue", queue=queue, now=tx.now, limit=room) if room else []
+    # Limits get a batch of their own: reading them locks usage rows, and tasks lock their groups first.
+    opened = [] if lapsed or due else tx.all("limits_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    if not (lapsed or due or opened) and (
+        held := tx.all("held_locks_due", queue=queue, now=tx.now, limit=OVERDUE_BATCH_MAX)
+    ):
+        return held_locks.free(tx, runtime, held)
+    settled = _settle(tx, runtime, lapsed + due) + len(opened)
+    queue_limits.settle(tx, queue, opened)
+    if not settled:
+        # Otherwise the interrupted operation would raise `Overdue` again, and be rerun forever.
+        tx.skip_overdue(queue)
+    return settled
+
+
+def settle_task(serial: int, tx: Transaction, runtime: Runtime) -> int:
+    """Handle a task's deadline if it has passed. Return 1 if the task changed, otherwise 0.
+
+    The deadline can be for a lease expiry, a retry, a delayed start, a wait for input or an automatic
+    cancellation.
+    """
+    task: TaskRow = tx.one("task_numbered", serial=serial)
+    due = task.expires_at if task.state == LEASED else tasks.next_due(task)
+    return _settle(tx, runtime, [task] if due is not None and due <= tx.now else [])
+
+
+def settle_unreadable(serial: int, tx: Transaction, runtime: Runtime) -> int:
+    """Dead-letter a ready task whose stored input is corrupt."""
+    failure = failures.unreadable(tx, tx.one("task_numbered", serial=serial), UNREADABLE)
+    ended = endings.plan(tx, [failure.after])
+    runtime.reach("settle.read")
+
+    failures.write(tx, failure, None, unreadable=True)
+    endings.write(tx, ended)
+    runtime.reach("settle.written")
+    return 1
+
+
+def _expire(tx: Transaction, runtime: Runtime, expired: list[TaskRow]) -> int:
+    """Cancel tasks whose `cancel_at` time has passed. Also cancel their unfinished descendants."""
+    planned = cancel.plan_cancellation(tx, expired)
+    runtime.reach("settle.read")
+
+    cancel.write_cancellation(tx, planned, EXPIRED, None, expired=True)
+    runtime.reach("settle.written")
+    return len(expired)
+
+
+def _reprieve(tx: Transaction, runtime: Runtime, reprieved: list[TaskRow]) -> int:
+    runtime.reach("settle.read")
+    tx.save_all("save_task", reprieved)
+    tx.save_all("extend_lease", reprieved)
+    tx.alarm(reprieved[0].queue, reprieved[0].expires_at or tx.now)
+    runtime.reach("settle.written")
+    return len(reprieved)
+
+
+def _settle(tx: Transaction, runtime: Runtime, due: list[TaskRow]) -> int:
+    expired = [task for task in due if task.cancel_at is not None and task.cancel_at <= tx.now]
+    if expired:  # cancel these first, because that may also end the other due tasks
+        return _expire(tx, runtime, expired)
+    held = [task for task in due if task.state == LEASED and task.expires_at is not None]
+    if reprieved := [after for task in held if (after := lapses.reprieved(tx, task))]:
+        return _reprieve(tx, runtime, reprieved)
+    lapsed = [lapses.plan(tx, runtime, task) for task in held]
+    ended = endings.plan(tx, [item.after for item in lapsed], stops_jobs=True)
+    cleanups = cleanup.after_crashes(tx, [item.after for item in lapsed])
+    running = cancelled_jobs.running(tx, [item.before.serial for item in lapsed])
+    # The rows of these relatives are about to change, so their timers fire in the next pass.
+    relatives = {*(item.task.serial for item in ended.waiters), *ended.family}
+    timed = [task for task in due if task.due is not None and task.serial not in relatives]
+    startable = [task for task in timed if task.state == READY]
+    parked = [task for task in timed if task.state == WAITING]
+    suspended = suspensions.suspended(tx, (task.serial for task in parked))
+    runtime.reach("settle.read")
+
+    if startable:
+        tx.write("promote_tasks", serials=json_text([task.serial for task in startable]))
+        task_groups.ready(tx, startable)
+        tx.ready(due[-1].queue)
+    for failure in lapsed:
+        task = failure.before
+        holder = failure.before.key_id
+        event_log.note(tx, "lease_lapsed", task, holder)
+        failures.write(tx, failure, holder)
+        if task.serial in running:
+            cancelled_jobs.request_stop(tx, {task.serial: running[task.serial]}, {task.serial: task}, holder)
+    for task in parked:
+        if task.serial in suspended:
+            event = "park_expired" if task.wait_reason == INPUT else "parent_ready"
+            tasks.move(tx, task, transitions.woken(task, tx.now), event, None)
+            continue
+        answer = dict(serial=task.serial, park=task.parks, key_id=None, now=tx.now)
+        tx.write("insert_input", input=TIMED_OUT, **answer)
+        tasks.move(tx, task, transitions.started(task, tx.now), "park_expired", None, park=task.parks)
+    endings.write(tx, ended)
+    cleanup.write(tx, cleanups, {}, None)
+    runtime.reach("settle.written")
+    return len(held) + len(startable) + len(parked)

@@ -1,0 +1,270 @@
+"""Charge budgets, and pause the tasks of a workflow or label whose budget is spent.
+
+A task names its workflow's budget. The id of a child's own budget is a path, `PARENT/OWN`, so the enclosing
+budgets are known without a query. Budgets of other scopes are found by name (see `named_budgets.py`).
+
+Why: docs/decisions/applications.md#budgets
+"""
+
+from __future__ import annotations
+
+from itertools import accumulate
+from types import SimpleNamespace
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import DAY_SECONDS, DELAY_SECONDS_MAX, SECOND_US
+from tessera.core.names import CLEANUP_PREFIX
+from tessera.core.purposes import WITHDRAWER
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED
+from tessera.core.text import label_text
+from tessera.core.times.timestamps import rfc3339
+from tessera.queue.limits.label_budgets import LabelBudgets, waiting_tasks
+from tessera.queue.limits.rows import BudgetRow
+from tessera.queue.models import Question
+from tessera.queue.parking import stored_questions
+from tessera.queue.rows import TaskRow
+from tessera.queue.state import lineages, tasks, transitions
+from tessera.queue.waits import suspensions, wakes
+from tessera.storage.port import Transaction
+
+_ANSWER_SCHEMA: Final = json_text({"enum": ["allow"]})
+RECHECK_SECONDS: Final = 600
+_WITHDRAWAL: Final = dict(answer="null", answered_by=WITHDRAWER, answer_key=None, closed_as="withdrawn")
+
+
+def of_task(tx: Transaction, task: TaskRow) -> BudgetRow | None:
+    """Return the innermost workflow budget that a task counts against, or None."""
+    return None if task.budget is None else tx.one("budget_named", budget=task.budget)
+
+
+def may_cover(tx: Transaction, task: TaskRow) -> bool:
+    """Return False if no budget covers a task, so that `charge` can be skipped."""
+    queue = tasks.queue_of(tx, task)
+    return bool(task.budget or task.labels or queue.has_budgets or queue.name.endswith(".landing"))
+
+
+def charge(tx: Transaction, task: TaskRow, usd: float, tokens: int, unpriced: int) -> None:
+    """Add a cost to every budget that covers a task. `unpriced` is the change in tokens without a price."""
+    if usd or tokens or unpriced:
+        cost = dict(
+            usd=usd,
+            tokens=tokens,
+            unpriced=unpriced,
+            serial=task.serial,
+            task_id=task.task_id,
+            time=rfc3339(tx.now),
+        )
+        tx.save_any("charge_named_budgets", [SimpleNamespace(**cost)])
+        for budget in _path(task):
+            tx.save_any("charge_budget", [SimpleNamespace(budget=budget, **cost)])
+
+
+def need_review(tx: Transaction, task: TaskRow) -> bool:
+    """Return False if `Shortage` would find nothing spent and nothing to write. This takes one query."""
+    return bool((task.budget or task.labels) and tx.all("budgets_to_review", task_id=task.task_id))
+
+
+def needs_own(tx: Transaction, task: TaskRow, usd: float | None, tokens: int | None) -> bool:
+    """Return True if declared amounts apply: the task has no budget, or has inherited a larger one."""
+    if not (usd or tokens) or (budget := of_task(tx, task)) is None:
+        return bool(usd or tokens)
+    origin = tx.one("task_numbered", serial=lineages.history(tx, task)[0])
+    return origin.parent is not None and any(
+        own and (inherited is None or own < inherited)
+        for own, inherited in ((usd, budget.usd), (tokens, budget.tokens))
+    )
+
+
+def create(tx: Transaction, task: TaskRow, new_id: str, usd: float | None, tokens: int | None) -> None:
+    """Give a task its own budget, inside the one that it has inherited."""
+    path = f"{task.budget}/{new_id}" if task.budget else new_id
+    tasks.save(tx, transitions.revised(task))
+    tx.write("insert_budget", budget=path, budget_usd=usd, budget_tokens=tokens)
+    tx.write("join_budget", budget=path, task_id=task.task_id)
+
+
+def awaiting_answer(tx: Transaction, task: TaskRow) -> BudgetRow | None:
+    """Return the first of a task's budgets that has asked for more, or None."""
+    rows = _read(tx, task, "budget_named")
+    if task.labels:
+        rows += tx.all("label_budgets", names=json_text(label_text.pairs(task.labels)))
+    return next((each for each in rows if each.question_id), None)
+
+
+class Shortage:
+    """Whether a task's budget is spent, and the question that this raises. The constructor only reads.
+
+    Attributes:
+        wait_seconds: How long to suspend the task, unless an answer wakes it earlier.
+    """
+
+    def __init__(
+        self,
+        tx: Transaction,
+        task: TaskRow,
+        *,
+        asks: bool = True,
+        waits: bool = True,
+        with_labels: bool = True,
+    ) -> None:
+        """Lock a spent budget only if the task `waits` for it, or `asks` and no question is open."""
+
+        def needs_lock(budget: BudgetRow) -> bool:
+            return waits or (asks and not tx.one("task_of_open_question", question_id=budget.question_id))
+
+        self._task = task
+        self.wait_seconds = 0.0
+        self._new: list[BudgetRow] = []
+        self._obsolete: list[BudgetRow] = []  # they have a question, but are no longer spent
+        owner = task
+        budget = next((each for each in _read(tx, task, "budget_named") if each.is_spent), None)
+        if budget and needs_lock(budget):
+            owner = _owner(tx, task, budget)
+            budget = tx.one("budget_to_change", budget=budget.budget)
+        if with_labels and task.labels and not (budget and budget.is_spent) and not is_cleanup(tx, task):
+            labels = LabelBudgets(tx, label_text.pairs(task.labels))
+            owner = task
+            budget = self._check_labels(labels)
+            if (budget and needs_lock(budget)) or self._new or self._obsolete:
+                budget = self._check_labels(LabelBudgets(tx, labels.budgeted(), "label_budgets_to_change"))
+        self.is_spent = budget is not None and budget.is_spent
+        self._owner = owner
+        self._unasked: BudgetRow | None = None
+        if budget and self.is_spent and needs_lock(budget):
+            asked = tx.one("task_of_open_question", question_id=budget.question_id)
+            self._unasked = None if asked else budget
+            # If another task has the question, that task may end without an answer.
+            seconds = RECHECK_SECONDS if asked and asked.value != owner.serial else DELAY_SECONDS_MAX
+            until_midnight = DAY_SECONDS - tx.now / SECOND_US % DAY_SECONDS  # when a period can end
+            self.wait_seconds = min(seconds, until_midnight) if budget.period else seconds
+
+    def _check_labels(self, found: LabelBudgets) -> BudgetRow | None:
+        """Return a spent budget of the task's labels, or None, and note the rows that must be written."""
+        current = [found.current(label) for label in found.labels if found.rule(label)]
+        spent = {each.budget: each for each in current if each.is_spent}
+        self._new = [_stored(each) for each in current if each.budget not in found.stored]
+        self._obsolete = [row for row in found.stored.values() if row.question_id and row.budget not in spent]
+        return next(iter(spent.values()), None)
+
+    @property
+    def has_writes(self) -> bool:
+        """True if `write` would change anything."""
+        return bool(self._new or self._obsolete or self._unasked)
+
+    def leave_to(self, earlier: Shortage) -> None:
+        """Drop the writes that an earlier step in the same transaction makes too."""
+        self._new = [row for row in self._new if row not in earlier._new]
+        self._obsolete = [row for row in self._obsolete if row not in earlier._obsolete]
+        if self._unasked and earlier._unasked and self._unasked.budget == earlier._unasked.budget:
+            self._unasked = None
+
+    def write(self, tx: Transaction, runtime: Runtime) -> None:
+        """Store new budgets, withdraw obsolete questions, and ask for more unless that question is open."""
+        for row in self._new:
+            tx.save("insert_named_budget", row)
+        for row in self._obsolete:
+            tx.save("save_budget", replace(row, question_id=None))
+            withdrawal = SimpleNamespace(question_id=row.question_id, now=tx.now, **_WITHDRAWAL)
+            tx.save_any("answer_question", [withdrawal])
+        task = self._task
+        owner = self._owner
+        budget = self._unasked
+        if budget is None:
+            return
+        question_id = runtime.new_id("q_")
+        text = _question(budget, owner.task_id)
+        subject = {"scope": budget.scope} | ({"label": budget.name} if budget.name else {})
+        values = stored_questions.question_values(
+            owner, task.key_id, text, _ANSWER_SCHEMA, None, "budget", subject
+        )
+        tx.write("insert_question", question_id=question_id, now=tx.now, **values | {"worker": task.worker})
+        tx.save("save_budget", _stored(budget, question_id))
+        data = json_text({"question_id": question_id})
+        tx.event("asked", owner.queue, owner.task_id, task.worker, key_id=task.key_id, data=data)
+
+
+class Approval:
+    """The effect of an answer, if its question asks for more budget. The constructor only reads."""
+
+    def __init__(self, tx: Transaction, task: TaskRow, question: Question) -> None:
+        if label := question.subject.get("label"):
+            locked = [LabelBudgets(tx, [label], "label_budgets_to_change").current(label)]
+        else:
+            locked = _read(tx, task, "budget_to_change")
+        self._budget = next((each for each in locked if each.question_id == question.question_id), None)
+        self._waiting = waiting_tasks(tx, label) if self._budget and label else []
+        if self._budget and not label:
+            found = tx.all("waiting_for_budget", budget=self._budget.budget, awaited=suspensions.FOR_BUDGET)
+            self._waiting = list(tasks.numbered(tx, (row.value for row in found)).values())
+
+    def write(self, tx: Transaction, key_id: str | None, withdraws: bool) -> None:
+        """Allow the amount again on top of what was spent, unless `withdraws`, and wake the waiting tasks."""
+        if self._budget is not None:
+            usd, tokens = (0, 0) if withdraws else self._budget.exhausted
+            tx.save("save_budget", _stored(self._budget.granted(usd, tokens)))
+        for task in self._waiting:
+            wakes.wake(tx, task, key_id)
+
+
+def _stored(budget: BudgetRow, question_id: str | None = None) -> BudgetRow:
+    """Return the row to save, with its open question. That of a named budget has grants, but no amounts."""
+    return replace(budget.resized(0, 0) if budget.name else budget, question_id=question_id)
+
+
+def is_cleanup(tx: Transaction, task: TaskRow) -> bool:
+    """Return True if a task cleans up after a cancelled one, which no budget may hold up."""
+    may_be = task.requeued_from or task.task_id.startswith(CLEANUP_PREFIX)
+    return bool(may_be and tx.all("steps_keyed", task_id=task.task_id, keys=json_text(["cancelled"])))
+
+
+def _path(task: TaskRow) -> list[str]:
+    """Return the ids of a task's workflow budgets, outermost first."""
+    return list(accumulate(task.budget.split("/"), "{}/{}".format)) if task.budget else []
+
+
+def _read(tx: Transaction, task: TaskRow, statement: str) -> list[BudgetRow]:
+    return [row for budget in _path(task) if (row := tx.one(statement, budget=budget))]
+
+
+def _owner(tx: Transaction, task: TaskRow, budget: BudgetRow) -> TaskRow:
+    """Return the outermost unfinished task that shares `budget` with a task."""
+    while task.parent is not None:
+        parent = lineages.current(tx, tx.one("task_numbered", serial=task.parent))
+        if budget.budget not in _path(parent) or parent.state in ENDED:
+            break
+        task = parent
+    return task
+
+
+def _question(budget: BudgetRow, task_id: str) -> str:
+    spent = []
+    more = []
+    if budget.lacks_usd:
+        spent.append(f"{_dollars(budget.spent_usd)} of {_dollars(budget.allowed_usd)}")
+        if budget.counted_usd > budget.spent_usd:
+            counted = _dollars(budget.counted_usd - budget.spent_usd)
+            spent.append(f"{budget.unpriced_tokens:,} tokens without a price, which count as {counted}")
+        more.append(_dollars(budget.usd))
+    if budget.lacks_tokens:
+        spent.append(f"{budget.spent_tokens:,} of {budget.allowed_tokens:,} tokens")
+        more.append(f"{budget.tokens:,} tokens")
+    advice = "A step that only loads saved responses should call record_cost(0)."
+    if budget.name:
+        period = f" in {budget.period}" if budget.period else ""
+        return (
+            f"The tasks with the label {budget.name} have spent {' and '.join(spent)}{period}, and start no "
+            f"more steps. May they spend another {' and '.join(more)}? {advice}"
+        )
+    return (
+        f"This workflow has spent {' and '.join(spent)}, and starts no more steps. May it spend another "
+        f"{' and '.join(more)}? To stop it instead, cancel the task {task_id}. {advice}"
+    )
+
+
+def _dollars(usd: float | None) -> str:
+    exact = f"${usd:,.6f}"
+    return exact[:-4] + exact[-4:].rstrip("0")

@@ -1,0 +1,64 @@
+"""Keep a cancelled task's locks until its worker has stopped, or its lease would have expired.
+
+A worker learns of a cancellation from its next heartbeat, and may write to the locked resource until then.
+
+Why: docs/decisions/limits.md#a-lock-outlasts-a-cancellation
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+
+from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
+from tessera.core.runtime import Runtime
+from tessera.core.states import CANCELLED, LEASED
+from tessera.queue.limits import reservations, task_groups
+from tessera.queue.limits.rows import HeldLocks
+from tessera.queue.rows import Descendant, TaskRow
+from tessera.storage.port import Overdue, Transaction
+
+
+def plan(tx: Transaction, cancelled: Iterable[TaskRow | Descendant]) -> dict[int, HeldLocks]:
+    """Return what the running tasks among `cancelled` keep, by serial.
+
+    In a queue that has locks, that includes shared resources, which another task may be waiting to lock.
+    """
+    running = [task for task in cancelled if task.state == LEASED and task.uses]
+    kept = [
+        task for task in running if tx.one("queue_numbered", queue=task.queue).limited == reservations.LOCKING
+    ]
+    rows = tx.all("locks_of_leases", serials=json_text([task.serial for task in kept])) if kept else []
+    return {row.serial: row for row in rows}
+
+
+def keep(tx: Transaction, held: Iterable[HeldLocks]) -> None:
+    """Store the locks that are not freed with their leases."""
+    for row in held:
+        tx.save("insert_held_locks", row)
+        tx.alarm(row.queue, row.expires_at)
+
+
+def note_stop(tx: Transaction, caller: Caller, task: TaskRow | None, fencing_token: int) -> None:
+    """Raise `Overdue` if a worker that tries to end its cancelled lease holds locks, which are then freed."""
+    if task is None or task.state != CANCELLED or not task.uses or task.fencing_token != fencing_token:
+        return
+    row: HeldLocks | None = tx.one("held_locks_of", task_id=task.task_id)
+    if row is not None and caller.key_id in (None, row.key_id):
+        raise Overdue(partial(_free_task, task.task_id))
+
+
+def _free_task(task_id: str, tx: Transaction, runtime: Runtime) -> int:
+    return free(tx, runtime, tx.all("held_locks_of", task_id=task_id))
+
+
+def free(tx: Transaction, runtime: Runtime, held: Sequence[HeldLocks]) -> int:
+    """Free the locks of cancelled tasks, and return the number of those tasks."""
+    runtime.reach("settle.read")
+    for row in held:
+        tx.save("delete_held_locks", row)
+        tx.ready(row.queue)
+    task_groups.freed(tx, held)
+    runtime.reach("settle.written")
+    return len(held)

@@ -1,0 +1,296 @@
+"""Operations that define a queue's limits, show them, and temporarily stop tasks from starting.
+
+Why: docs/decisions/limits.md
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct, structs
+
+from tessera.access.grants import Caller, require_admin, require_task_access, sees_queue
+from tessera.core.errors import Forbidden, InvalidRequest, ScopeDenied
+from tessera.core.limits import REASON_BYTES_MAX, SECOND_US, WORKER_PAUSE_SECONDS_MAX
+from tessera.core.operations.paging import page_of
+from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
+from tessera.core.times.timestamps import rfc3339
+from tessera.queue.limits import lines, reservations, resources, waiting
+from tessera.queue.limits.resources import TOGETHER
+from tessera.queue.limits.rows import LimitStateRow, Place
+from tessera.queue.limits.rules import Rules, SharedRules
+from tessera.queue.limits.shared_limits import matching_limits
+from tessera.queue.limits.shared_usage import SharedResources
+from tessera.queue.limits.task_groups import Freed, Known
+from tessera.queue.models import AskLimits, DefineLimit, InUse, Limits, PausedStarts, PauseStarts, QueueLimit
+from tessera.queue.rows import QueueRow, TaskRow
+from tessera.queue.state import tasks
+from tessera.storage.port import Transaction
+
+
+class Pause(Struct, frozen=True):
+    """A period during which certain tasks may not start.
+
+    It covers a whole queue, one task kind, or the tasks that use one resource.
+    """
+
+    queue: int
+    resource: str
+    kind: str
+    paused_until: int
+    reason: str | None
+    sharing: tuple[QueueRow, ...] = ()  # the other queues that use the resource, if it is shared
+    calls: tuple[Place, ...] = ()  # the tasks in lines for shared limits that must ask again
+
+
+def define_limit(tx: Transaction, runtime: Runtime, caller: Caller, request: DefineLimit) -> QueueLimit:
+    """Set the concurrency and rate limits of a queue, a task kind or a resource.
+
+    Omit both `at_once` and `per_minute` to remove the limit. A limit applies to new claims only, so existing
+    leases continue.
+    """
+    require_admin(caller)
+    _check_single_target(request.kind, request.resource)
+    queue = _queue(tx, caller, request.queue)
+    kind = request.kind or ""
+    resource = request.resource or ""
+    removes = request.at_once is request.per_minute is None
+    known = any(
+        row.kind == kind and row.resource == resource for row in tx.all("limits_page", queue=queue.queue)
+    )
+    runtime.reach("define_limit.read")
+
+    limit = QueueLimit(queue.name, request.kind, request.resource, request.at_once, request.per_minute)
+    if not removes:
+        tx.write(
+            "define_limit",
+            queue=queue.queue,
+            kind=kind,
+            resource=resource,
+            at_once=request.at_once,
+            per_minute=request.per_minute,
+        )
+    elif known:
+        tx.write("remove_limit", queue=queue.queue, kind=kind, resource=resource)
+    if not resource:
+        tx.save_any("add_limit_state", [Known(queue.queue, "", kind)])
+    limited = 1 if resource else 2
+    if queue.limited < limited:
+        tx.write("limit_queue", queue=queue.queue, limited=limited)
+    if removes:
+        _relax(tx, queue.queue)
+    tx.save_any("open_all_groups", [Known(queue.queue, "")])
+    tx.ready(queue.queue)
+    caller.record(
+        tx,
+        "limit_defined",
+        queue.queue,
+        kind=request.kind,
+        resource=request.resource,
+        at_once=request.at_once,
+        per_minute=request.per_minute,
+    )
+    runtime.reach("define_limit.written")
+    return limit
+
+
+def pause_starts(tx: Transaction, runtime: Runtime, caller: Caller, request: PauseStarts) -> PausedStarts:
+    """Temporarily stop a queue's tasks from starting, optionally only for one kind or resource.
+
+    Use this when a provider reports a rate limit. Existing leases continue. If the resource has a shared
+    limit, the pause applies to all queues.
+
+    If a longer pause is already in effect, it is kept unless you use an admin key. An admin key can also end
+    a pause by setting `seconds` to 0.
+    """
+    text_sizes.check_text_size(request.reason, "reason", REASON_BYTES_MAX)
+    _check_single_target(request.kind, request.resource)
+    queue = _queue(tx, caller, request.queue)
+    if request.kind is not None:
+        require_task_access(caller, queue.name, request.kind)
+    elif caller.kinds is not None and request.resource is None:
+        raise Forbidden(
+            "cannot pause the whole queue: the API key is restricted to some task kinds, so specify a kind"
+        )
+    check_pause_length(caller, request.seconds)
+    if not request.seconds:
+        require_admin(caller)
+    target = request.kind or "", request.resource or ""
+    pauses = planned(tx, queue, [target], request.seconds, request.reason, may_shorten=caller.admin)
+    shared = SharedResources(tx)
+    shared.read(filter(None, [request.resource]))
+    until = pauses[0].paused_until
+    queues = {other.queue: other for other in pauses[0].sharing}
+    by_queue = {queue: pauses}
+    for usage in shared.usages.values():
+        for row in usage.rows.values():
+            if row.queue in queues and (row.paused_until or 0) > pauses[0].paused_until:
+                if caller.admin and sees_queue(caller, queues[row.queue].name):
+                    shortened = structs.replace(pauses[0], queue=row.queue, sharing=(), calls=())
+                    by_queue[queues[row.queue]] = [shortened]
+                else:
+                    until = max(until, row.paused_until or 0)
+    runtime.reach("pause_starts.read")
+
+    for each in sorted(by_queue, key=lambda row: row.queue):
+        write(tx, caller, each, by_queue[each])
+    runtime.reach("pause_starts.written")
+    paused_until = rfc3339(until) if until > tx.now else None
+    return PausedStarts(queue.name, request.kind, request.resource, paused_until, bool(shared.usages))
+
+
+def check_pause_length(caller: Caller, seconds: float) -> None:
+    """Raise `ScopeDenied` if a pause is too long for a caller without an admin key."""
+    if seconds > WORKER_PAUSE_SECONDS_MAX and not caller.admin:
+        raise ScopeDenied(f"a pause of more than {WORKER_PAUSE_SECONDS_MAX:,} seconds needs an admin key")
+
+
+def pause_targets(task: TaskRow, resource: str | None) -> list[tuple[str, str]]:
+    """Choose which tasks to pause when a worker releases `task` and asks for a pause.
+
+    Return a list of (kind, resource) pairs:
+
+    - `("", resource)`, if `resource` is given.
+    - Otherwise, `("", name)` for each resource that `task` uses in shared mode.
+    - `(task.kind, "")`, if `task` uses no resource in shared mode.
+    """
+    shared = resources.named(task.uses, TOGETHER) if resource is None else [resource]
+    return [("", name) for name in shared] or [(task.kind, "")]
+
+
+def planned(
+    tx: Transaction,
+    queue: QueueRow,
+    targets: list[tuple[str, str]],
+    seconds: float,
+    reason: str | None,
+    *,
+    may_shorten: bool,
+) -> list[Pause]:
+    """Build a pause for each (kind, resource) pair in `targets`, without saving anything.
+
+    If a target is already paused for longer than `seconds`, the longer pause is kept, unless `may_shorten`
+    is set.
+    """
+    until = tx.now + int(seconds * SECOND_US)
+    pauses = []
+    for kind, resource in targets:
+        row: LimitStateRow | None = tx.one("limit_state", queue=queue.queue, resource=resource, kind=kind)
+        before = 0 if row is None else row.paused_until or 0
+        is_shared = resource and SharedRules(tx).of(resource)
+        users = tx.all("queues_with_resource", resource=resource) if is_shared else ()
+        sharing = tuple(other for other in users if other.queue != queue.queue)
+        if before > until and not may_shorten:
+            assert row is not None
+            pauses.append(Pause(queue.queue, resource, kind, before, row.reason, sharing))
+        else:
+            queues = [each.queue for each in (queue, *sharing)]
+            calls = lines.affected_by_pause(tx, queues, resource) if before <= tx.now < until else ()
+            pauses.append(Pause(queue.queue, resource, kind, until, reason, sharing, tuple(calls)))
+    return pauses
+
+
+def write(tx: Transaction, caller: Caller, queue: QueueRow, pauses: list[Pause]) -> None:
+    """Save `pauses`, which temporarily stop tasks from starting, and log an event for each."""
+    limited = 1 if all(pause.resource for pause in pauses) else 2
+    if queue.limited < limited:
+        tx.write("limit_queue", queue=queue.queue, limited=limited)
+    tx.save_all("pause_starts", pauses)
+    for pause in pauses:
+        tx.alarm(queue.queue, pause.paused_until)
+        lines.call(tx, pause.calls)
+        caller.record(
+            tx,
+            "starts_paused",
+            queue.queue,
+            kind=pause.kind or None,
+            resource=pause.resource or None,
+            until=rfc3339(pause.paused_until),
+        )
+    if queue.limited == reservations.LOCKING:
+        reservations.recheck(tx, queue.queue)
+    if any(pause.paused_until <= tx.now for pause in pauses):
+        tx.ready(queue.queue)
+    for pause in pauses:
+        for other in pause.sharing:
+            if other.limited == reservations.LOCKING:
+                reservations.recheck_from(tx, other.queue, queue.queue)
+            if pause.paused_until <= tx.now:
+                tx.ready(other.queue)
+
+
+def settle(tx: Transaction, queue: int, due: list[LimitStateRow]) -> None:
+    """Clear expired pauses and rate limit windows, so that the tasks they blocked can be claimed."""
+    for row in due:
+        tx.write("end_pause", queue=queue, resource=row.resource, kind=row.kind, now=tx.now)
+        if row.resource:
+            tx.write("end_more", queue=queue, resource=row.resource)
+            tx.save_any("look_again", [Freed(queue, row.resource, 0, 0, 0)])
+    if any(row.resource.startswith(reservations.LANE) for row in due):
+        reservations.recheck(tx, queue)
+    if due:
+        _relax(tx, queue)
+        tx.ready(queue)
+
+
+def _relax(tx: Transaction, queue: int) -> None:
+    tx.save_any("relax_queue", [reservations.Moment(queue, tx.now)])
+
+
+def limits(tx: Transaction, runtime: Runtime, caller: Caller, request: AskLimits) -> Limits:
+    """Get a queue's limits and current usage.
+
+    Usage is reported for the whole queue, for each task kind, and for each resource that tasks use. The
+    resources are paginated. The usage of the queue and its kinds appears only on the first page.
+    """
+    queue = _queue(tx, caller, request.queue)
+    rules = Rules(tx, queue.queue)
+    rows: list[LimitStateRow] = [] if request.after else tx.all("states_of_queue", queue=queue.queue)
+    resource_rows = tx.all(
+        "states_page", queue=queue.queue, after=request.after or "", now=tx.now, limit=request.limit + 1
+    )
+    page, after = page_of(resource_rows, request.limit, "resource")
+    shared = SharedResources(tx)
+    shared.read(row.resource for row in page)
+    return Limits(
+        queue=queue.name,
+        limits=[
+            QueueLimit(queue.name, row.kind or None, row.resource or None, row.at_once, row.per_minute)
+            for row in tx.all("limits_page", queue=queue.queue)
+        ],
+        used=[_used(tx, rules, shared, row) for row in (*rows, *page)],
+        held_back=waiting.held_back(tx, queue),
+        next=after,
+        shared=matching_limits(tx, queue.queue),
+        steps=lines.counts(tx, queue.queue),
+    )
+
+
+def _used(tx: Transaction, rules: Rules, shared: SharedResources, row: LimitStateRow) -> InUse:
+    limit = rules.of(row.kind, row.resource)
+    paused = row.paused_until is not None and row.paused_until > tx.now
+    usage = shared.usages.get(row.resource)
+    paused_until = max(row.paused_until or 0, 0 if usage is None else usage.paused_until)
+    leased = row.leased + row.alone
+    if not row.resource:
+        leased = tx.one("leased_of_kind", queue=row.queue, kind=row.kind).value
+    return InUse(
+        kind=row.kind or None,
+        resource=row.resource or None,
+        leased=leased,
+        at_once=limit.at_once,
+        per_minute=limit.per_minute,
+        paused_until=rfc3339(paused_until) if paused_until > tx.now else None,
+        reason=row.reason if paused else None,  # never that of another queue
+    )
+
+
+def _queue(tx: Transaction, caller: Caller, name: str) -> QueueRow:
+    queue = tasks.accessible_queue(tx, caller, name)
+    if queue.workspace_id is not None:
+        raise Forbidden("limits and pauses are not supported in a queue that belongs to a workspace")
+    return queue
+
+
+def _check_single_target(kind: str | None, resource: str | None) -> None:
+    if kind is not None and resource is not None:
+        raise InvalidRequest("resource: specify either `resource` or `kind`, not both")

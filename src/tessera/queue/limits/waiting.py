@@ -1,0 +1,121 @@
+"""Read-only statistics about a queue with limits, such as how many of its ready tasks are blocked.
+
+A task's stored "blocked" flag can be out of date, because it is not set until a worker tries to claim a task.
+These functions therefore recheck the limits for the tasks at the front of the queue.
+"""
+
+from __future__ import annotations
+
+from tessera.access.grants import Caller
+from tessera.core.canonical_json import json_text
+from tessera.core.limits import HELD_BACK_COUNTED_MAX
+from tessera.core.names import EFFECT_CLASSES
+from tessera.queue.limits.capacity import QUEUE, Capacity
+from tessera.queue.limits.reservations import LAST
+from tessera.queue.limits.resources import TOGETHER
+from tessera.queue.limits.rows import LaneRow, WaitingGroup
+from tessera.queue.rows import HealthRow, QueueRow
+from tessera.storage.port import Transaction
+
+
+def held_back(tx: Transaction, queue: QueueRow) -> int:
+    """Count the ready tasks that are blocked by a limit, a pause or a lock.
+
+    A task also counts if it needs a resource that is reserved for an earlier task. Counting stops at
+    `HELD_BACK_COUNTED_MAX`.
+    """
+    if not queue.limited:
+        return 0
+    capacity = Capacity(tx, queue)
+    bound = HELD_BACK_COUNTED_MAX
+    free, blocked = split_lanes(tx, queue, capacity)
+    lanes = json_text([lane.lane for lane in free])
+    groups: list[WaitingGroup] = [
+        *tx.all("held_groups_with_tasks", queue=queue.queue, lanes=lanes, limit=bound),
+        *tx.all("open_groups_with_tasks", lanes=lanes, skip=None, limit=2 * bound),
+    ]
+    capacity.read(groups)
+    after = {
+        group.task_group: "" if capacity.hold(group) else capacity.last_admitted(group.uses)
+        for group in groups
+    }
+    return _count(tx, [lane.lane for lane in blocked], [pair for pair in after.items() if pair[1] != LAST])
+
+
+def needing_effects(tx: Transaction, caller: Caller, queue: QueueRow) -> dict[str, int]:
+    """Count the ready tasks that the caller may not claim because of their side effects.
+
+    For example, `{"write-repo": 3}` means that three tasks need the `write-repo` permission, which the
+    caller's API key lacks. Task kinds that the key cannot claim anyway are ignored. Each count stops at
+    `HELD_BACK_COUNTED_MAX`.
+    """
+    if caller.effects is None:
+        return {}
+    lanes: dict[int, list[int]] = {}
+    for lane in tx.all("lanes_of_queue", queue=queue.queue):
+        if lane.effect not in caller.effects and (caller.kinds is None or lane.kind in caller.kinds):
+            lanes.setdefault(lane.effect, []).append(lane.lane)
+    counts = {EFFECT_CLASSES[effect]: _count(tx, lanes[effect], []) for effect in sorted(lanes)}
+    return {name: count for name, count in counts.items() if count}
+
+
+def _count(tx: Transaction, lanes: list[int], groups: list[tuple[int, str]]) -> int:
+    """Count the ready tasks in parts of a queue, stopping at `HELD_BACK_COUNTED_MAX`.
+
+    Args:
+        lanes: Ids from the `lanes` table, which divides a queue by task kind and allowed side effects.
+        groups: (task group id, queue position) pairs. Only the group's tasks behind that position count.
+    """
+    bound = HELD_BACK_COUNTED_MAX
+    count: int = tx.one(
+        "tasks_held_back", lanes=json_text(lanes), groups=json_text(groups), limit=bound
+    ).value
+    return min(count, bound)
+
+
+def oldest_ready_at(tx: Transaction, queue: QueueRow, health: HealthRow) -> int | None:
+    """Return the time at which the oldest ready task became ready, or None if there is none.
+
+    Tasks that are waiting for a resource, such as `account:acme`, are ignored. Tasks that are blocked for
+    another reason, such as a paused queue, are included.
+    """
+    if not queue.limited or not health.ready:
+        return health.oldest_ready_at
+    lanes: str = tx.one("lanes_matching", queue=queue.queue, kinds=None, effects=None).value
+    groups = claimable(tx, queue, Capacity(tx, queue), lanes)
+    return min(filter(None, [health.oldest_ready_at, *(group.since for group in groups)]), default=None)
+
+
+def split_lanes(tx: Transaction, queue: QueueRow, capacity: Capacity) -> tuple[list[LaneRow], list[LaneRow]]:
+    """Return a queue's unblocked lanes and its blocked lanes, as two lists.
+
+    A lane is the set of a queue's tasks that have the same kind and allowed side effects. A lane is blocked
+    if the queue or the kind is paused or at its limit.
+    """
+    lanes: list[LaneRow] = tx.all("lanes_of_queue", queue=queue.queue)
+    if capacity.opens_at([(TOGETHER, QUEUE)]):
+        return [], lanes
+    kinds = capacity.blocked_kinds()
+    return [lane for lane in lanes if lane.kind not in kinds], [lane for lane in lanes if lane.kind in kinds]
+
+
+def claimable(tx: Transaction, queue: QueueRow, capacity: Capacity, lanes: str) -> list[WaitingGroup]:
+    """Return the first few task groups in `queue` that are not waiting for a resource.
+
+    A group is a set of tasks that need the same resources. `lanes` selects which kinds of task to search, as
+    a JSON array of `LaneRow` ids.
+    """
+    limit = HELD_BACK_COUNTED_MAX
+    while True:
+        groups: list[WaitingGroup] = tx.all(
+            "open_groups_with_tasks", lanes=lanes, skip=capacity.skip(), limit=limit
+        )
+        capacity.read(groups)
+        if free := capacity.free(groups):
+            return free
+        if len(groups) < limit:
+            break
+        limit *= 4
+    groups = tx.all("held_groups_with_tasks", queue=queue.queue, lanes=lanes, limit=HELD_BACK_COUNTED_MAX)
+    capacity.read(groups)
+    return capacity.free(groups)

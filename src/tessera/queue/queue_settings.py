@@ -1,0 +1,72 @@
+"""Read and store the settings of queues, which `DefineQueue` declares.
+
+The settings that `QueueRow` has are columns. All others share one JSON object per queue, which omits those
+that have their default value. A new setting therefore needs no SQL.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Final
+
+import msgspec
+
+from tessera.core.canonical_json import json_text
+from tessera.core.initial_values import initial_values
+from tessera.queue.models import DefineQueue, QueueConfig
+from tessera.queue.rows import QueueRow
+from tessera.storage.port import Transaction
+
+Settings = Mapping[str, Any]
+
+_COLUMNS: Final = tuple(name for name in DefineQueue.__struct_fields__ if name in QueueRow.__struct_fields__)
+JSON_SETTINGS: Final = tuple(name for name in DefineQueue.__struct_fields__ if name not in _COLUMNS)
+
+
+def defaults() -> Settings:
+    """Return the settings of a new queue."""
+    return initial_values(DefineQueue)
+
+
+def get(tx: Transaction, queue: QueueRow, name: str) -> Any:
+    """Return the value of a setting that is not a column."""
+    return json_by_queue(tx).get(queue.queue, {}).get(name, defaults()[name])
+
+
+def read(tx: Transaction, queues: Sequence[QueueRow]) -> list[Settings]:
+    """Return the name and all settings of each queue."""
+    stored = json_by_queue(tx)
+    return [_combined(queue, stored.get(queue.queue, {})) for queue in queues]
+
+
+def save(tx: Transaction, queue: int, settings: Settings) -> None:
+    """Store a queue's name and all of its settings. Settings that only a later release knows are kept."""
+    before = json_by_queue(tx).get(queue, {})
+    after = {name: value for name, value in before.items() if name not in JSON_SETTINGS}
+    after |= {name: settings[name] for name in JSON_SETTINGS if settings[name] != defaults()[name]}
+    tx.write("define_queue", queue=queue, **{name: settings[name] for name in _COLUMNS})
+    if after != before:
+        tx.write("save_queue_settings", queue=queue, settings=json_text(after))
+
+
+def json_by_queue(tx: Transaction) -> Mapping[int, Settings]:
+    """Return the stored JSON objects, by queue number."""
+    return _decoded(tx.one("queue_settings").value)
+
+
+def for_display(config: QueueConfig) -> Settings:
+    """Return those `JSON_SETTINGS` that differ from their defaults, with their names written as words."""
+    values = {name.replace("_", " "): getattr(config, name) for name in JSON_SETTINGS}
+    return {words: value for words, value in values.items() if value is not msgspec.UNSET}
+
+
+def _combined(queue: QueueRow, stored: Settings) -> Settings:
+    settings = {name: getattr(queue, name) for name in _COLUMNS}
+    settings["paused"] = bool(queue.paused)
+    return settings | {name: stored.get(name, defaults()[name]) for name in JSON_SETTINGS}
+
+
+@lru_cache(maxsize=16)
+def _decoded(text: str) -> Mapping[int, Settings]:
+    return msgspec.json.decode(text, type=dict[int, dict[str, Any]])

@@ -1,0 +1,155 @@
+"""Find a task's lineage, its chain of requeues: the original task, its replacement, and so on.
+
+The only stored link is `tasks.requeued_from`. A requeue always continues from the lineage's current task, so
+a lineage does not branch. Stores written by earlier releases can contain branches, however.
+
+Why: docs/decisions/leases-and-claims.md#a-successor-takes-the-failed-tasks-place
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TypeVar
+
+from tessera.core.canonical_json import json_text
+from tessera.core.states import CANCELLED, DONE, ENDED, FAILED
+from tessera.queue.rows import ListedTask, Member, NamedTask, OutcomeRow, TaskRow
+from tessera.queue.state import duplicates
+from tessera.storage.port import Transaction
+
+
+class Lineages:
+    """A cache of lineages. A lineage is a chain of requeues: a task, its replacement, and so on.
+
+    Only requeued tasks and their replacements have a lineage.
+    """
+
+    def __init__(self, tx: Transaction, serials: Iterable[int] = ()) -> None:
+        self._tx = tx
+        self._members: dict[int, list[Member]] = {}
+        self.load(serials)
+
+    def load(self, serials: Iterable[int]) -> None:
+        """Load the requeue chains of the tasks in `serials` into the cache, with one query."""
+        wanted = sorted(set(serials) - self._members.keys())
+        rows: list[Member] = self._tx.all("lineages_of", serials=json_text(wanted)) if wanted else []
+        by_origin: dict[int, list[Member]] = {}
+        for row in rows:
+            by_origin.setdefault(row.origin, []).append(row)
+        self._members |= {serial: [] for serial in wanted}
+        self._members |= {row.serial: by_origin[row.origin] for row in rows}
+
+    def members(self, serial: int) -> Sequence[Member]:
+        """Return all tasks in the same lineage (chain of requeues) as the given task, oldest first."""
+        return self._members.get(serial, ())
+
+    def serials(self, serial: int) -> list[int]:
+        """Return the serials (row numbers) of all tasks in the given task's chain of requeues.
+
+        The given task is always included.
+        """
+        return [member.serial for member in self.members(serial)] or [serial]
+
+    def origin(self, serial: int) -> int:
+        """Return the serial (row number) of the original task in the given task's chain of requeues.
+
+        This number identifies the chain.
+        """
+        members = self.members(serial)
+        return members[0].serial if members else serial
+
+    def original_id(self, task: TaskRow) -> str:
+        """Return the id of the first task in the given task's chain of requeues."""
+        return next((member.task_id for member in self.members(task.serial)), task.task_id)
+
+    def current(self, serial: int) -> int:
+        """Return the serial (row number) of the current task in a chain of requeues.
+
+        In order of preference, the current task is:
+
+        1. The task that is still unfinished.
+        2. The last task that was not cancelled, if it succeeded.
+        3. The newest task.
+        """
+        members = self.members(serial)
+        if not members:
+            return serial
+        uncancelled = [member for member in reversed(members) if member.state != CANCELLED]
+        newest = uncancelled[0] if uncancelled and uncancelled[0].state == DONE else members[-1]
+        return next((member for member in uncancelled if member.state not in ENDED), newest).serial
+
+    def successor(self, serial: int) -> Member | None:
+        """Return the latest replacement of a task, which may have been requeued several times.
+
+        Cancelled replacements are ignored. Return None if there is no replacement.
+        """
+        later = (member for member in reversed(self.members(serial)) if member.serial > serial)
+        return next((member for member in later if member.state != CANCELLED), None)
+
+    def with_dependencies(self, task: TaskRow) -> int:
+        """Return the serial (row number) under which a task's dependencies are stored.
+
+        This is normally the task's own serial. Earlier Tessera releases did not copy dependencies when they
+        requeued a task, so the result can be the serial of a predecessor.
+        """
+        if task.dependencies:
+            return task.serial
+        earlier = (member for member in reversed(self.members(task.serial)) if member.serial < task.serial)
+        return next((member.serial for member in earlier if member.dependencies), task.serial)
+
+
+L = TypeVar("L", ListedTask, OutcomeRow)
+
+
+def in_place(tx: Transaction, rows: list[L], *, children: bool) -> list[L]:
+    """Sort a task's children or dependencies so that each requeued task keeps its original position.
+
+    For example, if the children were A, B, C and B was requeued as B2, the result is A, B2, C. Order matters
+    because handlers match results to inputs by index.
+
+    Args:
+        rows: The children or dependencies, oldest first.
+        children: True if `rows` are children. Replaced tasks, such as B, are then removed from the result.
+    """
+    if all(row.requeued_from is None for row in rows):
+        return rows
+    lineages = Lineages(tx, (row.serial for row in rows if row.requeued_from is not None))
+    if children:
+        rows = list({lineages.origin(row.serial): row for row in rows}.values())
+    return sorted(rows, key=lambda row: lineages.origin(row.serial))
+
+
+def successors(tx: Transaction, rows: Iterable[TaskRow | NamedTask]) -> dict[int, str]:
+    """Find the replacement of each dead or cancelled task in `rows`.
+
+    Return a map from the old task's serial (row number) to the replacement's id. Tasks that were not requeued
+    are omitted.
+    """
+    failed = [row.serial for row in rows if row.state in FAILED]
+    lineages = Lineages(tx, failed)
+    return {serial: later.task_id for serial in failed if (later := lineages.successor(serial))}
+
+
+def surviving(tx: Transaction, task: TaskRow) -> TaskRow:
+    """Return the task that runs in place of a duplicate, unless that was requeued. Else return `task`."""
+    survivor = duplicates.survivors(tx, [task]).get(task.serial)
+    return task if survivor is None or successors(tx, [task]) else survivor
+
+
+def current(tx: Transaction, task: TaskRow) -> TaskRow:
+    """Return the current replacement of a requeued task or a duplicate, or else `task` itself."""
+    if task.state not in ENDED:
+        return task
+    task = surviving(tx, task)
+    serial = Lineages(tx, [task.serial]).current(task.serial)
+    return task if serial == task.serial else tx.one("task_numbered", serial=serial)
+
+
+def history(tx: Transaction, task: TaskRow) -> list[int]:
+    """Return the serials (row numbers) of a task and its predecessors.
+
+    Requeuing a task creates a new task, and the old task becomes its predecessor.
+    """
+    if task.requeued_from is None:
+        return [task.serial]
+    return [serial for serial in Lineages(tx, [task.serial]).serials(task.serial) if serial <= task.serial]

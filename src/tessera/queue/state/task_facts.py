@@ -1,0 +1,25 @@
+"""Copy the columns that `TaskFacts` declares between rows, requests, responses and export entries."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec import UNSET
+
+from tessera.queue.rows import TaskFacts
+
+NAMES: Final = TaskFacts.__struct_fields__
+
+
+def given(row: TaskFacts) -> dict[str, Any]:
+    """Return the facts that are not null, as keyword arguments for a model."""
+    return {name: value for name in NAMES if (value := getattr(row, name)) is not None}
+
+
+def stored(source: object, parent: TaskFacts | None = None) -> list[Any]:
+    """Return a model's or a row's facts, in the order of `NAMES`. `parent` fills any gaps."""
+    values = []
+    for name in NAMES:
+        value = getattr(source, name, None)
+        values.append(getattr(parent, name, None) if value is None or value is UNSET else value)
+    return values

@@ -1,0 +1,163 @@
+"""The operations that record a task's steps and read them."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from types import SimpleNamespace
+from typing import Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from tessera.access.grants import Caller
+from tessera.core import limits
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.models import After, Name
+from tessera.core.operations.batch_outcomes import only, result_or_error
+from tessera.core.runtime import Runtime
+from tessera.core.text import text_sizes
+from tessera.queue.leasing import leases
+from tessera.queue.rows import TaskRow
+from tessera.queue.state import tasks, transitions
+from tessera.queue.steps import access, blobs, stored_steps
+from tessera.queue.steps.charges import Charges
+from tessera.queue.steps.models import NewStep, ReadSteps, RecordSteps, Steps, StepsRecorded
+from tessera.queue.steps.rows import StepBlobRow
+from tessera.queue.transcripts.appender import Appender
+from tessera.queue.transcripts.entries import Mark
+from tessera.queue.waits import mailboxes
+from tessera.storage.port import Transaction
+
+
+def record_steps(tx: Transaction, runtime: Runtime, caller: Caller, request: RecordSteps) -> StepsRecorded:
+    """Record the results of a task's steps. The caller must hold the task's lease.
+
+    A step whose key is already recorded is ignored, so a repeated request adds nothing. A new step's tokens
+    and cost are also recorded as an LLM call, so that cost reports include them.
+    """
+    return only(record_many(tx, runtime, [(caller, request)]))
+
+
+def record_many(
+    tx: Transaction, runtime: Runtime, requests: Sequence[tuple[Caller, RecordSteps]]
+) -> list[StepsRecorded | TesseraError]:
+    """Process `record_steps` requests from several callers. A rejection does not affect the others."""
+    new = _NewSteps()
+    outcomes = [result_or_error(new.add, tx, caller, request) for caller, request in requests]
+    returns = new.charges.next_in_line(tx)
+    marks = _marks(tx, new.marked) if new.marked else None
+    runtime.reach("record_steps.read")
+
+    if marks:
+        marks.write()
+    new.write(tx)
+    new.charges.write(tx, returns)
+    runtime.reach("record_steps.written")
+    return outcomes
+
+
+def _marks(tx: Transaction, steps: Sequence[tuple[TaskRow, NewStep]]) -> Appender:
+    """Prepare to mark ended steps and received messages in their tasks' streams."""
+    appender = Appender(tx, [task for task, _ in steps], is_stream=any(step.stream_end for _, step in steps))
+    for task, step in steps:
+        if end := step.stream_end:
+            appender.end_step(task, Mark.STOPPED if end.stopped else Mark.DONE, end.step, step.key, step.name)
+        else:
+            appender.start_reply(task, step.key)
+    return appender
+
+
+class _Reception(msgspec.Struct):
+    """The `detail` with which a durable task records that it has taken a message from a mailbox."""
+
+    type: Literal["received", "refused"]
+    mailbox: Name
+    number: After
+
+
+class _NewSteps(msgspec.Struct):
+    """The steps that a transaction has accepted, but not written yet."""
+
+    rows: dict[tuple[int, str], SimpleNamespace] = {}  # by task serial and key
+    used: dict[tuple[int, str], StepBlobRow] = {}  # by task serial and hash
+    charges: Charges = msgspec.field(default_factory=Charges)
+    recovered: dict[int, TaskRow] = {}  # crashed tasks that have made progress, by serial
+    received: list[tuple[int, _Reception]] = []  # with the task's serial
+    marked: list[tuple[TaskRow, NewStep]] = []  # the steps that leave a mark in the stream
+
+    def add(self, tx: Transaction, caller: Caller, request: RecordSteps) -> StepsRecorded:
+        """Accept all of a request's new steps, or raise an error and accept none."""
+        columns = [stored_steps.columns(step, f"steps[{index}].") for index, step in enumerate(request.steps)]
+        task, queue = leases.held(tx, caller, request.task_id, request.fencing_token)
+        keys = json_text([step.key for step in request.steps])
+        known = {row.value for row in tx.all("steps_keyed", task_id=task.task_id, keys=keys)}
+        existing = []
+        accepted = []
+        used: dict[tuple[int, str], StepBlobRow] = {}
+        for index, step in enumerate(request.steps):
+            if step.key in known or (task.serial, step.key) in self.rows:
+                existing.append(step.key)
+                continue
+            known.add(step.key)
+            for sha256 in (sha256 for sha256 in step.blobs if (task.serial, sha256) not in used):
+                blob = blobs.find(tx, task.serial, sha256)
+                if blob is None:
+                    raise InvalidRequest(
+                        f"steps[{index}].blobs: the task does not have the blob {sha256}, or it has expired: "
+                        "store it with `put_step_blob` first"
+                    )
+                used[task.serial, sha256] = blob
+            accepted.append((step, columns[index]))
+        self.used |= used
+        for step, values in accepted:
+            row = SimpleNamespace(serial=task.serial, attempt=task.attempts, recorded_at=tx.now, **values)
+            self.rows[task.serial, step.key] = row
+            if step.stream_end:
+                self.marked.append((task, step))
+            elif step.name == "receive":
+                with suppress(msgspec.ValidationError):  # such as the start of the wait
+                    self.received.append((task.serial, msgspec.json.decode(step.detail, type=_Reception)))
+                    self.marked.append((task, step))
+            if task.lapse and queue.max_crashes and step.kind != "internal" and not step.error:
+                self.recovered[task.serial] = task
+        self.charges.add(tx, task.key_id, task, task.fencing_token, [step for step, _ in accepted])
+        return StepsRecorded(existing)
+
+    def write(self, tx: Transaction) -> None:
+        """Save the steps."""
+        if self.rows:
+            tx.save_all("insert_step", list(self.rows.values()))
+        for serial, reception in self.received:
+            mailboxes.mark_received(tx, serial, reception.mailbox, reception.number)
+        for task in self.recovered.values():
+            tasks.save(tx, replace(transitions.revised(task), lapse=None))  # progress resets the crash count
+            tx.ready(task.queue)  # its worker may now take another crashed task
+        for blob in self.used.values():
+            blobs.keep(tx, blob)
+
+
+def steps(tx: Transaction, runtime: Runtime, caller: Caller, request: ReadSteps) -> Steps:
+    """Return a page of a task's steps, in the order in which they were recorded.
+
+    With `from_last`, the steps before the one with the greatest key that has this prefix are skipped.
+
+    A page ends after about 2 MiB. A caller whose API key is limited to one tenant must hold the task's lease.
+    """
+    serial = access.readable_task(tx, caller, request.task_id).serial
+    after = request.after
+    prefix = request.from_last
+    if prefix is not None:
+        greatest = prefix.ljust(limits.STEP_NAME_CHARS_MAX, chr(sys.maxunicode))
+        if start := tx.one("last_step_with_prefix", serial=serial, first=prefix, last=greatest):
+            after = max(after, start.number - 1)
+    limit = min(request.limit, limits.PAGE_DEFAULT) if request.inputs else request.limit
+    sizes = tx.all("step_sizes", serial=serial, after=after, limit=limit + 1)
+    count = text_sizes.fitting((row.size for row in sizes[:limit]), limits.STEP_PAGE_BYTES_MAX)
+    last = sizes[count - 1].number if count else after
+    rows = tx.all("steps_between", serial=serial, after=after, last=last) if count else []
+    found = tx.all("step_inputs_between", serial=serial, after=after, last=last) if request.inputs else []
+    inputs = {row.number: row.input for row in found}
+    return Steps([stored_steps.shown(row, inputs.get(row.number)) for row in rows], last, count < len(sizes))

@@ -1,0 +1,229 @@
+"""What a run of the check has shown: its parts' exit codes, and the result of each test."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.core.failures.causes import cause_of
+from tessera.core.text.safe_text import shortened
+from tessera.repository.blocked_hosts import NONE_BLOCKED, BlockedHosts
+from tessera.repository.config import Part
+from tessera.repository.sandbox import choice
+from tessera.worker.program import CANNOT_RUN
+
+NAMES_SHOWN_MAX: Final = 10
+NAME_CHARS_MAX: Final = 200
+
+
+class Status(StrEnum):
+    """How a test has ended. An expected failure counts as skipped."""
+
+    PASSED = "passed"
+    FAILED = "failed"
+    SKIPPED = "skipped"
+
+
+class Test(Struct, frozen=True):
+    """The result of one test. Several tests can have the same name."""
+
+    name: str  # such as `tests/test_tax.py::Rates::test_zero`
+    status: Status
+    file: str = ""  # relative to the repository's root, or the runner's directory if it names no file
+    is_excused: bool = False  # it was known to fail, so its runner continued as if it had not
+
+
+class PartResult(Struct, frozen=True):
+    """The result of one of the check's commands."""
+
+    part: Part
+    code: int | None  # None if it timed out
+    output: str
+    tests: tuple[Test, ...] | None = None  # None if its runner gives no results for single tests
+    seconds_max: float = 0
+
+    def named(self, status: Status) -> list[str]:
+        """Return the names of the tests with this status."""
+        return [test.name for test in self.tests or () if test.status is status]
+
+    @property
+    def ran_no_test(self) -> bool:
+        """True if a test runner started, and skipped or did not find any tests."""
+        return self.tests is not None and all(test.status is Status.SKIPPED for test in self.tests)
+
+    @property
+    def headline(self) -> str:
+        """The start of a sentence about its failure."""
+        command = f"`{self.part.text}`"
+        if self.code is None:
+            return f"{command} does not finish within {self.seconds_max:g} seconds"
+        if self.code == 0 and self.ran_no_test:
+            return f"{command} runs no test" + (f" ({len(self.tests):,} skipped)" if self.tests else "")
+        return f"{command} fails"
+
+
+@dataclass(frozen=True)
+class CheckFailure:
+    """Why a run of the check, or of the setup command before it, has not passed."""
+
+    headline: str  # for example "`make test` fails"
+    output: str
+    code: int | None = None  # None if setup failed or the check timed out
+    in_setup: bool = False
+    in_sandbox: bool = False
+    blocked: BlockedHosts = NONE_BLOCKED
+    tests: tuple[str, ...] = ()  # those that fail
+    known_count: int = 0  # of further tests that fail, as they do on the target branch
+
+    @property
+    def cannot_run(self) -> bool:
+        """True if the check command never started, because setup failed or the shell could not run it."""
+        return self.in_setup or self.code in CANNOT_RUN
+
+    @property
+    def has_timed_out(self) -> bool:
+        """True if the check was stopped at its time limit."""
+        return self.code is None and not self.in_setup
+
+    @property
+    def hint(self) -> str:
+        """Advice for the user, on a new line, if the sandbox may have caused the failure. Otherwise empty."""
+        return choice.hint_for(self.output) if self.in_sandbox and not self.blocked.entries else ""
+
+    def is_like(self, other: CheckFailure) -> bool:
+        """Return True if both failures appear to have the same cause."""
+        return self._cause == other._cause
+
+    @property
+    def _cause(self) -> tuple[object, ...]:
+        return self.headline, self.code, sorted(self.tests) or cause_of(self.output)
+
+    def describe(self, where: str) -> str:
+        """Return the failure as text. `where` names what was checked, such as "the merged state"."""
+        ending = f"\n(exit code {self.code})" if self.code else ""
+        ending += "" if self.in_setup else self.blocked.note  # a setup's error has it already
+        if self.known_count:
+            ending += (
+                f"\nOther tests ({self.known_count:,}) already fail without this change. Leave them alone."
+            )
+        if self.tests:
+            return f"{self.headline} on {where}, in {listed(self.tests)}\n\n{self.output}{ending}"
+        if not (self.output.strip() or ending):
+            return f"{self.headline} on {where}, and prints nothing."
+        return f"{self.headline} on {where}:\n\n{self.output}{ending}"
+
+
+class CheckResult(Struct, frozen=True):
+    """The result of the setup command and all parts of the check, on one commit's files."""
+
+    parts: tuple[PartResult, ...] = ()
+    setup_error: str | None = None
+    in_sandbox: bool = False
+    blocked: BlockedHosts = NONE_BLOCKED
+    excused: frozenset[str] = frozenset()  # the tests whose failure does not stop the runners
+    flaky: tuple[str, ...] = ()  # the tests, or else the failure, that an earlier run of these files had
+    runs: int = 1  # of these files in a row
+    finished_at: int = 0  # in microseconds
+
+    @property
+    def tests(self) -> list[Test]:
+        """The tests of all parts."""
+        return [test for part in self.parts for test in part.tests or ()]
+
+    def named(self, status: Status) -> list[str]:
+        """Return the names of the tests with this status."""
+        return [name for part in self.parts for name in part.named(status)]
+
+    @property
+    def has_all_results(self) -> bool:
+        """True if every part has reported its tests."""
+        return bool(self.parts) and all(part.tests is not None for part in self.parts)
+
+    @property
+    def has_started(self) -> bool:
+        """True unless setup failed, or the shell could run no part of the check."""
+        return any(part.tests or part.code not in CANNOT_RUN for part in self.parts)
+
+    @property
+    def cannot_run(self) -> bool:
+        """True if the check fails without a single passing test."""
+        return self.failure is not None and not self.named(Status.PASSED)
+
+    @property
+    def summary(self) -> str:
+        """The counts, as in "212 passed, 3 skipped", and the commands that gave only an exit code."""
+        counts = Counter(test.status for test in self.tests)
+        text = ", ".join(f"{counts[each]:,} {each}" for each in Status if counts[each])
+        silent = ", ".join(f"`{each.part.text}`" for each in self.parts if each.tests is None)
+        if not silent:
+            return text or "no test ran"
+        subject = f"{text}; {silent}" if text else "it"
+        return f"{subject} gave no results for single tests, so its exit code decided"
+
+    @property
+    def failure(self) -> CheckFailure | None:
+        """Why the check has not passed, or None if it has."""
+        return self.failure_beyond(CheckResult())
+
+    def failure_beyond(self, baseline: CheckResult) -> CheckFailure | None:
+        """Return what fails apart from the tests that also fail in `baseline`, the target branch's result."""
+        if self.setup_error is not None:
+            return CheckFailure("setup fails", self.setup_error, None, True, self.in_sandbox, self.blocked)
+        failed = Counter(self.named(Status.FAILED))
+        known = Counter(baseline.named(Status.FAILED) if self.named(Status.PASSED) else ())
+        new = failed - known
+        parts = [
+            each
+            for each in self.parts
+            if each.ran_no_test
+            or not new.keys().isdisjoint(each.named(Status.FAILED))
+            or (each.code != 0 and not self._stops_as_in(baseline, each))
+        ]
+        if not parts:
+            return None
+        outputs = (f"$ {each.part.text}\n" * (len(parts) > 1) + each.output for each in parts)
+        return CheckFailure(
+            ", and ".join(each.headline for each in parts),
+            "\n\n".join(outputs),
+            parts[0].code,
+            False,
+            self.in_sandbox,
+            self.blocked,
+            tuple(new),
+            (failed - new).total(),
+        )
+
+    def stops_early(self, baseline: CheckResult) -> bool:
+        """Return True if a run that knew the failures of `baseline` could get further than this one."""
+        known = set(baseline.named(Status.FAILED))
+        stopped = (set(each.named(Status.FAILED)) for each in self.parts if each.code)
+        return any(names <= known and not names <= self.excused for names in stopped)
+
+    def _stops_as_in(self, baseline: CheckResult, result: PartResult) -> bool:
+        """Return True if a part ends as in `baseline`, at known failures that its runner cannot get past."""
+        failed = [test for test in result.tests or () if test.status is Status.FAILED]
+        if not result.code or not any(test.name in self.excused and not test.is_excused for test in failed):
+            return False
+        names = Counter(test.name for test in result.tests or ())
+        return any(
+            (each.part, each.code) == (result.part, result.code)
+            and Counter(test.name for test in each.tests or ()) <= names
+            for each in baseline.parts
+        )
+
+
+def listed(names: Iterable[str], count_max: int = NAMES_SHOWN_MAX) -> str:
+    """Return a phrase such as "2 tests: a, b", on one line."""
+    unique = list(dict.fromkeys(names))
+    more = f" and {len(unique) - count_max:,} more" if len(unique) > count_max else ""
+    return f"{len(unique):,} test{'s' * (len(unique) != 1)}: {', '.join(abridged(unique, count_max))}{more}"
+
+
+def abridged(names: Sequence[str], count_max: int) -> tuple[str, ...]:
+    """Return the first names, each short enough to show."""
+    return tuple(shortened(name, NAME_CHARS_MAX) for name in names[:count_max])

@@ -1,0 +1,169 @@
+"""Find the directory in which Tessera keeps a checkout's private clone, worktrees and caches.
+
+A checkout that is moved keeps its state directory. A copy of a checkout gets a new one.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import stat
+from contextlib import suppress
+from itertools import takewhile
+from pathlib import Path
+from typing import Final
+
+from tessera.core.locations.worktree_owner import OWNER_FILE, REPOSITORIES, VISIBLE_HOME
+from tessera.core.runtime import Runtime
+from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.file_lock import locked
+from tessera.repository.git.checkout import Checkout
+
+SANDBOX_FILE: Final = "sandbox.json"  # in the state directory; exists while the sandbox is on
+_POINTER: Final = "tessera/state"  # in the checkout's git directory
+_CONFIRMED: Final = "tessera/settings-confirmed"  # exists there, except after version 0.8 or earlier
+KEEPS_WORKTREES: Final = "keep-worktrees"  # a file in a state directory that must be self-contained
+_UNSAFE: Final = re.compile(r"[^A-Za-z0-9_-]+")
+
+
+def state_home() -> Path:
+    """Return Tessera's directory in `$XDG_STATE_HOME`, by default `~/.local/state/tessera`."""
+    configured = os.environ.get("XDG_STATE_HOME", "")
+    home = Path(configured) if os.path.isabs(configured) else Path.home() / ".local" / "state"
+    return home.resolve() / "tessera"
+
+
+def visible_part(path: Path) -> Path:
+    """Return `path` up to its first component that starts with a dot."""
+    return Path(*takewhile(lambda part: not part.startswith("."), path.parts))
+
+
+def worktrees_home() -> Path:
+    """Return the directory with the worktrees of all checkouts, by default `~/tessera-worktrees`.
+
+    It is next to the hidden directory that contains the state. If the state is not hidden, or that place is
+    shared with other users or is a project's checkout, the worktrees stay with the state.
+
+    Why: docs/decisions/swarm.md#worktrees-have-a-visible-path
+    """
+    state = state_home()
+    parent = visible_part(state)
+    home = parent / VISIBLE_HOME
+    is_new = not os.path.lexists(home)
+    with suppress(OSError):
+        found = (parent if is_new else home).lstat()
+        is_own = (
+            found.st_uid == os.geteuid() and stat.S_ISDIR(found.st_mode) and not found.st_mode & stat.S_IWOTH
+        )
+        is_project = (parent / ".git").exists() and parent != Path.home().resolve()
+        may_leave = parent != state and not (state / KEEPS_WORKTREES).exists()
+        if may_leave and is_own and (not is_new or (os.access(parent, os.W_OK) and not is_project)):
+            return home
+    return state / REPOSITORIES
+
+
+def homes() -> tuple[Path, Path]:
+    """Return the directories with the state and the worktrees of all checkouts."""
+    return state_home(), worktrees_home()
+
+
+def signing_directory() -> Path:
+    """Return the directory with this machine's signing keys, which no sandbox may read."""
+    return state_home() / "signing"
+
+
+def find(checkout: Checkout) -> Path | None:
+    """Return a checkout's state directory, or None if it has none yet."""
+    name = _read(checkout.git_dir / _POINTER)
+    if not name or _UNSAFE.search(name):
+        return None
+    directory = state_home() / REPOSITORIES / name
+    owner = Path(_read(directory / OWNER_FILE) or checkout.git_dir)
+    is_copy = owner != checkout.git_dir and _read(owner / _POINTER) == name
+    return directory if directory.is_dir() and not is_copy else None
+
+
+def areas(state: Path | None) -> list[Path]:
+    """Return the directories that may hold a checkout's worktrees, given its state directory, if any.
+
+    New worktrees go in the first. Earlier releases kept all of them in the state directory.
+    """
+    return list(dict.fromkeys([worktrees_home() / state.name, state])) if state else []
+
+
+def was_used(checkout: Checkout) -> bool:
+    """Return True if agents have been set up in a checkout, even if their state is gone."""
+    return (checkout.git_dir / _POINTER).exists()
+
+
+def has_confirmed_settings(checkout: Checkout) -> bool:
+    """Return True if whatever a checkout's `swarm.toml` says is the user's choice."""
+    return (checkout.git_dir / _CONFIRMED).exists()
+
+
+def confirm_settings(checkout: Checkout) -> None:
+    """Record that a checkout's `swarm.toml` has no unsafe value that the user has not chosen."""
+    marker = checkout.git_dir / _CONFIRMED
+    marker.parent.mkdir(exist_ok=True)
+    marker.touch()
+
+
+def ensure(checkout: Checkout, runtime: Runtime) -> Path:
+    """Return a checkout's state directory, creating it if necessary."""
+    pointer = checkout.git_dir / _POINTER
+    pointer.parent.mkdir(exist_ok=True)
+    with locked(pointer.with_suffix(".lock")):
+        if not was_used(checkout):
+            confirm_settings(checkout)
+        directory = find(checkout)
+        if directory is None:
+            name = f"{_UNSAFE.sub('-', checkout.root.name)[:32]}-{runtime.new_id('')[-8:].lower()}"
+            directory = state_home() / REPOSITORIES / name
+            directory.mkdir(mode=0o700, parents=True)
+            _write(pointer, name)
+        for area in areas(directory):
+            area.parent.mkdir(mode=0o700, exist_ok=True)
+            area.mkdir(mode=0o700, exist_ok=True)
+            if _read(area / OWNER_FILE) != str(checkout.git_dir):
+                area.chmod(0o700)  # a running swarm may have recreated it after the user deleted it
+                _write(area / OWNER_FILE, str(checkout.git_dir))
+    return directory
+
+
+def remove(checkout: Checkout) -> None:
+    """Delete a checkout's state directory and its worktrees."""
+    for area in areas(find(checkout)):
+        remove_tree(area)
+    with suppress(OSError):  # other checkouts use it
+        worktrees_home().rmdir()
+    pointer = checkout.git_dir / _POINTER
+    for file in (pointer, pointer.with_suffix(".lock"), checkout.git_dir / _CONFIRMED):
+        file.unlink(missing_ok=True)
+    with suppress(OSError):  # the directory holds the store
+        pointer.parent.rmdir()
+
+
+def remove_tree(path: Path) -> None:
+    """Delete a directory tree, including read-only directories. Never follow a symbolic link."""
+    if path.is_symlink() or not path.is_dir():
+        path.unlink(missing_ok=True)
+        return
+    shutil.rmtree(path, ignore_errors=True)
+    for parent, names, _ in os.walk(path):
+        for directory in (Path(parent), *(Path(parent, name) for name in names)):
+            with suppress(OSError):
+                if not directory.is_symlink():
+                    directory.chmod(stat.S_IRWXU)
+    shutil.rmtree(path, ignore_errors=True)
+
+
+def _read(file: Path) -> str:
+    try:
+        return os.fsdecode(file.read_bytes())
+    except OSError:
+        return ""
+
+
+def _write(file: Path, text: str) -> None:
+    write_atomically(file, os.fsencode(text))

@@ -1,0 +1,91 @@
+"""Build the environment variables for a worktree's commands.
+
+Variables that point into the user's checkout are removed or redirected, so that commands use the worktree's
+files.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from tessera.repository.processes import editable_installs
+
+# These would direct git commands in a worktree to another repository.
+_GIT_LOCATIONS: Final = re.compile(
+    r"GIT_(DIR|COMMON_DIR|(IMPLICIT_)?WORK_TREE|INDEX_FILE|OBJECT_DIRECTORY|ALTERNATE_OBJECT_DIRECTORIES"
+    r"|CONFIG|GRAFT_FILE|SHALLOW_FILE|NAMESPACE|PREFIX|QUARANTINE_PATH)"
+)
+# Variables with one or more paths from which tools load code, or to which they install it.
+_CODE_PATHS: Final = (
+    *("PATH", "PYTHONPATH", "NODE_PATH", "GOPATH", "GOBIN", "GOWORK", "GEM_HOME", "GEM_PATH"),
+    *("BUNDLE_GEMFILE", "CARGO_TARGET_DIR", "UV_PROJECT", "UV_PROJECT_ENVIRONMENT", "UV_PYTHON"),
+)
+_REFERENCE: Final = re.compile(r"\$(?:\$|([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(?::-([^}]*))?\})", re.ASCII)
+
+
+def inherited(root: Path, worktree: Path, *, has_setup: bool) -> dict[str, str]:
+    """Return this process's environment, adjusted for a worktree of the checkout at `root`.
+
+    Pass `has_setup=True` if a setup command (such as `uv sync`) installs dependencies in each worktree. The
+    user's virtual environment is then deactivated, and variables such as `PATH` are redirected to the
+    worktree. Otherwise the worktree uses the tools that are installed in `root`.
+    """
+    env = {name: value for name, value in os.environ.items() if not _GIT_LOCATIONS.fullmatch(name)}
+    if has_setup:
+        _deactivate_python(env, root)
+        if not Path.home().is_relative_to(root):  # a repository of dotfiles contains all the user's tools
+            env |= {name: _redirected(env[name], root, worktree) for name in _CODE_PATHS if name in env}
+    ceilings = filter(None, [str(worktree.parent), env.get("GIT_CEILING_DIRECTORIES")])
+    env |= {"PWD": str(worktree), "GIT_CEILING_DIRECTORIES": os.pathsep.join(ceilings)}
+    return env | editable_installs.environment(root, worktree, env)
+
+
+def expand(value: str, env: Mapping[str, str]) -> str:
+    """Replace `$NAME`, `${NAME}` and `${NAME:-default}` as a shell does. `$$` is a literal dollar sign."""
+    return _REFERENCE.sub(
+        lambda match: "$" if match[0] == "$$" else env.get(match[1] or match[2]) or match[3] or "", value
+    )
+
+
+def extended(environ: Mapping[str, str], variables: Mapping[str, str]) -> dict[str, str]:
+    """Return `environ` plus the expanded `variables`, each of which may refer to earlier ones."""
+    env = dict(environ)
+    for name, value in variables.items():
+        env[name] = expand(value, env)
+    return env
+
+
+def _deactivate_python(env: dict[str, str], root: Path) -> None:
+    """Remove the user's active virtualenv from `env`, so that agents do not install packages into it.
+
+    A conda environment is removed too if it belongs to this project: it is inside the checkout `root`, or has
+    the project installed.
+    """
+    for variable in ("VIRTUAL_ENV", "CONDA_PREFIX"):
+        if not env.get(variable):
+            continue
+        prefix = Path(env[variable]).resolve()
+        is_inside = prefix.is_relative_to(root)
+        has_project = bool(editable_installs.sources(root, prefix))
+        if has_project and not is_inside and "PATH" in env:
+            entries = env["PATH"].split(os.pathsep)
+            env["PATH"] = os.pathsep.join(path for path in entries if Path(path).resolve() != prefix / "bin")
+        if variable == "VIRTUAL_ENV" or is_inside or has_project:
+            del env[variable]
+
+
+def _redirected(paths: str, root: Path, worktree: Path) -> str:
+    """Rewrite a `PATH`-style list so that its entries under `root` point into `worktree` instead."""
+
+    def redirect(entry: str) -> str:
+        if os.path.isabs(entry):
+            for path in (Path(os.path.normpath(entry)), Path(os.path.realpath(entry))):
+                if path.is_relative_to(root):
+                    return str(worktree / path.relative_to(root))
+        return entry
+
+    return os.pathsep.join(map(redirect, paths.split(os.pathsep)))

@@ -1,0 +1,189 @@
+"""Connect to an allowed destination on behalf of a sandbox, directly or through the user's own proxy.
+
+To prevent DNS rebinding, each host name is resolved only once. Its IP addresses are checked, and the
+connection is made to one of those addresses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import ipaddress
+import itertools
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+from urllib.parse import unquote, urlsplit
+
+import psutil
+
+from tessera.repository.hosts import DEFAULT_PORTS, Address, AllowList, Endpoint, ip_address
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Resolver = Callable[[str], Sequence[str]]  # returns a name's addresses, or raises `OSError`
+
+CONNECT_SECONDS: Final = 30.0
+LOOKUP_KEPT_SECONDS: Final = 60.0
+FALLBACK_SECONDS: Final = 3.0  # for an address that is not the last one to try
+_NAT64: Final = ipaddress.IPv6Network("64:ff9b::/96")  # its last 32 bits are an IPv4 address
+
+
+class Blocked(Exception):
+    """A destination is not on the sandbox's allow list. The message tells the user what to add."""
+
+    def __init__(self, target: Endpoint, internal: Address | None = None) -> None:
+        """Create the error for a blocked connection to `target`.
+
+        If the host name is allowed but resolves to a private IP address, pass that address as `internal`.
+        """
+        cause = ""
+        entry = target.host
+        if internal is not None:
+            cause = f", which resolves to the internal address {internal}"
+            entry = str(Endpoint(str(internal), target.port) if internal.is_link_local else target)
+        elif target.port not in DEFAULT_PORTS.values() or target.loopback_addresses:
+            entry = str(target)
+        super().__init__(
+            f"the sandbox blocked a connection to {target}{cause}:"
+            f' to allow it, add "{entry}" to `hosts` in the [sandbox] section of swarm.toml'
+        )
+        self.target = target
+        address = internal or ip_address(target.host)
+        # A cloud's metadata service is link-local, and hands out credentials.
+        self.may_be_offered = address is None or not (address.is_link_local or address.is_unspecified)
+
+
+@dataclass(frozen=True, slots=True)
+class Upstream:
+    """The upstream HTTP proxy that the user's environment configures, for example in `HTTPS_PROXY`."""
+
+    endpoint: Endpoint
+    uses_tls: bool
+    headers: tuple[tuple[bytes, bytes], ...]  # the credentials, if any
+
+    async def connect(self) -> Streams:
+        """Connect to the proxy. Raise `OSError` on failure."""
+        async with asyncio.timeout(CONNECT_SECONDS):
+            return await asyncio.open_connection(*self.endpoint, ssl=self.uses_tls or None)
+
+
+def resolve(name: str) -> list[str]:
+    """Return a name's addresses from the system's resolver."""
+    return [str(info[4][0]) for info in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
+
+
+class Names:
+    """Shares lookups between connections. Yarn opens one for each package, and name servers drop a flood."""
+
+    def __init__(self, resolver: Resolver = resolve) -> None:
+        self._resolver = resolver
+        self._lookups: dict[str, asyncio.Future[Sequence[str]]] = {}
+
+    async def addresses(self, name: str) -> Sequence[str]:
+        """Return a name's addresses, or raise `OSError`. A failure is not remembered."""
+        if name not in self._lookups:
+            loop = asyncio.get_running_loop()
+            self._lookups[name] = lookup = loop.run_in_executor(None, self._resolver, name)
+            lookup.add_done_callback(partial(self._expire, name))
+        return await asyncio.shield(self._lookups[name])
+
+    def _expire(self, name: str, lookup: asyncio.Future[Sequence[str]]) -> None:
+        if lookup.exception():
+            del self._lookups[name]
+        else:
+            lookup.get_loop().call_later(LOOKUP_KEPT_SECONDS, self._lookups.pop, name)
+
+
+def upstream_for(target: Endpoint, scheme: str, env: Mapping[str, str]) -> Upstream | None:
+    """Return the proxy that the variables in `env` select for a destination, or None to connect directly.
+
+    Raise `OSError` if the proxy is unusable. The message omits its URL, which may contain a password.
+    """
+
+    def variable(name: str) -> str:
+        return env.get(name, env.get(name.upper(), ""))
+
+    url = variable(f"{scheme}_proxy") or variable("all_proxy")
+    if not url or target.loopback_addresses or _is_exempt(target, variable("no_proxy")):
+        return None
+    unusable = OSError(f"the worker's {scheme.upper()}_PROXY or ALL_PROXY is not an http:// or https:// URL")
+    try:
+        parts = urlsplit(url if "://" in url else f"http://{url}")
+        endpoint = Endpoint(parts.hostname or "", parts.port or DEFAULT_PORTS.get(parts.scheme, 0))
+    except ValueError:
+        raise unusable from None
+    if not endpoint.host or parts.scheme not in DEFAULT_PORTS:
+        raise unusable
+    credentials = basic_credentials(unquote(parts.username or ""), unquote(parts.password or ""))
+    headers = ((b"Proxy-Authorization", credentials),) if parts.username else ()
+    return Upstream(endpoint, parts.scheme == "https", headers)
+
+
+def basic_credentials(user: str, password: str) -> bytes:
+    """Return the value of a header for HTTP Basic authentication."""
+    return b"Basic " + base64.b64encode(f"{user}:{password}".encode(errors="surrogateescape"))
+
+
+async def connect(target: Endpoint, allowed: AllowList, names: Names) -> Streams:
+    """Connect directly to `target`, which the caller has already checked against the allow list.
+
+    Raises:
+        Blocked: The name resolves only to internal addresses, and `allowed` does not permit them.
+        OSError: The name does not resolve, or no address accepts the connection.
+    """
+    async with asyncio.timeout(CONNECT_SECONDS):
+        found: Sequence[str] = target.loopback_addresses or [target.host]
+        if ip_address(found[0]) is None:
+            found = await names.addresses(target.host)
+        addresses = [address for each in found if (address := ip_address(each)) is not None]
+        candidates = usable(addresses, target, allowed)
+        if not candidates:
+            raise Blocked(target, addresses[0]) if addresses else OSError("the name has no address")
+        *others, last = _alternate_families(candidates)
+        for address in others:
+            try:
+                async with asyncio.timeout(FALLBACK_SECONDS):
+                    return await asyncio.open_connection(str(address), target.port)
+            except OSError:
+                continue
+        return await asyncio.open_connection(str(last), target.port)
+
+
+def usable(addresses: Sequence[Address], target: Endpoint, allowed: AllowList) -> list[Address]:
+    """Return the `addresses` of `target` that are public or that the allow list explicitly permits."""
+    return [each for each in addresses if allowed.allows_internal(target, each) or _is_public(each)]
+
+
+def _is_exempt(target: Endpoint, no_proxy: str) -> bool:
+    """Return True if a `NO_PROXY` value lists the destination by name, address or address range."""
+    address = ip_address(target.host)
+    for entry in no_proxy.lower().replace(",", " ").split():
+        name = entry.lstrip("*.").removesuffix(f":{target.port}")
+        if entry == "*" or f".{target.host}".endswith(f".{name}"):
+            return True
+        with suppress(ValueError):
+            if address is not None and address in ipaddress.ip_network(name.strip("[]"), strict=False):
+                return True
+    return False
+
+
+def _is_public(address: Address) -> bool:
+    """Return True if an address is on the public internet and does not belong to this machine."""
+    if address in _NAT64:
+        address = ipaddress.IPv4Address(address.packed[-4:])
+    own = (entry.address for entries in psutil.net_if_addrs().values() for entry in entries)
+    return address.is_global and str(address) not in own
+
+
+def _alternate_families(addresses: Sequence[Address]) -> list[Address]:
+    """Reorder `addresses` to alternate between IPv4 and IPv6.
+
+    They are tried in order. If IPv6 is broken, for example, an IPv4 address is then tried after one timeout
+    at most.
+    """
+    preferred = [address for address in addresses if address.version == addresses[0].version]
+    others = [address for address in addresses if address.version != addresses[0].version]
+    return [each for pair in itertools.zip_longest(preferred, others) for each in pair if each is not None]

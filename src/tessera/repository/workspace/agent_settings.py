@@ -1,0 +1,230 @@
+"""Carry the user's settings for agent programs over from their checkout to agents' worktrees.
+
+This covers personal settings and the user's answer to the "trust this directory?" dialog. Both are tied to
+the checkout's path or git repository, and a worktree shares neither. The user's own files are never modified.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import tomllib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+from tessera.agent_programs import claude
+from tessera.agent_programs.claude import CLAUDE
+from tessera.agent_programs.codex import CODEX
+from tessera.core.system.atomic_write import write_atomically
+from tessera.core.system.file_lock import locked
+from tessera.repository import config, untrusted_files
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.git.clone import content_of
+from tessera.repository.git.repository import Repository
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.processes.included_files import make_parents
+from tessera.repository.sandbox import variables
+
+_SHARED_SETTINGS: Final = ".claude/settings.json"
+_LOCAL_SETTINGS: Final = ".claude/settings.local.json"
+_EXTENSIONS: Final = (".claude/agents", ".claude/commands", ".claude/skills")
+_INSTRUCTIONS: Final = ("CLAUDE.md", ".claude/CLAUDE.md", "CLAUDE.local.md")
+# Further instructions for agent programs, most of which look no higher than the worktree.
+_OTHER_INSTRUCTIONS: Final = (
+    "AGENTS.md",
+    "AGENTS.override.md",
+    "CONTEXT.md",
+    "GEMINI.md",
+    "QWEN.md",
+    ".qwen/QWEN.local.md",
+    ".claude/rules",
+)
+_PERSONAL_PATTERNS: Final = ("--exclude=*.override.md", "--exclude=*.local.md")
+_CLAUDE_VARIABLES: Final = ("ANTHROPIC_*", "CLAUDE_*", *CLAUDE.option_variables, *claude.CLOUD_VARIABLES)
+_MCP_SERVERS: Final = ".mcp.json"
+_INSTALLED_SERVER: Final = "tessera"  # from `tessera mcp install`; it would duplicate the task's own tools
+_NEED_TRUST: Final = ("allow", "additionalDirectories")  # ignored in the shared settings without trust
+
+
+def trust_arguments(program: str, checkout: Checkout, worktree: Path) -> list[str]:
+    """Return the arguments that make an agent program trust `worktree` as much as the user's checkout.
+
+    Only Codex has such arguments, so the list is empty for other programs. The checkout's trust level is read
+    from the user's Codex settings.
+    """
+    level = _codex_trust_level(checkout) if program == CODEX.name else None
+    if level is None:
+        return []
+    path, level = (json.dumps(text, ensure_ascii=False) for text in (str(worktree), level))
+    return ["--config", f"projects={{{path} = {{trust_level = {level}}}}}"]
+
+
+def copy(repository: Repository, worktree: Worktree, sandbox: config.Sandbox | None = None) -> None:
+    """Make the user's personal instructions and untracked Claude Code settings apply in `worktree`.
+
+    Most files are copied into the worktree, where git ignores them. `CLAUDE.md` and `.mcp.json` are copied to
+    a parent directory of all worktrees, where Claude Code also looks for them. In a `sandbox`, the settings
+    keep only the variables that it passes in, unless the user has the whole file copied.
+    """
+    checkout = repository.checkout
+    area = worktree.area
+    names = (*_INSTRUCTIONS, _MCP_SERVERS, _LOCAL_SETTINGS, *_EXTENSIONS)
+    tracked = set(worktree.git.fields("ls-files", "-z", "--", *names))
+    own_servers = _table(_claude_project(checkout), "mcpServers")
+    untracked_file = {} if _MCP_SERVERS in tracked else _read_json(checkout.root / _MCP_SERVERS)
+    servers = _table(untracked_file, "mcpServers") | own_servers
+    servers.pop(_INSTALLED_SERVER, None)
+    with locked(area / "agent-settings.lock"):
+        _replace(area / _MCP_SERVERS, _json({"mcpServers": servers}) if servers else b"")
+        _replace(area / "CLAUDE.md", b"\n\n".join(_instructions(checkout.root, area, tracked)))
+
+    copies = {
+        name: content_of(checkout.root / name)
+        for name in (*_untracked_extensions(checkout), *_personal_instructions(checkout, worktree))
+        if not os.path.lexists(worktree.path / name)
+    }
+    if _LOCAL_SETTINGS not in tracked and (settings := _local_settings(checkout, list(own_servers))):
+        if sandbox and "env" in settings and _LOCAL_SETTINGS not in worktree.copied_files():
+            own = {name: str(value) for name, value in _table(settings, "env").items()}
+            passed = variables.inherited(own, (*_CLAUDE_VARIABLES, *sandbox.env))
+            settings["env"] = {name: value for name, value in own.items() if name in passed}
+        copies[_LOCAL_SETTINGS] = _json(settings)
+    copies = {name: content for name, content in copies.items() if make_parents(worktree.path, name)}
+    worktree.ignore(list(copies))
+    for name, content in copies.items():
+        mode = 0o700 if os.access(checkout.root / name, os.X_OK) else 0o600
+        untrusted_files.write(worktree.path, name, content, mode=mode)
+
+
+def _untracked_extensions(checkout: Checkout) -> Iterator[str]:
+    """Yield the checkout's untracked files for Claude Code subagents, commands and skills."""
+    if not any(os.path.lexists(checkout.root / name) for name in _EXTENSIONS):
+        return
+    for entry in checkout.git.fields("ls-files", "--others", "-z", "--", *_EXTENSIONS):
+        if (checkout.root / entry).is_file():
+            yield entry
+        for parent, directories, files in os.walk(checkout.root / entry):  # a cloned or linked skill
+            directories[:] = [name for name in directories if name != ".git"]
+            yield from (
+                str(Path(parent, name).relative_to(checkout.root)) for name in files if name != ".git"
+            )
+
+
+def _personal_instructions(checkout: Checkout, worktree: Worktree) -> list[str]:
+    """Return the checkout's ignored or personal instruction files that belong in a directory of `worktree`.
+
+    Other untracked files are left out, because a copy is never committed, and a task may be to write one.
+    """
+    directories = worktree.git.fields("ls-tree", "-r", "-d", "-z", "--name-only", "HEAD")
+    nested = (
+        f"{directory}/{name}" for directory in directories for name in (*_INSTRUCTIONS, *_OTHER_INSTRUCTIONS)
+    )
+    names = (name for name in (*_OTHER_INSTRUCTIONS, *nested) if name not in _INSTRUCTIONS)
+    found = [f":(literal){name}" for name in names if os.path.exists(f"{checkout.root}/{name}")]
+    listing = ("ls-files", "--others", "--ignored", "--exclude-standard", *_PERSONAL_PATTERNS, "-z", "--")
+    files = checkout.git.fields(*listing, *found) if found else []
+    return [name for name in files if os.path.isfile(checkout.root / name)]
+
+
+def _local_settings(checkout: Checkout, own_servers: list[str]) -> dict[str, Any]:
+    """Return the content for a worktree's `.claude/settings.local.json`.
+
+    It starts as a copy of the user's own `settings.local.json`, plus the MCP server approvals in
+    `~/.claude.json`. If the user has accepted Claude Code's trust dialog for the checkout, the permissions
+    from `.claude/settings.json` are added too.
+    """
+    settings = _read_json(_main_checkout(checkout) / _LOCAL_SETTINGS)
+    project = _claude_project(checkout)
+    _extend(settings, "enabledMcpjsonServers", own_servers)
+    for key in ("enabledMcpjsonServers", "disabledMcpjsonServers"):
+        _extend(settings, key, project.get(key))
+    if _claude_trusts(checkout):
+        permissions = _table(settings, "permissions")
+        shared = _table(_read_json(checkout.root / _SHARED_SETTINGS), "permissions")
+        for key in _NEED_TRUST:
+            _extend(permissions, key, shared.get(key))
+        if permissions:
+            settings["permissions"] = permissions
+    return settings
+
+
+def _instructions(root: Path, state: Path, tracked: set[str]) -> Iterator[bytes]:
+    """Yield the text of each `CLAUDE.md` that applies in the user's checkout but not in a worktree.
+
+    `root` is the checkout. The files in its parent directories come first, outermost first. The checkout's
+    own `CLAUDE.md` is included only if it is untracked.
+    """
+    for directory in (*reversed(root.parents), root):
+        if state.is_relative_to(directory) or directory == Path.home():
+            continue
+        for name in _INSTRUCTIONS:
+            if not (directory == root and name in tracked) and (content := content_of(directory / name)):
+                yield content
+
+
+def _claude_trusts(checkout: Checkout) -> bool:
+    """Return True if the user has accepted Claude Code's trust dialog for the checkout."""
+    return _claude_project(checkout).get("hasTrustDialogAccepted") is True
+
+
+def _codex_trust_level(checkout: Checkout) -> str | None:
+    """Return the user's answer to Codex's trust dialog for the checkout, or None if there is none."""
+    try:
+        config = tomllib.loads((CODEX.config_directory(os.environ) / "config.toml").read_text())
+    except (OSError, ValueError):
+        return None
+    level = _project_entry(config, checkout).get("trust_level")
+    return level if isinstance(level, str) else None
+
+
+def _claude_project(checkout: Checkout) -> dict[str, Any]:
+    directory = Path(os.environ.get(CLAUDE.config_variable) or Path.home())
+    return _project_entry(_read_json(directory / ".claude.json"), checkout)
+
+
+def _project_entry(config: dict[str, Any], checkout: Checkout) -> dict[str, Any]:
+    projects = _table(config, "projects")
+    return _table(projects, str(checkout.root)) or _table(projects, str(_main_checkout(checkout)))
+
+
+def _main_checkout(checkout: Checkout) -> Path:
+    """Return the repository's main working tree, even if `checkout` is a linked git worktree.
+
+    Agent programs store a repository's settings under that path.
+    """
+    return checkout.common_dir.parent if checkout.common_dir.name == ".git" else checkout.root
+
+
+def _table(document: dict[str, Any], key: str) -> dict[str, Any]:
+    value = document.get(key)
+    return value if isinstance(value, dict) else {}
+
+
+def _extend(document: dict[str, Any], key: str, items: object) -> None:
+    if isinstance(items, list) and items and isinstance(present := document.get(key, []), list):
+        document[key] = present + [item for item in items if item not in present]
+
+
+def _read_json(file: Path) -> dict[str, Any]:
+    """Return the JSON object in a file, or an empty one if the file is missing or invalid."""
+    try:
+        document = json.loads(content_of(file))
+    except ValueError:
+        return {}
+    return document if isinstance(document, dict) else {}
+
+
+def _json(document: dict[str, Any]) -> bytes:
+    return json.dumps(document, indent=2).encode()
+
+
+def _replace(file: Path, content: bytes) -> None:
+    """Write `content` to `file`, or delete the file if `content` is empty.
+
+    Only the user can read the file, because it may hold API keys.
+    """
+    if not content:
+        file.unlink(missing_ok=True)
+    elif content != content_of(file):  # running sandboxes lose access to a file that is replaced
+        write_atomically(file, content, sync=False)

@@ -1,0 +1,205 @@
+"""A tamper-evident record of the results of deleted tasks, stored as a Merkle tree.
+
+Each leaf holds one receipt, which is the hash of a result. Leaves are only ever appended.
+
+See docs/decisions/retention.md#receipts-form-a-signed-merkle-tree
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tessera.core.rows import Text
+from tessera.core.states import STATES
+from tessera.core.times.timestamps import rfc3339
+from tessera.queue.rows import LeafRow
+from tessera.queue.state import removed_tasks
+from tessera.retention import merkle, signed_roots
+from tessera.retention.merkle import LEVEL_BITS, Tree
+from tessera.retention.rows import NodeRow, ReceiptLog
+from tessera.retention.signed_roots import Root
+from tessera.storage.port import Transaction
+
+_NO_RECEIPT: Final = "-"  # replaces the receipt of a task that ended without a result
+
+
+class KeptTask(Struct, frozen=True):
+    """A row of the `removed_tasks` table, which keeps the hash of a deleted task's result."""
+
+    leaf: int
+    task: str
+    lane: int
+    fencing_token: int
+    state: int
+    at: int
+    sha256: str | None
+    removed_on: int
+    has_own_key: int
+
+
+class KeptKey(Struct, frozen=True):
+    """A row of the `removed_keys` table: the hash of a removed task's idempotency key."""
+
+    key: str
+    leaf: int
+
+
+class ReceiptWriter:
+    """A buffer for the leaves that one transaction appends to the Merkle tree of receipts.
+
+    Call `add` for each leaf, then call `write`.
+    """
+
+    def __init__(self, tx: Transaction) -> None:
+        self._log: ReceiptLog | None = tx.one("receipt_log")
+        self._tree = Tree() if self._log is None else Tree(self._log.size, self._log.peaks)
+        self._before = self._tree.size
+        self._rows: list[KeptTask] = []
+        self._keys: list[KeptKey] = []
+        self._nodes: list[NodeRow] = []
+        self._day = tx.now // removed_tasks.DAY_US
+
+    def add(
+        self,
+        task_id: str,
+        lane: int,
+        fencing_token: int,
+        state: int,
+        at: int,
+        sha256: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Add the hash of a task's result (`sha256`) to the tamper-evident log.
+
+        For a task that ended without a result, omit `sha256` to record only its final `state`.
+        """
+        key_hash = removed_tasks.key_hash(task_id, fencing_token, idempotency_key)
+        self.add_kept(task_id, lane, fencing_token, state, at, sha256, key_hash, self._day)
+
+    def add_kept(
+        self,
+        task_id: str,
+        lane: int,
+        fencing_token: int,
+        state: int,
+        at: int,
+        sha256: str | None,
+        key_hash: str | None,
+        removed_on: int,
+    ) -> None:
+        """Add a deleted task's receipt (result hash) to the log, from values in their stored form.
+
+        `key_hash` is the hash of the idempotency key. `removed_on` is the day the task was deleted, in days
+        since 1970. An import uses this method to copy receipts from another store.
+        """
+        leaf = self._tree.size
+        if key_hash is not None:
+            self._keys.append(KeptKey(key_hash, leaf))
+        task = removed_tasks.packed(task_id).hex()
+        self._rows.append(
+            KeptTask(leaf, task, lane, fencing_token, state, at, sha256, removed_on, int(bool(key_hash)))
+        )
+        for level, place, digest in self._tree.add(entry(task_id, fencing_token, state, at, sha256)):
+            self._nodes.append(NodeRow(level, place, digest))
+
+    @property
+    def event_data(self) -> dict[str, object]:
+        """The Merkle tree's size and root hash, for the event that logs a deletion of expired data."""
+        return {"receipts": self._tree.size, "root": self._tree.root().hex()}
+
+    def write(self, tx: Transaction) -> None:
+        """Save the buffered receipts (hashes of task results) to the store's Merkle tree.
+
+        The transaction fails with a conflict if the tree has changed since it was read.
+
+        Call this method before any other write of the transaction. The method also reads, and a transaction
+        must do all of its reads before its first write.
+        """
+        if not self._rows:
+            return
+        self._drop_taken_keys(tx)
+        if self._log is None:
+            tx.write("begin_receipt_log", peaks=b"", secret=signed_roots.new_secret())
+        tx.write(
+            "move_receipt_log", before=self._before, size=self._tree.size, peaks=b"".join(self._tree.peaks)
+        )
+        tx.save_all("keep_removed_task", self._rows)
+        if self._keys:
+            tx.save_all("keep_removed_key", self._keys)
+        if self._nodes:
+            tx.save_all("add_receipt_node", self._nodes)
+
+    def _drop_taken_keys(self, tx: Transaction) -> None:
+        """Drop duplicate idempotency keys from the batch of receipts that is about to be written.
+
+        A key is a duplicate if its hash is already in the database, which can happen after an import. Its
+        receipt is still written, without the key.
+        """
+        taken = removed_tasks.taken_hashes(tx, [key.key for key in self._keys])
+        leaves = {key.leaf for key in self._keys if key.key in taken}
+        self._keys = [key for key in self._keys if key.leaf not in leaves]
+        self._rows = [replace(row, has_own_key=0) if row.leaf in leaves else row for row in self._rows]
+
+
+def entry(task_id: str, fencing_token: int, state: int, at: int, sha256: str | None) -> bytes:
+    """Encode a receipt as the bytes that are hashed into the Merkle tree.
+
+    The bytes are the task id, fencing token, state, time and result hash, separated by spaces.
+    """
+    return f"{task_id} {fencing_token} {STATES[state]} {rfc3339(at)} {sha256 or _NO_RECEIPT}".encode()
+
+
+def entry_of(row: LeafRow) -> bytes:
+    """Encode the stored receipt in `row` as the bytes that are hashed into the Merkle tree."""
+    sha256 = None if row.sha256 is None else row.sha256.hex()
+    return entry(removed_tasks.unpacked(row.task), row.fencing_token, row.state, row.at, sha256)
+
+
+def origin_of(tx: Transaction) -> str:
+    """Return the name under which this store signs its Merkle tree of receipts.
+
+    A store that is restored from a backup gets a new name. The original store's tree may have grown since the
+    backup, and two different trees must not be signed under one name.
+    """
+    store_id: Text = tx.one("own_id")
+    epoch: int = tx.one("epoch").value
+    return f"tessera/{store_id.value}" + (f"/{epoch}" if epoch else "")
+
+
+def root_of(tx: Transaction, log: ReceiptLog) -> tuple[str, str]:
+    """Sign the root hash of the Merkle tree of receipts, and return `(signed text, public key)`."""
+    origin = origin_of(tx)
+    root = Root(origin, log.size, Tree(log.size, log.peaks).root())
+    return signed_roots.signed(root, log.secret), signed_roots.public_key(log.secret, origin)
+
+
+class NodeReader:
+    """A caching reader of Merkle tree nodes. Each query loads up to 256 nodes from one level of the tree."""
+
+    def __init__(self, tx: Transaction, size: int) -> None:
+        self._tx = tx
+        self._size = size
+        self._cache: dict[tuple[int, int], bytes] = {}
+
+    def node(self, height: int, place: int) -> bytes:
+        """Return the hash of the Merkle tree node at `height` above the leaves and at index `place`."""
+        level, above = divmod(height, LEVEL_BITS)
+        if above:
+            left = self.node(height - 1, 2 * place)
+            return merkle.node_hash(left, self.node(height - 1, 2 * place + 1))
+        if (level, place) not in self._cache:
+            self._read(level, place >> LEVEL_BITS << LEVEL_BITS)
+        return self._cache[level, place]
+
+    def _read(self, level: int, first: int) -> None:
+        until = min(first + (1 << LEVEL_BITS), self._size >> level * LEVEL_BITS)
+        if level == 0:
+            rows: Sequence[LeafRow] = self._tx.all("receipt_leaves", first=first, until=until)
+            self._cache |= {(0, row.leaf): merkle.leaf_hash(entry_of(row)) for row in rows}
+        else:
+            nodes: Sequence[NodeRow] = self._tx.all("receipt_nodes", level=level, first=first, until=until)
+            self._cache |= {(level, row.place): row.hash for row in nodes}

@@ -1,0 +1,138 @@
+"""Delete finished tasks with their rows, but keep their ids, receipts and costs.
+
+Retention and erasure both use this. Each table declares its rows in `tables/declarations.py`.
+
+Why: docs/decisions/retention.md#what-is-removed-with-a-task
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from types import SimpleNamespace
+
+from tessera.core.canonical_json import json_text
+from tessera.core.grouping import group_by
+from tessera.core.states import ENDED
+from tessera.monitoring.alerts import removed_tasks as alerts
+from tessera.monitoring.statistics import rollup
+from tessera.queue.state import removed_tasks
+from tessera.queue.state.lineages import Lineages
+from tessera.retention.receipt_log import ReceiptWriter
+from tessera.retention.rows import CostRow, EndedTask, KeptResult, Neighbour
+from tessera.storage.port import Transaction
+
+
+def is_uncounted(tx: Transaction, tasks: Sequence[EndedTask]) -> bool:
+    """Return True if the statistics must catch up before `tasks` can be deleted."""
+    return bool(tasks) and rollup.is_behind(tx, max(task.updated_at for task in tasks), serials_of(tasks))
+
+
+class TaskDeletion:
+    """The deletion of one or more tasks. The constructor reads, and `write` must be the first write."""
+
+    def __init__(self, tx: Transaction, tasks: Sequence[EndedTask], lineages: Lineages) -> None:
+        serials = serials_of(tasks)
+        task_ids = {task.task_id for task in tasks}
+        self._with_rows = [row.name for row in tx.all("rows_of_tasks", serials=serials)]
+        self.receipts = ReceiptWriter(tx)
+        self._neighbours: list[Neighbour] = tx.all("neighbours_of_removed", serials=serials)
+        self._tasks = tasks
+        self._lineages = lineages
+        self._emptied = _save_receipts(self.receipts, tasks, tx.all("results_to_remove", serials=serials))
+        self._costs: list[CostRow] = (
+            tx.all("costs_to_keep", serials=serials) if "jobs" in self._with_rows else []
+        )
+        self._uploads = (
+            tx.all("uploads_of_removed", serials=serials) if "step_blobs" in self._with_rows else []
+        )
+        self._alerts = alerts.of_tasks(tx, serials, task_ids) if "alert_tasks" in self._with_rows else []
+
+    def write(self, tx: Transaction, *, may_be_newest: bool = False) -> None:
+        """Delete the tasks. Set `may_be_newest` if they can include the store's last task or result."""
+        serials = serials_of(self._tasks)
+        today = tx.now // removed_tasks.DAY_US
+        self.receipts.write(tx)
+        if may_be_newest:
+            tx.write("remember_last_numbers")
+        for task_id in self._emptied:
+            tx.write("date_removed_task", task=removed_tasks.packed(task_id).hex(), day=today)
+        for cost in self._costs:
+            tx.save(cost.statement, cost)
+        alerts.remove_quotes(tx, self._alerts)
+        if "step_blobs" in self._with_rows:
+            self._expire_blobs(tx, serials)
+        for statement in [*(f"remove_{name}" for name in self._with_rows), "remove_budgets"]:
+            tx.save_any(statement, [SimpleNamespace(serials=serials)])
+        _unlink(tx, self._neighbours, self._lineages, {task.serial for task in self._tasks})
+        tx.save_all("remove_task", self._tasks)
+        for task in self._tasks:
+            tx.count(task.queue, task.state, None)
+
+    def _expire_blobs(self, tx: Transaction, serials: str) -> None:
+        """Leave the chunks of the steps' blobs to the clean-up of expired uploads."""
+        tx.save_any("expire_unused_step_blobs", [SimpleNamespace(serials=serials, now=tx.now)])
+        uploads = [
+            SimpleNamespace(upload=row.value, chunks=0, size=0, expires_at=tx.now) for row in self._uploads
+        ]
+        if uploads:
+            tx.save_all("begin_upload", uploads)
+
+
+def _save_receipts(
+    receipts: ReceiptWriter, to_remove: Sequence[EndedTask], results: Sequence[KeptResult]
+) -> list[str]:
+    """Record the result hashes and final states of the tasks in `to_remove` in `receipts`.
+
+    Return the ids of the tasks that already have a receipt because their output was deleted earlier. The
+    caller must set the removal date of those receipts to today.
+    """
+    by_task = group_by(results, lambda result: result.serial)
+    emptied = []
+    for task in to_remove:
+        assert task.state in ENDED
+        task_results = by_task.get(task.serial, [])
+        for result in task_results:
+            if not result.is_empty:
+                add_receipt(receipts, task, result)
+        if any(result.is_empty for result in task_results):
+            emptied.append(task.task_id)
+        if not task_results or task_results[-1].state != task.state:
+            receipts.add(task.task_id, task.lane, task.fencing_token, task.state, task.updated_at)
+    return emptied
+
+
+def add_receipt(receipts: ReceiptWriter, task: EndedTask, result: KeptResult) -> None:
+    """Add the receipt of one of a task's results to `receipts`."""
+    receipts.add(
+        task.task_id,
+        task.lane,
+        result.fencing_token,
+        result.state,
+        result.submitted_at,
+        result.sha256,
+        result.idempotency_key,
+    )
+
+
+def _unlink(tx: Transaction, neighbours: Sequence[Neighbour], lineages: Lineages, removed: set[int]) -> None:
+    """Remove the references that surviving tasks hold to deleted tasks.
+
+    For example, a task's count of dependencies is reduced, and `requeued_from` no longer names a deleted
+    task.
+    """
+    if not neighbours:
+        return
+    tx.save_all("unlink_task", neighbours)
+    for neighbour in neighbours:
+        if neighbour.may_rerun and (neighbour.children or neighbour.dependencies):
+            tx.write("note_missing_input", serial=neighbour.serial)
+        if neighbour.is_orphaned:
+            earlier = [
+                s for s in lineages.serials(neighbour.serial) if s < neighbour.serial and s not in removed
+            ]
+            tx.write("relink_successor", serial=neighbour.serial, requeued_from=max(earlier, default=None))
+
+
+def serials_of(tasks: Iterable[EndedTask]) -> str:
+    """Return the serials of `tasks` as a JSON array."""
+    return json_text([task.serial for task in tasks])

@@ -1,0 +1,115 @@
+"""Add results, notes and feed items to the search index, after they have been written.
+
+Why: docs/decisions/files-and-search.md#results-are-indexed-afterwards
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from types import SimpleNamespace
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.core.operations.progress import ProgressCallback, ignore_progress
+from tessera.core.runtime import Runtime
+from tessera.data.recall.words import indexable
+from tessera.search import items
+from tessera.search.items import FEED_ITEM, NOTE, RESULT, Item
+from tessera.storage.operations import Operation, PauseStep, ReadStep, VerbStep
+from tessera.storage.port import OptionalWrite, Transaction
+
+# A search reads this much without an index in less time than a commit takes.
+UNINDEXED_ITEMS_MAX: Final = 20
+_UNINDEXED_BYTES_MAX: Final = 16 << 10
+_WORDS_CHARS_MAX: Final = 1 << 20  # per transaction, not counting its last item
+# One part of an item's words. PostgreSQL's vectors hold 1 MiB, and a character has up to four bytes.
+_PART: Final = re.compile(r".{1,100000}(?= |$)|.{100000}")
+_MARKS: Final = {
+    RESULT: "mark_result_indexed",
+    NOTE: "mark_note_indexed",
+    FEED_ITEM: "mark_feed_item_indexed",
+}
+
+
+class Entry(Struct, frozen=True):
+    """A row of `search_entries`, with its words."""
+
+    kind: int
+    position: int
+    owner: int
+    size: int
+    part: int
+    is_own: int
+    is_private: int
+    title: str
+    text: str
+
+
+def is_due(tx: Transaction) -> bool:
+    """Return True if enough items lack entries to slow a search, and the store can take them."""
+    page = next(items.unindexed(tx), [])
+    if not page or not tx.writable:
+        return False
+    is_much = len(page) > UNINDEXED_ITEMS_MAX or sum(key.size for key in page) > _UNINDEXED_BYTES_MAX
+    return bool(is_much or tx.one("count_unindexed_items").value > len(page))
+
+
+def catch_up(on_progress: ProgressCallback = ignore_progress, pause_seconds: float = 0) -> Operation[None]:
+    """Index as many items as now lack entries, with a pause after each transaction."""
+    total = yield ReadStep(lambda tx, *_: tx.one("count_unindexed_items").value, None)
+    done = 0
+    while done < total and (number := (yield VerbStep(OptionalWrite(index_items), None))):
+        done += number
+        on_progress("Indexing results, notes and feeds for search", min(done, total), total)
+        if pause_seconds:
+            yield PauseStep(pause_seconds)
+
+
+def catch_up_if_due(pause_seconds: float) -> Operation[None]:
+    """Index in the background, unless so little lacks entries that searches do not notice."""
+    if (yield ReadStep(lambda tx, *_: is_due(tx), None)):
+        yield from catch_up(pause_seconds=pause_seconds)
+
+
+def index_items(tx: Transaction, runtime: Runtime, *_: object) -> int:
+    """Index one page of items, and return their number."""
+    indexed = []
+    entries: list[Entry] = []
+    room = _WORDS_CHARS_MAX
+    for item in items.read(tx, next(items.unindexed(tx), [])):
+        indexed.append(item.row)
+        for entry in entries_of(item):
+            entries.append(entry)
+            room -= len(entry.text)
+        if room < 0:
+            break
+    runtime.reach("index_items.read")
+
+    # The marks come first: they conflict with a concurrent erasure, which the old text must not undo.
+    for row in indexed:
+        size = len(row.content or b"")
+        mark = SimpleNamespace(position=row.position, owner=row.owner, ref=row.ref, content_size=size)
+        tx.save(_MARKS[row.kind], mark)
+    if entries:
+        tx.save_all("add_search_entry", entries)
+        tx.save_all("index_search_entry", entries)
+    runtime.reach("index_items.written")
+    return len(indexed)
+
+
+def entries_of(item: Item) -> Iterator[Entry]:
+    """Yield an item's entries. A workspace's keys may not search inputs, so those have their own."""
+    if item.row.kind == RESULT and item.row.workspace_id is not None:
+        texts = [(0, "", item.text), (1, item.title, item.input)]
+    else:
+        texts = [(0, item.title, f"{item.text}\n{item.input}")]
+    parts = (
+        (is_private, indexable(title), words.strip())
+        for is_private, title, text in texts
+        for words in _PART.findall(indexable(text)) or [""]
+    )
+    key = item.key
+    for number, part in enumerate(parts):
+        yield Entry(key.kind, key.position, key.owner, key.size, number, int(item.is_own), *part)

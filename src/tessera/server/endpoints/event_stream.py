@@ -1,0 +1,106 @@
+"""The event log and tasks' streams as server-sent events. Each is sent once, and only after it is durable."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+import msgspec
+from msgspec import structs
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import INTEGER_MAX, STREAM_KEEPALIVE_SECONDS
+from tessera.models import Event, Events, ListEvents, ReadStream, StreamPage
+from tessera.queue.transcripts import server_sent
+from tessera.server.claims.notifier import until_changed
+from tessera.server.http.exchange import Pairs
+from tessera.server.http.request import Request
+from tessera.server.http.request_parsing import Headers
+
+STREAM_PAGE: Final = 500  # events read per poll of a stream
+STREAM_POLL_SECONDS: Final = 0.05  # between polls, so that bursts of events are sent in batches
+_HEADERS: Final = [(name.encode(), value.encode()) for name, value in server_sent.HEADERS.items()]
+_SEQ: Final = re.compile(rb"[0-9]{1,16}")
+
+_IDLE_POLL_SECONDS: Final = 0.25  # of a task's stream, whose chunks cause no notification
+
+Followed = ListEvents | ReadStream
+ReadPage = Callable[[Followed], Awaitable[Events | StreamPage]]
+
+
+def apply_last_event_id(params: Followed, headers: Headers) -> Followed:
+    """Apply the `Last-Event-ID` header, which overrides the `after` parameter."""
+    last = headers.get(b"last-event-id")
+    if last is None:
+        return params
+    if isinstance(params, ReadStream):
+        return structs.replace(params, after=last[:200].decode("ascii", errors="replace"))
+    if not _SEQ.fullmatch(last) or int(last) > INTEGER_MAX:
+        raise InvalidRequest("the Last-Event-ID header is not an event sequence number")
+    return structs.replace(params, after=int(last))
+
+
+class Stream:
+    """One client's stream of server-sent events."""
+
+    def __init__(
+        self, request: Request, read_page: ReadPage, params: Followed, stopping: Callable[[], bool]
+    ) -> None:
+        self._exchange = request.exchange
+        self._read_page = read_page
+        self._params = (
+            structs.replace(params, limit=STREAM_PAGE) if isinstance(params, ListEvents) else params
+        )
+        self._has_ended = False
+        self._stopping = stopping
+
+    async def start(self, extra_headers: Pairs, first: Events | StreamPage) -> None:
+        """Send the response headers and `first`, the first page of events.
+
+        The caller reads that page beforehand, so that an invalid API key can still be reported with an HTTP
+        error status.
+        """
+        self._exchange.start(200, [*_HEADERS, *extra_headers])
+        await self._exchange.write(server_sent.KEEPALIVE)
+        await self._send_page(first)
+
+    async def follow(self, changed: asyncio.Event) -> None:
+        """Send new events until the service stops, the followed task ends, or this task is cancelled.
+
+        Every read checks the API key again, so revoking the key ends the stream with an error.
+        """
+        idle_seconds = 0.0
+        while not (self._stopping() or self._has_ended):
+            before = self._params.after
+            page = await self._read_page(self._params)
+            await self._send_page(page)
+            if self._params.after != before:  # also behind entries that are not events for this reader
+                idle_seconds = 0.0 if page.events else idle_seconds + STREAM_POLL_SECONDS
+                await asyncio.sleep(STREAM_POLL_SECONDS)
+            elif isinstance(self._params, ReadStream):
+                pause = min(STREAM_POLL_SECONDS + idle_seconds / 20, _IDLE_POLL_SECONDS)
+                await asyncio.sleep(pause)
+                idle_seconds += pause
+            else:
+                await until_changed(changed, STREAM_KEEPALIVE_SECONDS)
+                idle_seconds += 1.0
+            if idle_seconds >= STREAM_KEEPALIVE_SECONDS:
+                idle_seconds = 0.0
+                await self._exchange.write(server_sent.KEEPALIVE)
+
+    async def _send_page(self, page: Events | StreamPage) -> None:
+        if isinstance(page, StreamPage):
+            if page.events or page.ended:
+                await self._exchange.write(server_sent.encode(page))
+            self._params = structs.replace(self._params, after=page.cursor)
+            self._has_ended = bool(page.ended)
+        elif page.events:
+            await self._exchange.write(b"".join(_encode_event(event) for event in page.events))
+            self._params = structs.replace(self._params, after=page.events[-1].seq)
+
+
+def _encode_event(event: Event) -> bytes:
+    head = f"id: {event.seq}\nevent: {event.type}\ndata: ".encode()
+    return head + msgspec.json.encode(event) + b"\n\n"

@@ -1,0 +1,139 @@
+"""Routing from URL paths to operations, derived from the operation table in `tessera.api.operations`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+from urllib.parse import unquote_to_bytes
+
+from msgspec import Struct
+
+from tessera.access.guard import Guarded
+from tessera.api.operations import Row
+from tessera.core.errors import InvalidRequest
+from tessera.models import PutRecords, SubmitBatch, TaskBatch
+
+_HEAD = {"GET": "HEAD"}
+BATCHES: Final = (TaskBatch, SubmitBatch, PutRecords)  # large requests, so few run concurrently
+
+
+class RoutedOperation(Struct, frozen=True):
+    """An operation that a route can run, with its name and URL path template.
+
+    Create only one instance per operation, and reuse it. The storage engine batches calls only if they use
+    the same `run` object, and every instance has a different one.
+    """
+
+    row: Row
+    run: Guarded
+    name: str  # the operation's name
+    template: str  # the URL path template
+
+
+class Route(Struct, frozen=True):
+    """A URL path template and its operations, keyed by HTTP method.
+
+    If a method has several operations, a flag in the query string selects which operation runs. The operation
+    that has no flag is the default.
+    """
+
+    template: str
+    targets: dict[str, dict[str | None, RoutedOperation]]
+
+    @property
+    def allow(self) -> str:
+        """The route's methods, formatted for the `Allow` header."""
+        heads = [_HEAD[method] for method in self.targets if method in _HEAD]
+        return ", ".join([*sorted([*self.targets, *heads]), "OPTIONS"])
+
+    def target(self, method: str, fields: dict[str, str]) -> RoutedOperation | None:
+        """Return the operation for an HTTP method, or None. HEAD is treated as GET.
+
+        `fields` is the parsed query string. If operations share a path and method, a boolean parameter such
+        as `?meta=true` chooses between them, and is removed from `fields`.
+        """
+        targets = self.targets.get("GET" if method == "HEAD" else method)
+        if targets is None:
+            return None
+        flags = [flag for flag in targets if flag is not None and _is_on(flag, fields)]
+        if len(flags) > 1:
+            raise InvalidRequest(f"{' and '.join(sorted(flags))} cannot be used together")
+        return targets[flags[0] if flags else None]
+
+
+def _is_on(flag: str, fields: dict[str, str]) -> bool:
+    """Remove a flag from `fields` and return True if it was set (`?flag`, `?flag=true` or `?flag=1`)."""
+    value = fields.pop(flag, None)
+    if value in (None, "false", "0"):
+        return False
+    if value not in ("", "true", "1"):
+        raise InvalidRequest(f"{flag}: must be true or false")
+    return True
+
+
+class Routes:
+    """The routing table. A literal path takes precedence over a template."""
+
+    def __init__(self, rows: Iterable[Row]) -> None:
+        by_template: dict[str, dict[str, dict[str | None, RoutedOperation]]] = {}
+        for row in rows:
+            if row.path is not None:
+                methods = by_template.setdefault(row.path, {})
+                methods.setdefault(row.method, {})[row.flag] = RoutedOperation(
+                    row, row.run(), row.name, row.path
+                )
+        routes = [Route(template, targets) for template, targets in by_template.items()]
+        self._fixed = {route.template: route for route in routes if "{" not in route.template}
+        self._templated: dict[int, list[tuple[list[str], Route]]] = {}
+        for route in sorted(routes, key=lambda route: route.template.count("{")):
+            if "{" in route.template:
+                parts = route.template.split("/")
+                self._templated.setdefault(len(parts), []).append((parts, route))
+
+    def __iter__(self) -> Iterator[Route]:
+        yield from self._fixed.values()
+        for candidates in self._templated.values():
+            for _, route in candidates:
+                yield route
+
+    def by_verb(self) -> dict[str, RoutedOperation]:
+        """Return every operation that is served over HTTP, keyed by name."""
+        flags = (flag for route in self for flag in route.targets.values())
+        return {target.row.name: target for targets in flags for target in targets.values()}
+
+    def find(self, raw_path: str) -> tuple[Route, dict[str, str]] | None:
+        """Return the route and path parameters for a percent-encoded path, or None.
+
+        Raises `InvalidRequest` if a parameter is not valid UTF-8.
+        """
+        route = self._fixed.get(raw_path)
+        if route is not None:
+            return route, {}
+        parts = raw_path.split("/")
+        for names, route in self._templated.get(len(parts), ()):
+            path_params = matched(names, parts)
+            if path_params is not None:
+                return route, path_params
+        return None
+
+
+def matched(names: list[str], parts: list[str]) -> dict[str, str] | None:
+    """Match path segments against a template of the same length. Return the parameters, or None."""
+    found = {}
+    for name, part in zip(names, parts, strict=True):
+        if name.startswith("{"):
+            if not part:
+                return None
+            found[name[1:-1]] = part
+        elif name != part:
+            return None
+    return {name: _decoded(part) for name, part in found.items()}
+
+
+def _decoded(part: str) -> str:
+    if "%" not in part:
+        return part
+    try:
+        return unquote_to_bytes(part).decode()
+    except UnicodeDecodeError as error:
+        raise InvalidRequest("the path is not valid UTF-8") from error

@@ -1,0 +1,146 @@
+"""Signing in to the web UI with an API key or a link, and signing out."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from functools import partial
+from http import HTTPStatus
+
+from tessera.access import sign_in_links
+from tessera.access.grants import Caller
+from tessera.core.errors import InvalidRequest, TesseraError, Unauthorized
+from tessera.core.limits import SESSION_SECONDS
+from tessera.core.locations.store_urls import DEFAULT_STORE, default_store_path
+from tessera.server.http.exchange import Pairs
+from tessera.server.http.responses import Response
+from tessera.server.pages.access import local_peers
+from tessera.server.pages.access.sessions import form_token
+from tessera.server.pages.page_request import PageActions, PageRequest, redirect, render
+
+_BEARER = (b"www-authenticate", b"Bearer")
+_GUEST = "sign-in"
+_NO_COOKIE = (
+    "Your browser did not send the sign-in cookie. Enable cookies and try again. "
+    "Behind a proxy with an edge secret, signing in also requires HTTPS."
+)
+
+
+def _is_default(store: str) -> bool:
+    """Return True if commands in the current directory find `store` without `--store`."""
+    try:
+        return os.path.realpath(store) == os.path.realpath(default_store_path(DEFAULT_STORE))
+    except InvalidRequest:  # the repository's record of its store is damaged
+        return False
+
+
+class SignIn:
+    """Handlers for signing in to `/admin` and `/work`."""
+
+    def __init__(self, actions: PageActions, store: str) -> None:
+        self._actions = actions
+        # The form is public, so it says only whether the command needs `--store`, and never its value.
+        self._needs_store = not _is_default(store)
+
+    def show_form(
+        self, request: PageRequest, form_error: str | None = None, status: int = HTTPStatus.UNAUTHORIZED
+    ) -> Response:
+        """Show the sign-in form, optionally with an error message."""
+        secret = request.cookies.get(_GUEST) or self._actions.runtime.token()
+        more: Pairs = [request.cookies.header(_GUEST, secret, SESSION_SECONDS)]
+        if status == HTTPStatus.UNAUTHORIZED:
+            more.append(_BEARER)
+        request.session = None
+        request.prefix = ""
+        wanted = request.path if request.http.method == "GET" else request.form_value("next")
+        if from_link := status == HTTPStatus.OK:
+            wanted = request.fields.get("next", "/")
+        may_resume = request.lacks_prefix and request.http.method == "GET" and not from_link
+        return render(
+            request,
+            "sign_in.html",
+            status,
+            more,
+            scripts=from_link or may_resume,
+            resumed_path=request.path if may_resume else "",
+            from_link=from_link,
+            form_error=form_error,
+            guest_token=form_token(secret),
+            needs_store=self._needs_store,
+            wanted=wanted if sign_in_links.is_page(wanted) else "",
+        )
+
+    async def show_link(self, request: PageRequest) -> Response:
+        """Show the page that a sign-in link opens. Loading it does not use up the link."""
+        await self._actions.load_session(request)
+        return self.show_form(request, status=HTTPStatus.OK)
+
+    async def session_expired(self, request: PageRequest) -> Response:
+        """End a session whose API key is no longer valid, and show the sign-in form.
+
+        A script's request is refused but leaves the session, so that the user's next page gives the reason.
+        """
+        if request.http.headers.get(b"sec-fetch-dest") != b"empty":
+            with suppress(TesseraError):  # the session is useless without its key
+                await self._actions.sessions.end(request.secret)
+        return self.show_form(request, "Your API key has expired or been revoked, so nothing was changed.")
+
+    async def sign_in(self, request: PageRequest) -> Response:
+        """Handle the sign-in form and start a session, replacing the browser's current session.
+
+        The form's `key` field holds either an API key or a sign-in link.
+        """
+        guests = request.cookies.from_any_node(_GUEST)
+        request.session = None
+        if not guests:
+            return self.show_form(request, _NO_COOKIE, HTTPStatus.FORBIDDEN)
+        self._actions.check_form(request, *map(form_token, guests))
+        secret = request.form_value("key").strip()
+        try:
+            caller = await self._authenticate(request, secret)
+        except Unauthorized as error:
+            return self.show_form(request, error.detail)
+        await self._actions.sessions.end(request.secret, request.cookies.get("session"))
+        is_browser = request.http.headers.get(b"origin") is not None  # browsers send it with every POST
+        prefix = self._actions.sessions.new_prefix() if is_browser else ""
+        session = await self._actions.sessions.start(caller, prefix)
+        request.prefix = prefix
+        request.http.caller = caller
+        wanted = request.form_value("next")
+        return redirect(
+            wanted if sign_in_links.is_page(wanted) else request.area,
+            [
+                request.cookies.header("session", session, SESSION_SECONDS),
+                request.cookies.header(_GUEST, "", 0),
+            ],
+        )
+
+    async def _authenticate(self, request: PageRequest, secret: str) -> Caller:
+        """Authenticate `secret`, which is an API key or a sign-in link."""
+        engine = self._actions.engine
+        token = secret.rpartition("#")[2]
+        if not token.startswith(sign_in_links.PREFIX):
+            caller = await self._actions.keys.caller(secret, request.address)
+            await engine.read(self._actions.key_name_query, caller, None)  # the cache may be out of date
+            return caller
+        ends = request.http.exchange.endpoints
+        uids = await engine.compute(partial(local_peers.uids, ends.client_port, ends.server_port))
+        try:
+            caller = await engine.submit(sign_in_links.redeem, sign_in_links.Redemption(token, uids))
+        except Unauthorized:
+            self._actions.keys.throttle(token, request.address)
+            raise
+        return caller
+
+    async def sign_out_without_store(self, request: PageRequest) -> Response:
+        """Sign out although the session cannot be read. The form's token must match the cookie."""
+        await self._actions.read_form(request)
+        secrets = request.cookies.from_any_node("session")
+        self._actions.check_form(request, *(form_token(secret, request.prefix) for secret in secrets))
+        return await self.sign_out(request)
+
+    async def sign_out(self, request: PageRequest) -> Response:
+        """End the browser's sessions on this store, and clear the cookie."""
+        await self._actions.sessions.end(*request.cookies.from_any_node("session"))
+        request.prefix = ""
+        return redirect(request.area, [request.cookies.header("session", "", 0)])

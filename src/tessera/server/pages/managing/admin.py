@@ -1,0 +1,132 @@
+"""The API keys page, and the actions on a task or a queue.
+
+Every action runs the same operation as the HTTP API.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from tessera import models
+from tessera.access.models import KeyRef
+from tessera.changes.steering import is_coding_task
+from tessera.core.canonical_json import strict_json
+from tessera.core.errors import InvalidState
+from tessera.core.models import ListNames
+from tessera.queue.models import Cancel, QueueRef
+from tessera.server.http.responses import Response
+from tessera.server.pages.page_request import PageRequest, check_query, redirect
+from tessera.server.pages.page_store import with_store
+from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
+from tessera.server.pages.templates_rendering import path_of
+
+KEYS_SHOWN_MAX: Final = 100  # API keys per page of /admin
+
+
+class Admin(RetryHandlers):
+    """Handlers that list and revoke API keys, pause and resume queues, and act on a single task."""
+
+    async def note(self, request: PageRequest) -> Response:
+        """Add a note for the task's next worker. A coding agent receives it as a message."""
+        text = request.form_value("text").strip() or "?"
+        task_id = request.task_id()
+        worker = await with_store(
+            self._actions,
+            request,
+            lambda store, name: name if is_coding_task(store, task_id) else None,
+        )
+        params = models.AddNote(text=text, task_id=task_id, worker=worker, kind="message" if worker else None)
+        await self._actions.write(request, "note", params)
+        return redirect(path_of("admin", "tasks", params.task_id or ""))
+
+    async def keys(self, request: PageRequest) -> Response:
+        """Show a page of API keys, without their secrets."""
+        check_query(request.fields, "did", "after")
+        after = request.fields.get("after") or ""
+        params = models.convert({"limit": str(KEYS_SHOWN_MAX), "after": after}, ListNames)
+        found: models.Keys = await self._actions.read(request, "keys", params)
+        now: models.Counts = await self._actions.read(request, "counts", models.AskCounts())
+        next_page = None if found.next is None else path_of("admin", "keys", after=found.next)
+        return await self._attention.page(
+            request,
+            "keys.html",
+            keys=found.keys,
+            now=now.as_of,
+            next_page=next_page,
+            back=path_of(after=after).removeprefix("/"),
+            did=request.fields.get("did"),
+        )
+
+    async def cancel(self, request: PageRequest) -> Response:
+        """Cancel a task and its unfinished descendants."""
+        params = Cancel(task_id=request.task_id(), reason=request.form_value("reason").replace("\r\n", "\n"))
+        await self._actions.write(request, "cancel", params)
+        return redirect(path_of("admin", "tasks", params.task_id, did="cancelled"))
+
+    async def requeue(self, request: PageRequest) -> Response:
+        """Requeue a dead or cancelled task.
+
+        The form has an option to also requeue the tasks that failed as a consequence.
+        """
+        task_id = request.task_id()
+        downstream = bool(request.form_value("downstream"))
+        task: models.TaskView = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
+        if choice := await self._retry_choice(request, [task_id], downstream=downstream):
+            return choice
+        start = chosen_start(request)
+        if task.state == "cancelled" or downstream:
+            params = models.RequeueTasks(task_ids=[task_id], downstream=downstream, **start)
+            result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
+            if not result.requeued:
+                raise InvalidState(result.passed_over[task_id])
+            new_id = next(iter(result.requeued.values()))
+            warnings = result.warnings
+        else:
+            new: models.Successor = await self._actions.write(
+                request, "requeue", models.Requeue(task_id=task_id, **start)
+            )
+            new_id = new.task_id
+            warnings = new.warnings
+        self._attention.invalidate(request)
+        return redirect(path_of("admin", "tasks", new_id, did="requeued-partly" if warnings else "requeued"))
+
+    async def rerun(self, request: PageRequest) -> Response:
+        """Run a task again as a new task, from the step that the form names, if any."""
+        fields = {"task_id": request.task_id(), "from_step": request.form_value("from_step") or None}
+        params = models.decode(strict_json(fields), models.Rerun)
+        new: models.Enqueued = await self._actions.write(request, "rerun", params)
+        return redirect(path_of("admin", "tasks", new.task_id, did="rerun"))
+
+    async def pause(self, request: PageRequest) -> Response:
+        """Pause a queue, so that its tasks cannot be claimed."""
+        await self._actions.write(request, "pause_queue", _queue(request))
+        self._attention.invalidate(request)
+        return redirect(_return_path(request))
+
+    async def resume(self, request: PageRequest) -> Response:
+        """Resume a paused queue."""
+        await self._actions.write(request, "resume_queue", _queue(request))
+        self._attention.invalidate(request)
+        return redirect(_return_path(request))
+
+    async def revoke(self, request: PageRequest) -> Response:
+        """Revoke an API key."""
+        await self._actions.write(request, "revoke_key", models.convert(request.path_params, KeyRef))
+        return redirect(path_of("admin", "keys", did="revoked", after=request.fields.get("after")))
+
+
+def _return_path(request: PageRequest) -> str:
+    """Return the path to redirect to after a form is submitted.
+
+    The form's `next` field may choose the overview, this queue's page, or a view of the queue list. Any other
+    value leads to the queue list.
+    """
+    if re.fullmatch(r"/admin/queues\?[a-z0-9=&-]+", request.form_value("next")):
+        return request.form_value("next")
+    own = path_of("admin", "queues", request.path_params["queue"])
+    return next((path for path in ("/admin", own) if request.form_value("next") == path), "/admin/queues")
+
+
+def _queue(request: PageRequest) -> QueueRef:
+    return models.convert({"name": request.path_params["queue"]}, QueueRef)

@@ -1,0 +1,106 @@
+"""The charts at `/admin/charts`, and the charts that other pages embed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.monitoring.statistics.models import Statistics
+from tessera.server.http.responses import Response
+from tessera.server.pages.drawing.chart_data import Chart, Link, Split, bucket_name, buckets, chart
+from tessera.server.pages.drawing.palette import Palette
+from tessera.server.pages.handlers import Handlers
+from tessera.server.pages.monitoring.joined_agents import read_agents
+from tessera.server.pages.page_request import PageRequest, check_query
+from tessera.server.pages.periods import Period, read_statistics, requested, stamp
+from tessera.server.pages.templates_rendering import path_of
+
+_VIEW: Final = ("by", "order", "queue", "worker", "model")
+
+
+class ChartsPage(Handlers):
+    """The handler for the page of charts."""
+
+    async def show(self, request: PageRequest) -> Response:
+        """Show every metric over a period, optionally filtered and split by queue, worker or model."""
+        check_query(request.fields, "within", "since", "until", *_VIEW)
+        period = requested(request.fields, self._actions.runtime.now_us())
+        view = {name: request.fields[name] for name in _VIEW if request.fields.get(name)}
+        if "worker" in view:
+            view["worker"] = (await read_agents(self._actions, request)).full_name(view["worker"])
+        order = "cost" if _has_only_jobs(view) else "attempts"
+        found = await read_statistics(self._actions, request, period, **{"order": order, **view})
+        return await self._attention.page(
+            request,
+            "charts.html",
+            charts=charts(found, period, view, self._palette),
+            found=found,
+            period=period,
+            view=view,
+            order=view.get("order", order),
+            tasks_path=None if "model" in view else _tasks_path(period.since, period.until, view),
+        )
+
+
+def charts(found: Statistics, period: Period, view: Mapping[str, str], palette: Palette) -> list[Chart]:
+    """Return the charts to show for the query parameters in `view`.
+
+    `view` may filter by `queue`, `worker` or `model`. Its `by` parameter splits each chart into one series
+    per queue, worker or model.
+    """
+    names = ["throughput", "failures", "backlog", "wait", "run", "cost"]
+    if _has_only_jobs(view):
+        names = ["cost", "tokens"]
+    elif "worker" in view or view.get("by") == "worker":
+        names = ["throughput", "failures", "wait", "run", "cost", "tokens"]
+
+    def only(name: str) -> str:
+        return path_of("admin", "charts", **{**period.fields, **view, "by": None, view["by"]: name})
+
+    rows = buckets(found, period, partial(_link, period, view, None))
+    failures = buckets(found, period, partial(_link, period, view, found.total.dead))
+    split = None
+    if "by" in view:
+        split = Split(palette.colours(view["by"], [series.name for series in found.series]), only)
+    return [chart(name, found, failures if name == "failures" else rows, split) for name in names]
+
+
+def overview_charts(found: Statistics, period: Period) -> list[Chart]:
+    """Return charts of done tasks and of failed attempts. Each has its own scale."""
+    rows = buckets(found, period, partial(_link, period, {}, None))
+    caption = f"per {bucket_name(period.bucket)}, {period.label}"
+    return [
+        replace(chart(name, found, rows), title=title, caption=caption)
+        for name, title in (("throughput", "Done"), ("failures", "Failed attempts"))
+    ]
+
+
+def _has_only_jobs(view: Mapping[str, str]) -> bool:
+    return "model" in view or view.get("by") == "model"
+
+
+def _link(
+    period: Period, view: Mapping[str, str], dead: list[int] | None, index: int, start: int
+) -> Link | None:
+    """Return the link for the chart interval that begins at `start`.
+
+    The link zooms in on the interval. At maximum zoom, it lists the interval's tasks instead. Returns None at
+    maximum zoom if `view` filters by LLM model, because the task list has no such filter.
+    """
+    closer = period.zoomed(start)
+    if closer is not None:
+        return Link(path_of("admin", "charts", **closer.fields, **view), "Zoom in")
+    if "model" in view:  # tasks cannot be filtered by model
+        return None
+    if dead and dead[index]:
+        return Link(_tasks_path(start, start + period.bucket, view, "dead"), "List failed tasks")
+    return Link(_tasks_path(start, start + period.bucket, view), "List tasks")
+
+
+def _tasks_path(since: int, until: int, view: Mapping[str, str], state: str | None = None) -> str:
+    filters = {"queue": view.get("queue"), "worker": view.get("worker"), "state": state}
+    history = "1" if state == "dead" else None  # a chart also has the failures that were retried since
+    return path_of("admin", "tasks", since=stamp(since), before=stamp(until), **filters, history=history)

@@ -1,0 +1,259 @@
+"""The request context and helpers that all pages share: forms, operations and rendering."""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import re
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Any, Final
+from urllib.parse import parse_qsl
+
+from tessera.access.grants import Caller
+from tessera.access.guard import Guarded
+from tessera.access.key_lookup import digest
+from tessera.access.rows import KeyRow
+from tessera.api.operations import SURFACE
+from tessera.changes.git_history.reader import Reader
+from tessera.core.errors import Forbidden, InvalidRequest, NotFound, UnsupportedMedia
+from tessera.core.limits import BODY_SECONDS_MAX
+from tessera.core.runtime import Runtime
+from tessera.server.callers.key_cache import KeyCache
+from tessera.server.http.exchange import Pairs
+from tessera.server.http.request import Request
+from tessera.server.http.request_bodies import BodyReader
+from tessera.server.http.responses import NO_STORE, NOSNIFF, Response
+from tessera.server.pages.access.cookies import Cookies
+from tessera.server.pages.access.sessions import Session, Sessions, form_token, split_prefix, tokens_equal
+from tessera.server.pages.templates_rendering import page
+from tessera.storage.operations_async import run_steps_async
+from tessera.storage.port import AsyncEngine, Transaction
+
+ANONYMOUS_BODY_SECONDS_MAX: Final = 10  # for the body of a visitor who is not signed in
+HTML: Final = (b"content-type", b"text/html; charset=utf-8")
+_POLICY: Final = (
+    "default-src 'none'; style-src 'self'; img-src 'self'; {more}form-action 'self'; base-uri 'none'; "
+    "frame-ancestors 'none'"
+)
+SECURITY_HEADERS: Final[Pairs] = [
+    NOSNIFF,
+    (b"referrer-policy", b"no-referrer"),
+    (b"x-dns-prefetch-control", b"off"),  # agents write links
+    (b"x-frame-options", b"DENY"),
+    (b"cross-origin-opener-policy", b"same-origin"),
+    (b"cross-origin-resource-policy", b"same-origin"),
+]
+POLICY: Final = (b"content-security-policy", _POLICY.format(more="").encode())
+POLICY_LIVE: Final = (  # for pages that refresh themselves
+    b"content-security-policy",
+    _POLICY.format(more="script-src 'self'; connect-src 'self'; ").encode(),
+)
+FORM: Final = b"application/x-www-form-urlencoded"
+FORM_FIELDS_MAX: Final = 2_000
+_KEY = re.compile(r"tessera_[A-Za-z0-9_-]{16,}")
+
+
+class PageRequest:
+    """A request to the web UI, with its query, form and session."""
+
+    __slots__ = (
+        "address",
+        "area",
+        "cookies",
+        "fields",
+        "form",
+        "http",
+        "lacks_prefix",
+        "path",
+        "path_params",
+        "prefix",
+        "secret",
+        "session",
+        "version",
+    )
+
+    def __init__(
+        self, http: Request, area: str, path_params: dict[str, str], address: str, cookies: Cookies
+    ) -> None:
+        self.http = http
+        self.cookies = cookies
+        self.area = area
+        self.prefix, self.path = split_prefix(http.path)
+        self.lacks_prefix = False  # the cookie is valid, but the path does not have the session's prefix
+        self.path_params = path_params
+        self.address = address
+        self.fields: dict[str, str] = {}
+        self.form: dict[str, list[str]] = {}
+        self.secret: str | None = None
+        self.session: Session | None = None
+        self.version = ""  # the live update version, taken before the page reads the store
+
+    def form_value(self, name: str) -> str:
+        """Return a form field's value, or an empty string if it is missing or repeated."""
+        values = self.form.get(name, [])
+        return values[0] if len(values) == 1 else ""
+
+    def task_id(self) -> str:
+        """Return the task id in the URL path. Raise `NotFound` if it is longer than any valid task id."""
+        task_id = self.path_params["task_id"]
+        if len(task_id) > 128:
+            raise NotFound("this task does not exist")
+        return task_id
+
+    @property
+    def caller(self) -> Caller:
+        """The signed-in caller."""
+        assert self.session is not None
+        return self.session.caller
+
+
+class PageActions:
+    """Gives page handlers access to the store's operations, and to forms and sessions."""
+
+    def __init__(
+        self, engine: AsyncEngine, keys: KeyCache, bodies: BodyReader, runtime: Runtime, git: Reader | None
+    ) -> None:
+        self.git = git  # of the repository in which work lands, if the service can reach it
+        self.engine = engine
+        self.keys = keys
+        self.runtime = runtime
+        self.sessions = Sessions(engine, runtime)
+        self._bodies = bodies
+        self.key_name_query = Guarded(_key_name, None)  # checks that the key is valid, and returns its name
+        self._operations = {name: SURFACE[name].run() for name in SURFACE}
+
+    async def read(self, request: PageRequest, operation: str | Guarded, params: Any) -> Any:
+        """Run a read-only operation as the signed-in caller."""
+        if isinstance(operation, str) and (row := SURFACE[operation]).is_multi_transaction:
+            return await run_steps_async(row.start(request.caller, params), self.engine, request.caller)
+        run = self._operations[operation] if isinstance(operation, str) else operation
+        return await self.engine.read(run, request.caller, params)
+
+    async def write(self, request: PageRequest, verb: str, params: Any) -> Any:
+        """Run a write operation as the signed-in caller."""
+        return await self.engine.submit(self._operations[verb], request.caller, params)
+
+    async def load_session(self, request: PageRequest) -> None:
+        """Load the session named by the request's cookie and path prefix, if any."""
+        sessions = await self.sessions.find(request.cookies.from_any_node("session"))
+        request.session = next((each for each in sessions if each.has_prefix(request.prefix)), None)
+        request.lacks_prefix = bool(sessions) and request.session is None
+        if request.session is not None:
+            request.secret = request.session.secret
+            request.http.caller = request.session.caller
+
+    async def read_form(self, request: PageRequest) -> None:
+        """Read a POST's form. Raise `Forbidden` if the browser marks the request as cross-site."""
+        headers = request.http.headers
+        if headers.single(b"sec-fetch-site") not in (None, b"same-origin", b"none"):
+            raise Forbidden("forms submitted from another site are not accepted")
+        seconds_max = ANONYMOUS_BODY_SECONDS_MAX if request.session is None else BODY_SECONDS_MAX
+        body = await self._bodies.read(headers, request.http.exchange, seconds_max)
+        kind, _, _ = (headers.get(b"content-type") or b"").partition(b";")
+        if kind.strip().lower() != FORM:
+            raise UnsupportedMedia("the body must be a URL-encoded form")
+        try:
+            pairs = parse_qsl(
+                body.decode("ascii"), keep_blank_values=True, errors="strict", max_num_fields=FORM_FIELDS_MAX
+            )
+        except ValueError as error:
+            raise InvalidRequest("the form data is malformed") from error
+        for name, value in pairs:
+            request.form.setdefault(name, []).append(value)
+
+    def check_form(self, request: PageRequest, *tokens: str) -> None:
+        """Reject a form that has none of the CSRF `tokens`, or that would leak the user's API key.
+
+        A key that was pasted into a field by mistake would otherwise be stored where others can read it.
+        """
+        if not any(tokens_equal(request.form_value("form"), token) for token in tokens):
+            raise Forbidden("the form has expired or came from another page; reload and try again")
+        if request.session is None:
+            return
+        for values in request.form.values():
+            if any(
+                digest(key) == request.session.key_sha256 for text in values for key in _KEY.findall(text)
+            ):
+                raise InvalidRequest("the form contains your API key; remove it and try again")
+
+
+def _key_name(tx: Transaction, runtime: Runtime, caller: Caller, params: None) -> str | None:
+    """Return the name of the caller's API key, if it has one."""
+    key: KeyRow | None = None if caller.key_id is None else tx.one("key_named", key_id=caller.key_id)
+    return None if key is None else key.name
+
+
+def render(
+    request: PageRequest,
+    template: str,
+    status: int = HTTPStatus.OK,
+    extra_headers: Pairs | None = None,
+    *,
+    scripts: bool = False,
+    **context: Any,
+) -> Response:
+    """Render a page as a response, with security headers and an ETag.
+
+    The page may load scripts only if the user is signed in, or if `scripts` is set.
+    """
+    session = request.session
+    body = page(
+        template,
+        area=request.area,
+        live_version=request.version if status == HTTPStatus.OK else "",
+        admin=session is not None and session.caller.admin,
+        viewer=session is not None and session.caller.is_viewer,
+        sees_store=session is not None and "store" in session.caller.scopes,
+        key_id=None if session is None else session.caller.key_id,
+        key_name=None if session is None else session.key_name,
+        form_token="" if session is None else form_token(session.secret, request.prefix),
+        session_prefix="" if session is None else request.prefix,
+        **context,
+    )
+    policy = POLICY if session is None and not scripts else POLICY_LIVE
+    tag = b'"%s"' % hashlib.sha256(body).hexdigest()[:32].encode()
+    headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"etag", tag), *(extra_headers or [])]
+    if status == HTTPStatus.OK and request.http.headers.single(b"if-none-match") == tag:
+        return Response(HTTPStatus.NOT_MODIFIED, headers, b"")
+    return Response(status, headers, body)
+
+
+class PublicPage:
+    """A page that is the same for every visitor, rendered once in plain and gzipped form."""
+
+    def __init__(self, template: str, **context: Any) -> None:
+        self._plain = page(template, **context)
+        self._gzipped = gzip.compress(self._plain, 6, mtime=0)
+
+    def response(self, request: PageRequest, policy: tuple[bytes, bytes]) -> Response:
+        """Return the page with a content security policy header.
+
+        The body is gzipped if the browser accepts gzip.
+        """
+        headers = [HTML, NO_STORE, policy, *SECURITY_HEADERS, (b"vary", b"accept-encoding")]
+        accepted = request.http.headers.single(b"accept-encoding") or b""
+        parts = [part.strip().split(b";") for part in accepted.lower().split(b",")]
+        if any(part[0].strip() == b"gzip" and b"q=0" not in b"".join(part[1:]).split() for part in parts):
+            return Response(HTTPStatus.OK, [*headers, (b"content-encoding", b"gzip")], self._gzipped)
+        return Response(HTTPStatus.OK, headers, self._plain)
+
+
+def redirect(path: str, extra_headers: Pairs | None = None) -> Response:
+    """Return a 303 redirect to another page."""
+    headers = [(b"location", path.encode()), NO_STORE, POLICY, *SECURITY_HEADERS]
+    return Response(HTTPStatus.SEE_OTHER, [*headers, *(extra_headers or [])])
+
+
+def check_query(fields: Mapping[str, str], *known: str) -> None:
+    """Raise `InvalidRequest` if the query has parameters that the page does not accept."""
+    if not fields.keys() <= set(known):
+        raise InvalidRequest(f"unknown query parameter; this page accepts {', '.join(known) or 'none'}")
+
+
+def query_number(fields: Mapping[str, str], name: str) -> int | None:
+    """Return a parameter as a whole number, or None if it is missing. Raise `InvalidRequest` if invalid."""
+    text = fields.get(name)
+    if text is not None and not (text.isascii() and text.isdigit() and len(text) <= 16):
+        raise InvalidRequest(f"{name}: must be a whole number")
+    return None if text is None else int(text)

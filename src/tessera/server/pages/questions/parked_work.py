@@ -1,0 +1,236 @@
+"""The pages under `/work`, where people answer workers' questions.
+
+A question is either blocking (its task is parked until the answer arrives) or non-blocking.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from http import HTTPStatus
+from typing import Any
+
+from msgspec import Raw
+from msgspec.json import decode, encode
+
+from tessera import models
+from tessera.access.guard import Guarded
+from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound, ScopeDenied
+from tessera.queue.models import Resume, TaskRef
+from tessera.queue.parking import input_schema
+from tessera.queue.reading import dashboard_queries
+from tessera.server.http.responses import Response
+from tessera.server.pages.handlers import Handlers
+from tessera.server.pages.monitoring.attention import LABELS, TITLES, read_questions
+from tessera.server.pages.page_request import PageRequest, check_query, redirect
+from tessera.server.pages.questions import form_answers, question_list, reviews, schema_form
+from tessera.server.pages.templates_rendering import path_of, seconds_between
+
+_PARKED_TASK = Guarded(dashboard_queries.parked_task, None)
+_MODES = ("fields", "text", "json")
+
+
+class Work(Handlers):
+    """Handlers for the pages where people see and answer workers' questions."""
+
+    async def tasks(self, request: PageRequest) -> Response:
+        """Show the list of unanswered questions that the signed-in user may answer."""
+        check_query(request.fields, "queue", "resumed", "answered", "question")
+        queue = request.fields.get("queue") or None
+        found, known, running = await read_questions(self._actions, request, queue)
+        rows = await self._actions.engine.compute(partial(question_list.rows_of, found, running, known))
+        answered = request.fields.get("resumed") or request.fields.get("answered") or ""
+        answered = answered if answered.isprintable() else ""
+        return await self._attention.page(
+            request,
+            "work.html",
+            found=found,
+            rows=rows,
+            titles=await self._actions.read(request, TITLES, [answered, *(row.task_id for row in rows)]),
+            labels=await self._actions.read(request, LABELS, [row.task_id for row in rows]),
+            split=question_list.heading_and_rest,
+            queue=queue,
+            answered=answered,
+            answer=await self._given_answer(request, answered),
+            resumed="resumed" in request.fields,
+        )
+
+    async def task(self, request: PageRequest) -> Response:
+        """Show a parked task (a task that is waiting for input) and the form for answering it."""
+        check_query(request.fields, "as")
+        mode = request.fields.get("as")
+        if mode not in (None, *_MODES):
+            raise InvalidRequest("the parameter `as` must be fields, text or json")
+        if request.caller.is_viewer:  # the task's page has the question without the form
+            return redirect(path_of("admin", "tasks", request.task_id()))
+        return await self._parked_page(request, await self._load_task(request), mode, None)
+
+    async def resume(self, request: PageRequest) -> Response:
+        """Handle the answer form of a task that is waiting for input, and resume the task.
+
+        Raises `InvalidState` if the task has asked another question since the page was loaded.
+        """
+        found = await self._load_task(request)
+        park = _park(request)
+        if park != found.view.parks:
+            raise InvalidState(
+                "the task has asked a new question, so your answer was not sent; reload the page"
+            )
+        question = await self._question_of(request, found.view)
+        question_id = question.question_id if question else None
+        try:
+            answer = await self._actions.engine.compute(partial(_answer_json, request, found.schema))
+            params = Resume(task_id=found.view.task_id, input=Raw(answer), park=park)
+            await self._actions.write(request, "resume", params)
+        except InvalidRequest as error:
+            return await self._parked_page(request, found, request.form_value("mode"), error.detail)
+        self._attention.invalidate(request)
+        queue = request.form_value("queue")
+        return redirect(path_of("work", resumed=params.task_id, queue=queue, question=question_id))
+
+    async def question(self, request: PageRequest) -> Response:
+        """Show the answer form for a question that a worker asked without pausing its task."""
+        check_query(request.fields, "as")
+        question = await self._load_question(request)
+        return await self._question_page(request, question, request.fields.get("as"), None)
+
+    async def answer(self, request: PageRequest) -> Response:
+        """Store the submitted answer to a question, where the task's worker can read it."""
+        question = await self._load_question(request)
+        try:
+            convert = partial(_answer_json, request, question_list.schema_of(question))
+            answer = Raw(await self._actions.engine.compute(convert))
+            params = models.AnswerQuestion(question_id=question.question_id, answer=answer)
+            await self._actions.write(request, "answer", params)
+        except InvalidRequest as error:
+            return await self._question_page(request, question, request.form_value("mode"), error.detail)
+        self._attention.invalidate(request)
+        if job := request.form_value("job"):
+            return redirect(path_of("admin", "tasks", job, "workflow"))
+        if "queue" in request.form:  # only the list's forms have it
+            shown = {"queue": request.form_value("queue"), "question": question.question_id}
+            return redirect(path_of("work", answered=question.task_id, **shown))
+        return redirect(path_of("work", "questions", params.question_id))
+
+    async def _given_answer(self, request: PageRequest, task_id: str) -> str:
+        """Return the answer to the question whose id is in the URL's `question` parameter, as text.
+
+        The result is empty unless that question belongs to `task_id` and has been answered.
+        """
+        if question_id := request.fields.get("question"):
+            with suppress(Forbidden, NotFound, ScopeDenied):
+                params = models.convert({"question_id": question_id}, models.QuestionRef)
+                question: models.Question = await self._actions.read(request, "question", params)
+                if question.task_id == task_id and question.answered_at:
+                    return question_list.answer_text(question)
+        return ""
+
+    async def _question_of(self, request: PageRequest, task: models.TaskView) -> models.Question | None:
+        unanswered = models.ListQuestions(task_id=task.task_id, open=True)
+        asked: models.Questions = await self._actions.read(request, "questions", unanswered)
+        return next((each for each in asked.questions if each.park == task.parks), None)
+
+    async def _load_question(self, request: PageRequest) -> models.Question:
+        params = models.convert(request.path_params, models.QuestionRef)
+        return await self._actions.read(request, "question", params)
+
+    async def _load_task(self, request: PageRequest) -> dashboard_queries.ParkedTask:
+        return await self._actions.read(request, _PARKED_TASK, TaskRef(task_id=request.task_id()))
+
+    async def _question_page(
+        self, request: PageRequest, question: models.Question, mode: str | None, form_error: str | None
+    ) -> Response:
+        if path := reviews.path_for(question):
+            return redirect(path)
+        asked = question.task_id, question.question, question_list.schema_of(question)
+        return await self._form(request, "question.html", *asked, mode, form_error, question=question)
+
+    async def _parked_page(
+        self, request: PageRequest, found: dashboard_queries.ParkedTask, mode: str | None, error: str | None
+    ) -> Response:
+        if path := await reviews.path_for_task(self._actions, request, found.view):
+            return redirect(path)
+        task = found.view
+        left = None if found.due is None else seconds_between(found.due, found.now)
+        asked = task.task_id, task.park_reason or "", found.schema
+        question = await self._question_of(request, task)
+        return await self._form(
+            request, "parked.html", *asked, mode, error, found=found, task=task, left=left, question=question
+        )
+
+    async def _form(
+        self,
+        request: PageRequest,
+        template: str,
+        task_id: str,
+        text: str,
+        schema: str | None,
+        mode: str | None,
+        form_error: str | None,
+        **context: Any,
+    ) -> Response:
+        """Render a question with its form. After an error, the form keeps the submitted values.
+
+        `mode` is the style of form: "fields", "text" or "json". The default is "fields" if the schema allows
+        it.
+        """
+        fields = _fields(schema)
+        if mode not in _MODES or (mode == "fields" and fields is None):
+            mode = (
+                "fields" if fields else "text" if input_schema.is_absent(decode(schema or "null")) else "json"
+            )
+        errors = {}
+        if form_error and fields and request.form_value("mode") == "fields":
+            errors = (
+                await self._actions.engine.compute(partial(form_answers.Answer, fields, request.form))
+            ).errors
+        heading, rest = question_list.heading_and_rest(text)
+        return await self._attention.page(
+            request,
+            template,
+            HTTPStatus.OK if form_error is None else HTTPStatus.BAD_REQUEST,
+            heading=heading,
+            rest=rest,
+            task_id=task_id,
+            task_title=(await self._actions.read(request, TITLES, [task_id])).get(task_id),
+            labels=(await self._actions.read(request, LABELS, [task_id])).get(task_id),
+            schema=schema,
+            fields=fields or [],
+            buttons=schema_form.button_field(fields) if mode == "fields" else None,
+            mode=mode,
+            form_error=form_error,
+            errors=errors,
+            given=request.form,
+            entered=request.form_value("input"),
+            **context,
+        )
+
+
+def _answer_json(request: PageRequest, schema: str | None) -> bytes:
+    """Return the submitted answer as JSON, whether it was entered as fields, text or JSON."""
+    mode = request.form_value("mode")
+    if mode == "text":
+        return encode(request.form_value("input").replace("\r\n", "\n"))
+    if mode == "json":
+        return form_answers.json_of(request.form_value("input"), "Input")
+    if mode != "fields" or (fields := _fields(schema)) is None:
+        raise InvalidRequest(
+            "the form's fields do not match this question; reload the page, or answer as text or as JSON"
+        )
+    return form_answers.Answer(fields, request.form).checked()
+
+
+def _fields(schema: str | None) -> list[schema_form.Field] | None:
+    return None if schema is None else schema_form.fields_of(schema)
+
+
+def _park(request: PageRequest) -> int:
+    """Return the form's `park` number, which identifies the question that the form answers.
+
+    A task can be parked (made to wait for input) several times. The number is 1 for the first time, 2 for the
+    second, and so on.
+    """
+    text = request.form_value("park")
+    if not text.isascii() or not text.isdigit() or not 0 < len(text) < 16:
+        raise InvalidRequest("the form does not say which question it answers; reload the page")
+    return int(text)

@@ -1,0 +1,109 @@
+"""Add a task in words, at `/admin/add-task` or on the swarm's board."""
+
+from __future__ import annotations
+
+import hashlib
+from http import HTTPStatus
+
+from tessera import models
+from tessera.changes.destinations import CODING_KIND, Destinations
+from tessera.core import text_tasks
+from tessera.core.canonical_json import strict_json
+from tessera.core.errors import Forbidden, InvalidRequest, TesseraError
+from tessera.core.task_addresses import is_reserved
+from tessera.monitoring.triage.agent_list import PROGRAMS, AgentList
+from tessera.server.http.responses import Response
+from tessera.server.pages.handlers import Handlers
+from tessera.server.pages.page_request import PageRequest, check_query, redirect
+from tessera.server.pages.templates_rendering import path_of
+
+
+class AddTask(Handlers):
+    """Handlers for the form that adds a task."""
+
+    async def show(self, request: PageRequest) -> Response:
+        """Show the empty form."""
+        check_query(request.fields, "queue")
+        await self._destinations(request)
+        return await self._form(request)
+
+    async def add(self, request: PageRequest) -> Response:
+        """Add the task and show it. After an error, show the form again with what was typed."""
+        allowed = await self._destinations(request)
+        new_queue = request.form_value("new_queue").strip()
+        queue = new_queue or request.form_value("queue")
+        try:
+            recipient = await self._recipient(request)
+            # The swarm's workers take no task that is for an agent, so that is a task in words.
+            kind = None if recipient else allowed.kinds.get(queue)
+            task = _task(request, queue, kind or text_tasks.DEFAULT_KIND, recipient)
+            if queue not in allowed.kinds:
+                existing = (await self._attention.summary(request)).health.queues
+                if not (new_queue and allowed.may_create) or queue in existing:
+                    raise Forbidden(f"you cannot add a task to the queue {queue}: choose another queue")
+                await self._actions.write(request, "define_queue", models.DefineQueue(name=queue))
+            added: models.Enqueued = await self._actions.write(request, "enqueue", task)
+        except TesseraError as error:
+            return await self._form(request, error)
+        self._attention.invalidate(request)
+        if task.kind == CODING_KIND:
+            shown = queue if request.form_value("only") else None
+            return redirect(path_of("admin", "swarm", queue=shown, added=added.task_id))
+        return redirect(path_of("admin", "tasks", added.task_id, did="added"))
+
+    async def _destinations(self, request: PageRequest) -> Destinations:
+        allowed = (await self._attention.summary(request, refresh=True)).destinations
+        if not allowed:
+            raise Forbidden(
+                "there is no queue to which this API key may add a task in words: use another key"
+            )
+        return allowed
+
+    async def _recipient(self, request: PageRequest) -> str | None:
+        agents = (await self._attention.summary(request)).agents
+        to = request.form_value("to")
+        recipient = agents.resolve(to) if to else None
+        if to and not any(recipient in names for names in _recipients(agents).values()):
+            raise InvalidRequest(f"no agent or program is called {to}: choose one from the list")
+        return recipient
+
+    async def _form(self, request: PageRequest, error: TesseraError | None = None) -> Response:
+        return await self._attention.page(
+            request,
+            "add_task.html",
+            error.status if error else HTTPStatus.OK,
+            form_error=error.detail if error else None,
+            seen=request.form_value("seen") or self._actions.runtime.now_us(),
+            queue=request.form_value("queue") or request.fields.get("queue"),
+            new_queue=request.form_value("new_queue"),
+            to=request.form_value("to"),
+            recipients=_recipients((await self._attention.summary(request)).agents),
+            words=request.form_value("text"),
+        )
+
+
+def _recipients(agents: AgentList) -> dict[str, list[str]]:
+    """Return the recipients that the form offers, under their headings."""
+    programs = {*PROGRAMS, *(agent.program for agent in agents.known)}
+    running = {agent.name for agent in agents.running}
+    workers = {name for worker in agents.workers for name in worker.addresses if not is_reserved(name)}
+    return {
+        "Agents": sorted(running),
+        "Any agent of a program": sorted(programs),
+        "Workers": sorted(workers - programs - running),
+        "Agents that are not running": sorted({agent.name for agent in agents.known} - running),
+    }
+
+
+def _task(request: PageRequest, queue: str, kind: str, recipient: str | None) -> models.TaskSpec:
+    """Build the form's task. Its id is derived from the form, so submitting a form twice adds one task."""
+    if not queue:
+        raise InvalidRequest("choose a queue for the task")
+    words = request.form_value("text").replace("\r\n", "\n").strip()
+    fields = text_tasks.fields(words)
+    if kind == CODING_KIND:
+        del fields["labels"]  # a swarm's runners read JSON
+    submitted = strict_json([request.form_value("form"), request.form_value("seen"), queue, words, recipient])
+    task_id = f"web-{hashlib.sha256(submitted).hexdigest()[:12]}"
+    body = strict_json({"queue": queue, "kind": kind, "task_id": task_id, "recipient": recipient, **fields})
+    return models.decode(body, models.TaskSpec)

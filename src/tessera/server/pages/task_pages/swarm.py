@@ -1,0 +1,196 @@
+"""The board that tracks coding agents' tasks (`/admin/swarm`), with one card per task.
+
+This module also has each task's detail page, and the actions that steer, redo, retry and cancel tasks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import msgspec
+
+from tessera import models
+from tessera.access import grants
+from tessera.access.guard import Guarded
+from tessera.changes import cards, details, problems, steering
+from tessera.changes.cancelling import Canceller
+from tessera.changes.cards import AskBoard, Board
+from tessera.changes.git_history import landed
+from tessera.changes.names import POLLING_QUEUE_SUFFIX
+from tessera.changes.stages import Stage
+from tessera.changes.stored import Landed
+from tessera.changes.work import work_in
+from tessera.core.errors import InvalidRequest, InvalidState
+from tessera.library import Tessera
+from tessera.queue.models import TaskRef
+from tessera.server.http.responses import Response
+from tessera.server.pages.handlers import Handlers
+from tessera.server.pages.monitoring.attention import DESTINATIONS
+from tessera.server.pages.page_request import PageActions, PageRequest, check_query, redirect
+from tessera.server.pages.page_store import with_store
+from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
+from tessera.server.pages.templates_rendering import path_of
+
+COLUMN_CARDS_MAX: Final = 10
+PAGE_CARDS_MAX: Final = 100  # on the page of one stage
+_PAGE: Final = re.compile(r"[1-9][0-9]{0,5}")
+_BOARD = Guarded(cards.board, None)
+_DETAILS = Guarded(details.details, None)
+
+
+async def summary(actions: PageActions, request: PageRequest) -> Board | None:
+    """Return the number of coding agent tasks in each stage, or None if there are no such tasks.
+
+    Only queues that the signed-in user can access are counted.
+    """
+    board: Board = await actions.read(request, _BOARD, AskBoard(limit=0))
+    return board if board.total else None
+
+
+class SwarmPages(Handlers):
+    """Handlers for `/admin/swarm`."""
+
+    async def board(self, request: PageRequest) -> Response:
+        """Show the board: the first task cards of every stage, or a page of one stage's cards."""
+        fields = request.fields
+        check_query(fields, "queue", "stage", "page", "added")
+        if fields.get("stage") and fields["stage"] not in tuple(Stage):
+            raise InvalidRequest(f"stage: must be one of {', '.join(Stage)}")
+        page = fields.get("page") or "1"
+        if not _PAGE.fullmatch(page):
+            raise InvalidRequest("page: must be a positive integer")
+        params = AskBoard(COLUMN_CARDS_MAX, fields.get("queue") or None)
+        if fields.get("stage"):
+            offset = (int(page) - 1) * PAGE_CARDS_MAX
+            params = AskBoard(PAGE_CARDS_MAX, params.queue, Stage(fields["stage"]), offset)
+        board: Board = await self._actions.read(request, _BOARD, params)
+        return await self._attention.page(
+            request,
+            "swarm.html",
+            board=board,
+            verdicts=await self._verdicts(board.cards.get(Stage.LANDED, ())),
+            asked=params,
+            page=int(page),
+            destinations=await self._actions.read(request, DESTINATIONS, None),
+            jobs=(await self._actions.read(request, "team_jobs", models.ListTeamJobs(limit=1))).jobs,
+            added=fields.get("added"),
+            warnings=await self._forge_questions(request, board),
+        )
+
+    async def _verdicts(self, shown: Iterable[cards.Card]) -> dict[str, landed.Verdict]:
+        """Return what git shows of the cards' landed work, by task id."""
+        landings: dict[landed.TaskIds, Landed] = {
+            (card.task_id,): card.landed for card in shown if card.landed
+        }
+        verdicts = await asyncio.to_thread(landed.in_own_branches, self._actions.git, landings)
+        return {task_ids[0]: verdict for task_ids, verdict in verdicts.items()}
+
+    async def _forge_questions(self, request: PageRequest, board: Board) -> list[tuple[str, str, bool]]:
+        """Return `(id, text, is_problem)` for each open question of the tasks that poll a forge.
+
+        These tasks have no card. One serves all the queues of a swarm, so the board's filter does not apply.
+        """
+        visible = (await self._attention.summary(request)).health.queues
+        found: list[models.Question] = []
+        for queue in sorted(visible.keys() & {name + POLLING_QUEUE_SUFFIX for name in board.queues}):
+            params = models.ListQuestions(queue=queue, open=True)
+            found += (await self._actions.read(request, "questions", params)).questions
+        return [
+            (each.question_id, each.question.removesuffix(problems.ENDING), each.purpose == "problem")
+            for each in found
+        ]
+
+    async def card(self, request: PageRequest) -> Response:
+        """Show the detail page of a task on the board.
+
+        A follow-up task, such as merging an agent's branch, has no page of its own. A request for a follow-up
+        task gets the original task's page.
+        """
+        check_query(request.fields)
+        found = await self._details(request)
+        recent = await self._actions.read(request, RECENT, TaskRef(task_id=found.card.task_id))
+        notes = [
+            note
+            for step in recent
+            for note in (await self._actions.read(request, "handover", TaskRef(step.task.task_id))).notes
+        ]
+        return await self._attention.page(
+            request,
+            "swarm_task.html",
+            messages={each.note_id: each for each in notes if each.kind == "message"},
+            details=found,
+            card=found.card,
+            verdict=(await self._verdicts([found.card])).get(found.card.task_id),
+            work=work_in(found.output),
+            transcripts=[(step, by_attempt(step.entries)) for step in recent],
+        )
+
+    async def retry(self, request: PageRequest) -> Response:
+        """Retry a coding agent's failed task, or the failed merge of its branch.
+
+        Nothing happens if the task has already been retried.
+        """
+        card = (await self._details(request)).card
+        if card.can_retry:
+            params = models.RequeueTasks(task_ids=[card.last_id])
+            result: models.Requeued = await self._actions.write(request, "requeue_tasks", params)
+            if not result.requeued and (await self._details(request)).card.last_id == card.last_id:
+                raise InvalidState(result.passed_over[card.last_id])
+        return self._return(request, card)
+
+    async def cancel(self, request: PageRequest) -> Response:
+        """Cancel a coding agent's task.
+
+        If the agent's branch is already being revised or merged, that revision or merge is cancelled.
+        """
+        card = (await self._details(request)).card
+        if card.can_cancel:
+            reason = "Cancelled on the swarm board"
+            await with_store(
+                self._actions, request, lambda store, _: Canceller(store, reason).cancel(card.last_id)
+            )
+        elif card.position.stage is not Stage.CANCELLED:
+            raise InvalidState("the task has already ended, so it was not cancelled")
+        return self._return(request, card)
+
+    async def decide(self, decision: str, request: PageRequest) -> Response:
+        """Accept or refuse a task that changed nothing. The path names the landing that asked."""
+        card = (await self._details(request)).card
+        ask = card.position.ask
+        if not (ask and ask.is_acceptance and ask.task_id == request.task_id()):
+            raise InvalidState("this result is no longer waiting to be accepted: reload the task's page")
+        params = models.AnswerQuestion(question_id=ask.question_id, answer=msgspec.Raw(f'"{decision}"'))
+        await self._actions.write(request, "answer", params)
+        return self._return(request, card)
+
+    async def tell(self, request: PageRequest) -> Response:
+        """Send a message to a task's agent."""
+        return await self._steer(request, steering.tell)
+
+    async def redo(self, request: PageRequest) -> Response:
+        """Have an agent do a finished task again, with a comment."""
+        return await self._steer(request, steering.redo)
+
+    async def _steer(self, request: PageRequest, action: Callable[[Tessera, str, str, str], str]) -> Response:
+        grants.require_admin(request.caller)
+        card = (await self._details(request)).card
+        text = request.form_value("text")
+        await with_store(self._actions, request, lambda store, name: action(store, card.task_id, text, name))
+        return self._return(request, card)
+
+    async def _details(self, request: PageRequest) -> details.Details:
+        return await self._actions.read(request, _DETAILS, TaskRef(task_id=request.task_id()))
+
+    def _return(self, request: PageRequest, card: cards.Card) -> Response:
+        """Redirect to the board if the form came from there, and otherwise to the task's page."""
+        self._attention.invalidate(request)
+        boards = [
+            path_of("admin", "swarm", queue=queue, stage=stage)
+            for queue in (None, card.queue)
+            for stage in (None, *Stage)
+        ]
+        wanted = request.form_value("next")
+        return redirect(wanted if wanted in boards else path_of("admin", "swarm", "tasks", card.task_id))

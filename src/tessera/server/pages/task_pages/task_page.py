@@ -1,0 +1,191 @@
+"""A task's page: its outcome, input, timeline, related tasks, messages, transcript and notes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from msgspec.json import decode
+
+from tessera import models
+from tessera.access.guard import Guarded
+from tessera.changes.names import LANDING_KIND, original_id
+from tessera.changes.recent import Recent
+from tessera.core import text_tasks
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.limits import MESSAGES_PER_PAGE_MAX, NOTES_SHOWN_MAX
+from tessera.core.names import DEFAULT_MAILBOX, ERROR_CAUSE, LITE, STOP_MAILBOX
+from tessera.core.task_addresses import sender_of
+from tessera.data.recall.rows import NamedFileRow
+from tessera.monitoring.triage.task_details import About, about
+from tessera.monitoring.workflows.details import AskDetails, AskHistory, History
+from tessera.monitoring.workflows.folding import group
+from tessera.monitoring.workflows.members import Workflow, counts
+from tessera.queue.models import TaskRef
+from tessera.queue.reading import dashboard_queries
+from tessera.server.http.responses import Response
+from tessera.server.pages.drawing import timeline
+from tessera.server.pages.handlers import Handlers
+from tessera.server.pages.managing.store import FILES_NAMED
+from tessera.server.pages.monitoring.attention import LABELS
+from tessera.server.pages.page_request import PageRequest, check_query, query_number
+from tessera.server.pages.questions import reviews
+from tessera.server.pages.task_pages.steps import HISTORY
+from tessera.server.pages.task_pages.transcripts import RECENT, by_attempt
+from tessera.server.pages.task_pages.workflow import DETAILS, WORKFLOW, head_of
+from tessera.server.pages.templates_rendering import path_of
+
+_STORY = Guarded(dashboard_queries.story, None)
+_ABOUT = Guarded(about, None)
+
+
+class TaskPage(Handlers):
+    """The handler for `/admin/tasks/{task_id}`."""
+
+    async def show(self, request: PageRequest) -> Response:
+        """Show a task, beginning with its outcome."""
+        check_query(request.fields, "since", "did", "change", "messages", "whole")
+        read = self._actions.read
+        ref = TaskRef(task_id=request.task_id())
+        params = dashboard_queries.TaskPageRequest(ref.task_id, query_number(request.fields, "since"))
+        story: dashboard_queries.TaskPage = await read(request, _STORY, params)
+        about_task: About = await read(request, _ABOUT, ref)
+        history: History = await read(request, HISTORY, AskHistory(ref.task_id))
+        page = {"task_id": ref.task_id, "limit": str(NOTES_SHOWN_MAX)}
+        notes: models.Notes = await read(request, "notes", models.convert(page, models.ListNotes))
+        asked: models.Questions = await read(request, "questions", models.convert(page, models.ListQuestions))
+        recent: list[Recent] = await read(request, RECENT, ref)
+        task = story.view
+        results = [entry.result for entry in story.results]
+        error = task.last_error if task.state not in ("done", "cancelled") else None
+        result = results[-1] if results and (results[-1].ok or results[-1].error == error) else None
+        if result and not result.ok and ERROR_CAUSE.encode() in bytes(result.output):
+            result = None  # the worker wrote this output, not the handler
+        traceback = _traceback(recent, task) if error else None
+        errors = {each.fencing_token: each.error for each in results if each.error and each.error != error}
+        agents = (await self._attention.summary(request)).agents
+        # A round of rework repeats the input of the task that was delegated.
+        first_id = task.task_id if task.kind == LANDING_KIND else original_id(task.task_id)
+        parks = {question.park for question in asked.questions}
+        return await self._attention.page(
+            request,
+            "task.html",
+            story=story,
+            task=task,
+            about=about_task,
+            error=error,
+            traceback=(traceback or "").strip().removesuffix(error or "").rstrip(),
+            result=result,
+            words_field=text_tasks.WORDS if text_tasks.is_text(task.labels) else None,
+            sender=sender_of((await read(request, LABELS, [first_id])).get(first_id)),
+            is_whole=bool(request.fields.get("whole")),
+            review_path=await reviews.path_for_task(self._actions, request, task),
+            files=await self._files(request, task),
+            history=history,
+            doubted=await self._doubts(request),
+            total=await read(request, "workflow_cost", models.WorkflowRef(ref.task_id)),
+            rerun_of=_rerun_of(story.events),
+            is_rerunnable=task.kind not in (LITE, LANDING_KIND),
+            timeline=timeline.of_task(
+                task.task_id,
+                history,
+                errors,
+                lambda worker: agents.short_name(worker, task.task_id, task.queue),
+            ),
+            transcripts=[
+                (step, by_attempt(e for e in step.entries if e.text != traceback)) for step in recent
+            ],
+            notes=notes.notes,
+            questions=asked.questions,
+            inputs=[given for given in story.inputs if given.park not in parks],
+            since=params.since,
+            did=request.fields.get("did"),
+            bulk_change=await self._changes.find(request, request.fields.get("change")),
+            this=path_of("admin", "tasks", task.task_id),
+            **await self._latest_try(request, about_task.successor_id),
+            **await self._messages(request),
+            **await self._relatives(request, ref),
+        )
+
+    async def _latest_try(self, request: PageRequest, task_id: str | None) -> dict[str, Any]:
+        """Return the template variables for the try that has replaced this task, and for its result."""
+        latest = None
+        results = []
+        if task_id is not None:
+            with suppress(Forbidden, NotFound):  # it is in a queue that this key cannot read
+                latest = await self._actions.read(request, "task", models.AskTask(task_id=task_id))
+                if latest.state == "done":
+                    results = (await self._actions.read(request, "results", TaskRef(task_id))).results
+        return {"latest": latest, "latest_result": results[-1] if results else None}
+
+    async def _files(self, request: PageRequest, task: models.TaskView) -> list[NamedFileRow]:
+        if "store" not in request.caller.scopes:
+            return []
+        return await self._actions.read(request, FILES_NAMED, bytes(task.brief).decode())
+
+    async def _doubts(self, request: PageRequest) -> models.Doubts | None:
+        try:
+            found: models.Doubts = await self._actions.read(
+                request, "doubts", models.ListDoubts(request.task_id())
+            )
+        except Forbidden:  # a tenant's key cannot read steps
+            return None
+        return found
+
+    async def _messages(self, request: PageRequest) -> dict[str, Any]:
+        """Return the template variables for a page of the task's messages, by default the newest."""
+        read = self._actions.read
+        task_id = request.task_id()
+        try:
+            mail = await read(request, "task_messages", models.ListTaskMessages(task_id, limit=0))
+        except (Forbidden, NotFound):  # they moved to a successor in a queue that this key cannot read
+            return {"mail": None}
+        last = min(query_number(request.fields, "messages") or mail.last, mail.last)
+        earlier = max(0, last - MESSAGES_PER_PAGE_MAX)
+        page = models.ListTaskMessages(task_id, earlier, last - earlier)
+        return {
+            "mail": await read(request, "task_messages", page) if last else None,
+            "earlier_messages": earlier,
+            "default_mailbox": DEFAULT_MAILBOX,
+            "stop_mailbox": STOP_MAILBOX,
+        }
+
+    async def _relatives(self, request: PageRequest, ref: TaskRef) -> dict[str, Any]:
+        """Return the template variables for the task's workflow, dependencies, subtasks and dependents."""
+        flow: Workflow = await self._actions.read(request, WORKFLOW, ref)
+        start = flow.start
+        head = head_of(flow)
+        relatives = {
+            "Depends on": group(start.dependencies),
+            "Subtasks": group(start.children),
+            "Needed by": group([member for member in flow.members if start in member.dependencies]),
+        }
+        nodes = [node for nodes in relatives.values() for node in nodes]
+        named = [head, *start.ancestors, *(each for node in nodes for each in (node.first, *node.urgent))]
+        below = list(start.children)
+        for member in below:
+            below += member.children
+        return {
+            "flow": flow,
+            "head": head,
+            "counts": counts(flow.members),
+            "relatives": {label: nodes for label, nodes in relatives.items() if nodes},
+            "subtasks_usd": sum(member.cost_usd for member in below),
+            "fold_path": timeline.fold_path,
+            "details": await self._actions.read(request, DETAILS, AskDetails(named, [])),
+        }
+
+
+def _rerun_of(events: Sequence[models.Event]) -> str | None:
+    """Return the id of the task that this task runs again, which its first event records."""
+    data = decode(events[0].data) if events and events[0].type == "enqueued" else None
+    return data.get("rerun_of") if isinstance(data, dict) else None
+
+
+def _traceback(recent: Sequence[Recent], task: models.TaskView) -> str | None:
+    """Return the stored traceback of the task's last error, or None if there is none."""
+    entries = [entry for step in recent if step.task.task_id == task.task_id for entry in step.entries]
+    last = next((entry for entry in reversed(entries) if entry.label == "traceback"), None)
+    is_current = last and (last.attempt == task.attempts or (task.last_error or "") in last.text)
+    return last.text if last and is_current else None

@@ -1,0 +1,331 @@
+"""The task list at `/admin/tasks`, with search, filters and bulk actions."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from http import HTTPStatus
+from typing import Final
+from urllib.parse import parse_qsl
+
+from msgspec.structs import replace
+
+from tessera import models
+from tessera.access.guard import Guarded
+from tessera.changes.names import LANDING_QUEUE_SUFFIX, original_id
+from tessera.core import text_tasks
+from tessera.core.documents.exact_json import document
+from tessera.core.errors import InvalidRequest, NotFound
+from tessera.core.names import EFFECT_CLASSES
+from tessera.core.states import STATES
+from tessera.core.times.request_times import parse_time
+from tessera.core.times.time_parsing import seconds
+from tessera.core.times.timestamps import rfc3339
+from tessera.monitoring.triage.full_pages import extended, is_short
+from tessera.monitoring.triage.list_details import Details, list_details, word_pattern
+from tessera.monitoring.triage.root_causes import GROUPS_MAX
+from tessera.monitoring.triage.search import count_once, find_top_level
+from tessera.monitoring.triage.ui_changes import Progress
+from tessera.server.http.responses import Response
+from tessera.server.pages.monitoring.attention import totals_by_state
+from tessera.server.pages.monitoring.joined_agents import read_agents
+from tessera.server.pages.page_request import PageRequest, check_query, redirect
+from tessera.server.pages.periods import SPANS, since
+from tessera.server.pages.task_pages.changes import FIND_ONCE, UNFINISHED
+from tessera.server.pages.task_pages.retry_choice import RetryHandlers, chosen_start
+from tessera.server.pages.templates_rendering import path_of
+
+TASKS_SHOWN_MAX: Final = 50  # tasks per page of /admin
+
+_DETAILS = Guarded(list_details, None)
+_TOP_LEVEL = Guarded(find_top_level, None)
+_COUNT_ONCE = Guarded(count_once, None)
+_FILTERS: Final = (
+    "queue", "state", "kind", "effect_class", "worker", "error", "text", "cause", "unresolved",
+    "min_priority", "max_priority", "labels",
+)  # fmt: skip
+SORTS: Final = {
+    "newest": "newest first",
+    "oldest": "oldest first",
+    "changed": "recently updated first",
+    "priority": "highest priority first",
+}
+# The scans of 10,000 tasks that a page makes: at first, at first for words, and when asked to go further.
+SCANS = 2
+TEXT_SCANS = 1
+FURTHER_SCANS = 10
+_HERE: Final = "/admin/tasks"
+_RETURN_PATH: Final = re.compile(r"/admin(?:/tasks(?:/[A-Za-z0-9_.:%-]+)?)?\Z")  # pages with bulk actions
+_TIMES: Final = ("within", "since", "before")
+_FIELDS: Final = (*_FILTERS, *_TIMES, "sort", "after", "change", "children", "history")
+
+
+class Tasks(RetryHandlers):
+    """Handlers for the task list and its bulk actions."""
+
+    async def show(self, request: PageRequest) -> Response:
+        """List the tasks that match the filter. An invalid filter is reported next to the form."""
+        check_query(request.fields, *_FIELDS, "further")
+        given = {name: value for name, value in request.fields.items() if value}
+        has_history = "history" in given  # whether earlier tries and dismissed failures are listed
+        if given.get("state") == "dead" and not has_history:
+            given.pop("unresolved", None)  # implied
+        goes_further = bool(given.pop("further", None))
+        scans_max = FURTHER_SCANS if goes_further else TEXT_SCANS if "text" in given else SCANS
+        stopped = False  # whether the search reached its limit before the page was full
+        is_folded = False  # whether children are left to their parents' rows
+        is_complete = False  # whether the page has all matches, in every state
+        form_error = None
+        status = HTTPStatus.OK
+        now = rfc3339(self._actions.runtime.now_us())
+        found = models.FoundTasks(tasks=[], as_of=now, looked=0, next=None)
+        total = changeable = models.TaskCount(count=0, looked=0, next=None)
+        counts: dict[str, int] = {}
+        try:
+            filters = await self._filters(request, given)
+            has_counters = filters.keys() <= {"queue", "state", "as_shown"} and not has_history
+            if given.get("state") == "dead" and not has_history:
+                filters["unresolved"] = "true"
+            limit = {"limit": str(TASKS_SHOWN_MAX), "after": given.get("after", "")}
+            limit["sort"] = given.get("sort", "newest")
+            params = models.convert({**filters, **limit}, models.FindTasks)
+            scans = 0
+            if has_counters and not params.state and params.sort == "newest" and "children" not in given:
+                found, is_folded = await self._actions.read(request, _TOP_LEVEL, params)
+                scans = 1
+                if is_folded and not found.tasks and not params.after:  # a first page is never left empty
+                    given["children"] = "1"
+                    is_folded = False
+                    scans = 0
+            if not scans:
+                found, scans = await self._find(request, params, scans_max, has_history=has_history)
+            stopped = is_short(found, params.limit)
+            if has_counters:
+                counts = await self._counts(request, filters.get("queue"))
+                count = counts[params.state] if params.state else sum(counts.values())
+                total = models.TaskCount(count=count, looked=count, next=None)
+            elif stopped or (goes_further and params.after):  # a count would only repeat the search
+                rest = found.next or params.after
+                total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=rest)
+            elif found.next is None and not params.after and params.sort in ("newest", "oldest"):
+                # All matches fit on this page, so they need no separate count.
+                total = models.TaskCount(count=len(found.tasks), looked=found.looked, next=None)
+                is_complete = params.state is None
+            else:
+                total = await self._count(request, filters, scans, has_history=has_history)
+            changeable = await self._changeable(request, filters, total, scans_max if goes_further else scans)
+        except (InvalidRequest, NotFound) as error:
+            form_error = (await self._attention.suggest_queue(request, error)).detail
+            status = HTTPStatus(error.status)
+        here = {name: value for name, value in given.items() if name != "change"}
+        further = {"after": found.next, "further": "1" if stopped else None}
+        older = None if found.next is None else path_of("admin", "tasks", **{**here, **further})
+        words = given.get("text", "").split()
+        unseen = {
+            task.task_id: [word for word in words if word.casefold() not in task.title.casefold()]
+            for task in found.tasks
+        }
+        details = await self._actions.read(request, _DETAILS, unseen) if unseen else {}
+        shown = {task.task_id: _shown_state(task, details.get(task.task_id)) for task in found.tasks}
+        if is_complete and not has_history:
+            counts = dict.fromkeys(STATES, 0) | Counter(shown.values())
+        swarms = (await self._attention.summary(request)).swarms
+        swarm_queues = {name + suffix for name in swarms for suffix in ("", LANDING_QUEUE_SUFFIX)}
+        return await self._attention.page(
+            request,
+            "tasks.html",
+            status,
+            is_folded=is_folded,
+            has_swarm=given["queue"] in swarm_queues if "queue" in given else bool(swarms),
+            internal={
+                task.task_id: "landing" if task.queue.endswith(LANDING_QUEUE_SUFFIX) else "repair"
+                for task in found.tasks
+                if task.queue in swarm_queues and original_id(task.task_id) != task.task_id
+            },
+            found=found,
+            details=details,
+            shown_states=shown,
+            searched=word_pattern(words),
+            counts=counts,
+            total=total,
+            changeable=changeable,
+            given=given,
+            form_error=form_error,
+            now=found.as_of,
+            this=path_of("admin", "tasks", **here),
+            spans=SPANS,
+            effects=EFFECT_CLASSES,
+            sorts=SORTS,
+            bulk_change=await self._changes.find(request, given.get("change")),
+            active_filters={
+                name: path_of("admin", "tasks", **{**here, name: None, "after": None})
+                for name in here
+                if name not in ("text", "after", "state", "sort")
+            },
+            others={name: value for name, value in here.items() if name not in ("state", "after")},
+            next_page=older,
+            stopped=stopped,
+            goes_further=goes_further,
+        )
+
+    async def _find(
+        self, request: PageRequest, params: models.FindTasks, scans_max: int, *, has_history: bool
+    ) -> tuple[models.FoundTasks, int]:
+        """Repeat the task search until the page is full. Return the page and the number of searches made.
+
+        The page may be short if the matches run out or `scans_max` searches have been made.
+        """
+        find = "find_tasks" if has_history else FIND_ONCE
+        page = await self._actions.read(request, find, params)
+        scans = 1
+        while is_short(page, params.limit) and scans < scans_max:
+            rest = replace(params, limit=params.limit - len(page.tasks), after=page.next)
+            page = extended(page, await self._actions.read(request, find, rest))
+            scans = scans + 1
+        return page, scans
+
+    async def _counts(self, request: PageRequest, queue: str | None) -> dict[str, int]:
+        """Return the number of tasks in each state, from the queues' counters instead of a scan."""
+        summary = await self._attention.summary(request, refresh=True)
+        queues = {name: each for name, each in summary.health.queues.items() if queue in (None, name)}
+        return totals_by_state(queues) | {"dismissed": sum(summary.dismissed[name] for name in queues)}
+
+    async def _count(
+        self, request: PageRequest, filters: dict[str, str], scans: int, *, has_history: bool = False
+    ) -> models.TaskCount:
+        count = "count_tasks" if has_history else _COUNT_ONCE
+        params = models.convert(filters, models.CountTasks)
+        total = models.TaskCount(count=0, looked=0, next=None)
+        for _ in range(scans):
+            part = await self._actions.read(request, count, replace(params, beyond=total.next))
+            total = replace(part, count=total.count + part.count, looked=total.looked + part.looked)
+            if total.next is None:
+                break
+        return total
+
+    async def _changeable(
+        self, request: PageRequest, filters: dict[str, str], total: models.TaskCount, scans: int
+    ) -> models.TaskCount:
+        """Count the tasks that match `filters` and that a bulk action can change.
+
+        Without a state filter, only unfinished tasks count. With a filter for dead or cancelled tasks, a task
+        counts unless a user has already requeued it or dismissed it (marked it as handled).
+        """
+        state = filters.get("state")
+        if not request.caller.admin or not total.count or state in (*UNFINISHED, "done"):
+            return total
+        if state is not None:
+            return await self._count(request, {**filters, "unresolved": "true"}, scans)
+        parts = [
+            await self._count(request, {**filters, "state": unfinished}, scans) for unfinished in UNFINISHED
+        ]
+        return models.TaskCount(
+            count=sum(part.count for part in parts),
+            looked=sum(part.looked for part in parts),
+            next=next((part.next for part in parts if part.next), None),
+        )
+
+    async def change(self, request: PageRequest) -> Response:
+        """Requeue, cancel, dismiss or edit the selected tasks, or all tasks that match the filter."""
+        action, _, applies_to_all = request.form_value("act").partition("-")
+        selection: models.TaskFilter | list[str] = request.form.get("task", [])
+        consequences: list[models.TaskFilter] = []  # the groups that followed from the filter's cause
+        if applies_to_all:
+            given = {
+                name: request.form_value(name) for name in (*_FILTERS, *_TIMES) if request.form_value(name)
+            }
+            filters = await self._filters(request, given)
+            ends = [request.form_value("until"), *([filters["until"]] if "until" in filters else [])]
+            filters["until"] = min(ends, key=_instant)
+            selection = models.convert(filters, models.TaskFilter)
+            consequences = [
+                models.convert({**filters, "cause": cause}, models.TaskFilter)
+                for cause in dict.fromkeys(request.form_value("consequences").split()[:GROUPS_MAX])
+            ]
+        elif not selection:
+            raise InvalidRequest("select at least one task")
+        if action == "requeue":
+            task_ids = await self._changes.unresolved(request, selection, *consequences)
+            if choice := await self._retry_choice(request, task_ids):
+                return choice
+            progress = await self._changes.requeue(request, task_ids, **chosen_start(request))
+        elif action == "dismiss":
+            progress = await self._changes.dismiss(request, selection, *consequences)
+        elif action == "cancel":
+            reason = request.form_value("reason").replace("\r\n", "\n").strip()
+            if not reason:
+                raise InvalidRequest("enter a reason for cancelling; it is saved with the tasks")
+            progress = await self._changes.cancel(request, selection, reason)
+        elif action == "edit":
+            progress = await self._changes.edit(request, selection, _edits(request))
+        else:
+            raise InvalidRequest("the action must be requeue, cancel, dismiss or edit")
+        return self._redirect_back(request, progress)
+
+    async def undo(self, request: PageRequest) -> Response:
+        """Undo a bulk change."""
+        params = models.convert(request.path_params, models.AskChange)
+        return self._redirect_back(request, await self._changes.undo(request, params.change_id))
+
+    async def _filters(self, request: PageRequest, given: dict[str, str]) -> dict[str, str]:
+        """Convert the page's query parameters to the fields of a task filter."""
+        filters: dict[str, str] = {name: given[name] for name in _FILTERS if name in given}
+        if "worker" in given:
+            filters["worker"] = (await read_agents(self._actions, request)).full_name(given["worker"])
+        if "state" in given:
+            filters["as_shown"] = "true"
+        begins = [since(given.get("within"), self._actions.runtime.now_us()), given.get("since")]
+        if any(begins):
+            filters["since"] = max(filter(None, begins), key=_instant)
+        if "before" in given:
+            filters["until"] = rfc3339(_instant(given["before"]) - 1)
+        return filters
+
+    def _redirect_back(self, request: PageRequest, progress: Progress) -> Response:
+        """Redirect to the page that submitted the form, which then shows the change's progress."""
+        self._attention.invalidate(request)
+        path, _, query = request.form_value("next").partition("?")
+        if not _RETURN_PATH.match(path):
+            path = "/admin"
+        fields = {name: value for name, value in parse_qsl(query) if name in _FIELDS and path == _HERE}
+        return redirect(path + path_of(**{**fields, "change": progress.progress_id}).removeprefix("/"))
+
+
+def _shown_state(task: models.FoundTask, details: Details | None) -> str:
+    if task.state == "dead" and details and details.has_reason:
+        return "dismissed"
+    return "waiting" if task.wait_reason else task.state
+
+
+def _instant(stamp: str) -> int:
+    return parse_time(stamp, "time") or 0
+
+
+def _edits(request: PageRequest) -> dict[str, object]:
+    """Return the new values, such as `priority`, that the user entered in the bulk edit form.
+
+    Blank fields are left out.
+    """
+    given = {
+        name: request.form_value(f"new_{name}").strip()
+        for name in ("priority", "queue", "delay", "end", "brief", "words")
+    }
+    edits: dict[str, object] = {}
+    try:
+        if given["priority"]:
+            edits["priority"] = int(given["priority"])
+        if given["delay"]:
+            edits["delay_seconds"] = seconds(given["delay"])
+        if given["end"]:
+            edits["cancel_after_seconds"] = seconds(given["end"])
+        if given["brief"]:
+            edits["brief"] = document(given["brief"])
+    except ValueError as error:
+        raise InvalidRequest(f"invalid value: {error}") from error
+    if given["words"]:
+        edits["brief"] = {text_tasks.WORDS: given["words"].replace("\r\n", "\n")}
+    if given["queue"]:
+        edits["queue"] = given["queue"]
+    if not edits:
+        raise InvalidRequest("fill in at least one field to change")
+    return edits

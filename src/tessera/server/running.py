@@ -1,0 +1,154 @@
+"""The life of the service under any server: opening the store, the background tasks, and closing."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import Struct
+
+from tessera.access.grants import OWNER
+from tessera.api.operations import SURFACE
+from tessera.claims.ordered_log import OrderedLog
+from tessera.core.errors import TesseraError
+from tessera.core.limits import SECOND_US
+from tessera.core.locations.store_urls import is_d1
+from tessera.core.loggers import get_logger
+from tessera.core.models import Nothing
+from tessera.core.runtime import Runtime
+from tessera.core.settings import Settings
+from tessera.core.system.asyncio_waits import cancel_all, wait_until_set
+from tessera.search import indexing
+from tessera.server.endpoints.prometheus import GaugeSource
+from tessera.server.pages.access.user_mail import MailReader
+from tessera.server.pages.monitoring.attention import StallReader
+from tessera.server.rollup_timer import run_rollup_timer
+from tessera.server.service import Service
+from tessera.server.slot_timer import REST_SECONDS, REST_SECONDS_D1, run_slot_timer
+from tessera.server.telemetry.request_log import RequestLog
+from tessera.storage.operations_async import run_steps_async
+from tessera.storage.port import AsyncEngine, StoreStarting
+
+if TYPE_CHECKING:
+    from tessera.monitoring.alerts.notifier import Notifier
+
+START_SECONDS_MAX: Final = 60  # how long a starting service waits for its database to come up
+INDEX_CHECK_SECONDS: Final = 10
+INDEX_PAUSE_SECONDS: Final = 0.25  # between pages, so that indexing takes a few percent of the writer's time
+START_RETRY_SECONDS: Final = 1  # the interval between those connection attempts
+SAMPLE_SECONDS: Final = 10  # the dashboard's sampling interval
+
+log = get_logger("tessera.service")
+Timer = Coroutine[Any, Any, None]
+
+
+class ServiceParts(Struct, frozen=True):
+    """What one run of the service is made from."""
+
+    settings: Settings
+    runtime: Runtime
+    open_engine: Callable[[asyncio.AbstractEventLoop], AsyncEngine]
+    ordered_log: OrderedLog
+    alerts: Notifier | None
+    gauge_sources: Iterable[GaugeSource] = ()  # for `/metrics`
+    public_status: bool = True  # whether `/board` and `/v1/health` are served without an API key
+    user_mail: MailReader | None = None
+    team_stalls: StallReader | None = None
+
+
+async def open_store(parts: ServiceParts, stop: asyncio.Event) -> AsyncEngine | None:
+    """Open the store, waiting if the database is still starting. Return None if `stop` is set meanwhile."""
+    until_us = parts.runtime.elapsed_us() + START_SECONDS_MAX * SECOND_US
+    has_logged = False
+    while not stop.is_set():
+        try:
+            return parts.open_engine(asyncio.get_running_loop())
+        except StoreStarting as error:
+            if parts.runtime.elapsed_us() >= until_us:
+                raise
+            if not has_logged:
+                has_logged = True
+                log.warning("waiting up to %d s for the store: %s", START_SECONDS_MAX, error)
+        await wait_until_set(stop, START_RETRY_SECONDS)
+    return None
+
+
+@asynccontextmanager
+async def running_service(parts: ServiceParts, engine: AsyncEngine, spans: Any) -> AsyncIterator[Service]:
+    """Yield a service whose timers and alerts are running. Afterwards, close the store and the tracer."""
+    settings = parts.settings
+    loop = asyncio.get_running_loop()
+    only_errors = settings.log_requests == "errors"
+    requests = RequestLog(sys.stderr, parts.runtime, settings.log == "json", loop, only_errors=only_errors)
+    async with AsyncExitStack() as cleanup:
+        cleanup.callback(requests.flush)
+        cleanup.push_async_callback(asyncio.sleep, 0)  # lets the store's last results be delivered
+        cleanup.callback(parts.ordered_log.close)
+        cleanup.callback(engine.close)
+        if spans is not None:
+            cleanup.push_async_callback(asyncio.to_thread, spans.close)
+        service = Service(
+            engine,
+            settings,
+            parts.runtime,
+            requests,
+            parts.gauge_sources,
+            spans,
+            parts.ordered_log,
+            parts.alerts,
+            public_status=parts.public_status,
+            user_mail=parts.user_mail,
+            team_stalls=parts.team_stalls,
+        )
+        async with in_background(*_timers(parts, engine, service)):
+            yield service
+
+
+def _timers(parts: ServiceParts, engine: AsyncEngine, service: Service) -> Iterator[Timer]:
+    is_billed = is_d1(parts.settings.store)
+    rest_seconds = REST_SECONDS_D1 if is_billed else REST_SECONDS
+    reap = SURFACE["reap"].run()
+
+    def finish_interrupted_lite_claims() -> Awaitable[Any]:
+        return run_steps_async(
+            SURFACE["recover_claims"].function(Nothing(), parts.ordered_log), engine, OWNER
+        )
+
+    def index_for_search() -> Awaitable[None]:
+        return run_steps_async(indexing.catch_up_if_due(INDEX_PAUSE_SECONDS), engine, OWNER)
+
+    yield run_slot_timer(engine, parts.runtime, service.listening, rest_seconds)
+    yield every(parts.settings.reap_seconds, lambda: engine.submit(reap, OWNER, Nothing()))
+    yield every(parts.settings.reap_seconds, finish_interrupted_lite_claims)
+    yield run_rollup_timer(engine, is_billed=is_billed)
+    if not is_billed:  # there, only searches update the index
+        yield every(INDEX_CHECK_SECONDS, index_for_search)
+    yield every(SAMPLE_SECONDS, service.sample, immediately=True)
+    if parts.alerts is not None:
+        yield parts.alerts.run(engine, service.listening)
+
+
+@asynccontextmanager
+async def in_background(*timers: Timer) -> AsyncIterator[None]:
+    """Run the coroutines during the `with` block, and then cancel them."""
+    tasks = [asyncio.create_task(timer) for timer in timers]
+    try:
+        yield
+    finally:
+        await cancel_all(tasks)
+
+
+async def every(seconds: float, action: Callable[[], Awaitable[Any]], *, immediately: bool = False) -> None:
+    """Run an action periodically until cancelled, logging its errors."""
+    await asyncio.sleep(0 if immediately else seconds)
+    while True:
+        try:
+            await action()
+        except TesseraError as error:
+            log.warning("background task failed and will be retried: %s: %s", error.code, error)
+        except Exception:
+            log.exception("background task failed and will be retried")
+        await asyncio.sleep(seconds)

@@ -1,0 +1,147 @@
+"""Use a plain command as an agent. It reads the prompt on stdin and prints its answer."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import IO, cast
+
+from tessera.agent_programs import PROGRAMS
+from tessera.changes.calls import CALL_KIND
+from tessera.core.failures.account_errors import AccountError, ProgramError
+from tessera.core.system.child_process import ChildProcess, Stream
+from tessera.core.system.temporary_directories import TemporaryDirectory
+from tessera.queue.limits.models import Budget
+from tessera.repository import blockers
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.sandbox.policy import Access
+from tessera.repository.transcript import recording
+from tessera.repository.workspace.workspaces import SCRATCH_PREFIX
+from tessera.team.agents.agent_tools.tools import ToolSocket
+from tessera.team.agents.checkpoint import Checkpoint
+from tessera.team.agents.costs.command_costs import run_within
+from tessera.team.agents.costs.shares import Share
+from tessera.team.agents.handler import Settings, TaskHandler
+from tessera.team.agents.launching import named_programs
+from tessera.team.agents.launching.program_access import program_access
+from tessera.team.agents.permissions.approvals import Approvals
+from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents.turns.ending import Ending
+from tessera.team.agents.turns.reports import Report
+from tessera.worker import Context, Failed, Park, Release
+from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.command_handler import CommandHandler
+
+
+class ShellCommandHandler(TaskHandler):
+    """Runs the worker's configured command as the agent, once for each lease."""
+
+    rules = task_prompt.FOR_COMMANDS
+    continues_work = False
+
+    def __init__(self, settings: Settings, breaker: CircuitBreaker | None) -> None:
+        super().__init__(settings)
+        self._breaker = breaker
+
+    async def _work(
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        prompt: str,
+        budget: Budget,
+        share: Share,
+        approvals: Approvals,
+    ) -> Report | Park | None:
+        launcher = self._workspaces.launcher(worktree)
+        argv, named = self._command_in(worktree)
+        saved.exit_decides = not self._repository.landing.gates
+        ending = await asyncio.to_thread(Ending, context, saved, worktree)
+        await asyncio.to_thread(ending.begin)
+        recorder = recording.current()
+        recorder.add("prompt", prompt)
+        recorder.add("command", shlex.join(self._settings.spec.argv) or self._block.runs)
+        with (
+            TemporaryDirectory(SCRATCH_PREFIX) as scratch,
+            ToolSocket(scratch) as tools,
+            tools.serving(context),
+            program_access(self._workspaces, worktree, saved.program, model=saved.model) as granted,
+        ):
+            env = await asyncio.to_thread(tools.environment, launcher, self._settings.store_env)
+            env |= granted.env
+            env |= {"TESSERA_MODEL": saved.model} if saved.model else {}
+            handler = CommandHandler(
+                argv,
+                env,
+                text=True,
+                truncate=True,
+                breaker=self._breaker,
+                warn=self._settings.say,
+                redact=recorder.redact,
+            )
+            handler.after_success = ending.await_jobs
+            handler.on_account_error = partial(_raise, saved.program)
+            try:
+                start = partial(self._start, worktree, tools.access + granted.access + named)
+                command = handler.run(context.lease, context, f"{prompt}\n".encode(), start, _recorded)
+                answer = await run_within(share, context, command)
+            except Failed as failure:
+                await asyncio.to_thread(blockers.resolve, context)
+                self._hint_at_sandbox(str(failure))
+                raise
+            finally:
+                await asyncio.to_thread(launcher.end_processes)
+        if isinstance(answer, Release):
+            return None
+        await asyncio.to_thread(blockers.resolve, context)
+        if context.lease.kind == CALL_KIND:  # only messages reach the workflow's stream
+            recorder.add("message", f"{answer}\n")
+        return await asyncio.to_thread(ending.after_command, cast("str", answer))
+
+    def _command_in(self, worktree: Worktree) -> tuple[tuple[str, ...], Access]:
+        """Return the agent's command line, and the sandbox access needed to read its program files."""
+        if not self._settings.spec.argv:
+            line, access = named_programs.locate_in_shell(self._block.runs, self._workspaces, worktree)
+            return ("/bin/sh", "-c", line), access
+        program, *args = self._settings.spec.argv
+        program = os.path.abspath(program) if os.sep in program else program
+        argv, access = named_programs.locate((program, *args), self._workspaces, worktree)
+        return tuple(argv), access
+
+    def _start(
+        self,
+        worktree: Worktree,
+        access: Access,
+        argv: Sequence[str],
+        *,
+        env: Mapping[str, str],
+        **streams: Stream,
+    ) -> ChildProcess:
+        """Start the agent's command in `worktree`, and let it read `$TESSERA_LEASE_FILE`.
+
+        That file describes the current lease and is replaced at each renewal. A sandbox that mounted only the
+        file would keep showing the old version, so the file's whole directory is made readable.
+        """
+        access += Access(read=(Path(env["TESSERA_LEASE_FILE"]).parent,))
+        return self._workspaces.launcher(worktree, access).start(argv, env=env, **streams)
+
+
+def _raise(program: str, error: AccountError) -> None:
+    """Blame the account, unless a script's error may be about the script's own login or request."""
+    if program in PROGRAMS or not error.is_ambiguous:
+        raise ProgramError(error.message, error)
+
+
+@contextmanager
+def _recorded(process: ChildProcess, files: tuple[IO[bytes], IO[bytes]]) -> Iterator[None]:
+    """Context manager that adds a command's stdout, stderr and exit code to the transcript."""
+    recorder = recording.current()
+    with recorder.stream("output", file=files[0]), recorder.stream("output", file=files[1]):
+        yield
+    if process.wait(0):
+        recorder.add_exit(process.exit_code())

@@ -1,0 +1,192 @@
+"""Run the repository's `pre-commit`, `prepare-commit-msg` and `commit-msg` hooks on a task's complete change.
+
+The hooks run in the agent's worktree, where their tools are installed, before the work is pushed anywhere.
+The hook files come from the user's own checkout, so an agent cannot weaken them. If that checkout has none,
+Tessera uses any hooks that the `setup` command in `swarm.toml` installed, for example with husky.
+
+Only these hooks are run, because a hook such as `post-commit` might push or deploy unchecked work.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from typing import Final
+
+from tessera.landing.lifecycle.commit_message import HINT, with_subject, wrapped
+from tessera.repository import untrusted_files
+from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.git import ref_files
+from tessera.repository.git.checkout import HEADS
+from tessera.repository.git.repository import Repository
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.git.worktrees import TaskBranch
+from tessera.repository.processes.launcher import FALLBACK_PATH, CommandResult
+from tessera.team.agents.committing.hook_files import HOOKS, HookFiles
+from tessera.worker import Failed
+from tessera.worker.program import CANNOT_RUN
+
+OUTPUT_CHARS_MAX: Final = 4_000
+_NEEDS_BRANCH: Final = re.compile(r"symbolic-ref|--show-current|--abbrev-ref|branch.?name", re.I)
+_MESSAGE: Final = "COMMIT_EDITMSG"
+RunCommand = Callable[..., CommandResult]  # `Launcher.run` with its time limit
+
+
+class Rejected(Failed):
+    """The finished work was rejected, for example by a git hook. The next attempt must fix it."""
+
+
+class CommitHooks:
+    """Runs the repository's commit hooks on one attempt's finished work.
+
+    All of the work must already be committed. The hooks see those commits as a single staged change.
+    """
+
+    def __init__(
+        self,
+        repository: Repository,
+        worktree: Worktree,
+        place: TaskBranch,
+        run: RunCommand,
+    ) -> None:
+        self._repository = repository
+        self._worktree = worktree
+        self._place = place
+        self._run = run
+        self._directory = repository.checkout.hooks_directory()
+        self._files = HookFiles(worktree, self._directory)
+        self._is_users = self.has_any()
+        if not self._is_users:
+            self._directory = _installed_hooks(repository, worktree) or self._directory
+
+    def has_any(self) -> bool:
+        """Return True if there is a hook to run."""
+        return any(map(self.runs, HOOKS))
+
+    def runs(self, hook: str) -> bool:
+        """Return True if hooks are enabled and the repository has a hook named `hook`."""
+        path = self._directory / hook
+        return self._repository.landing.hooks and path.is_file() and os.access(path, os.X_OK)
+
+    def run(self, message: str, subjects: Iterable[str]) -> str:
+        """Run the hooks on the task's change. Return the commit message, which they may have edited.
+
+        If `commit-msg` rejects the message, it is tried with a wrapped body, and with the other `subjects`.
+
+        Files that the hooks fix are left staged. Raise `Rejected` if a hook rejects the change. Raise
+        `Blocked` if a hook is broken and fails even without the change.
+        """
+        if not self.has_any():
+            return message
+        with self._worktree.staged_since(self._place.base):
+            failure = self._objection_to_files()
+            if self._stage_fixes() and failure is not None:  # some formatters fail when they fix a file
+                failure = self._objection_to_files()
+            if failure is not None:
+                self._reject("pre-commit", failure, is_broken=self._fails_without_change(failure))
+            self._check_message(message, subjects)
+        edited = untrusted_files.read(self._worktree.agent.path, _MESSAGE, ref_files.TEXT_BYTES_MAX)
+        return message if edited is None else edited.decode(errors="replace")
+
+    def _objection_to_files(self) -> CommandResult | None:
+        """Run `pre-commit`, first on no branch, because many hooks forbid commits to the target."""
+        failure = self._failure_of("pre-commit")
+        if failure and _NEEDS_BRANCH.search(self._files.text("pre-commit")):
+            return self._failure_of("pre-commit", is_on_target=True) and failure
+        return failure
+
+    def _check_message(self, message: str, subjects: Iterable[str]) -> None:
+        """Leave the first form of `message` that the hooks accept in the message file, or else raise."""
+        forms = [message, wrapped(message), *(with_subject(wrapped(message), each) for each in subjects)]
+        failures = {}
+        for form in dict.fromkeys(forms):
+            if (failure := self._objection_to(form)) is None:
+                return
+            failures[form] = failure
+        failure = failures[wrapped(message)]
+        self._reject("commit-msg", failure, is_broken=failure.code in CANNOT_RUN, hint=HINT)
+
+    def _objection_to(self, message: str) -> CommandResult | None:
+        """Let `prepare-commit-msg` complete a message, and run `commit-msg` on the result."""
+        agent = self._worktree.agent
+        file = str(agent.path / _MESSAGE)
+        content = message.encode(errors="replace")
+        agent.write(_MESSAGE, content)
+        is_interactive = "/dev/tty" in self._files.text("prepare-commit-msg")
+        if not is_interactive and self._failure_of("prepare-commit-msg", file, "message", is_on_target=True):
+            agent.write(_MESSAGE, content)  # it may need a service, and only `commit-msg` is a check
+        return self._failure_of("commit-msg", file, is_on_target=True)
+
+    def _failure_of(self, hook: str, *args: str, is_on_target: bool = False) -> CommandResult | None:
+        if not self.runs(hook):
+            return None
+        env = {FALLBACK_PATH: os.pathsep.join(self._files.tool_directories())}
+        try:
+            with (
+                self._files.provided() if self._is_users else nullcontext(self._directory) as directory,
+                self._on_target() if is_on_target else nullcontext(),
+            ):
+                # Like git, let the shell run a script that has no #! line.
+                command = ["/bin/sh", "-c", '"$0" "$@"', str(directory / hook), *args]
+                result = self._run(command, label=hook, env=env)
+        except (NotADirectoryError, IsADirectoryError) as error:
+            raise Rejected(f"the change has replaced a path that the {hook} hook needs: {error}") from error
+        return result if result.code or result.timed_out else None
+
+    @contextmanager
+    def _on_target(self) -> Iterator[None]:
+        """Show hooks the name of the target branch, from which some take a ticket's number."""
+        agent = self._worktree.agent
+        ref = HEADS + self._repository.branch
+        base = f"{self._place.base}\n".encode()
+        self._worktree.synchronize()
+        tip = ref_files.resolve(agent.path, ref)
+        agent.write(ref, base)
+        agent.write("HEAD", os.fsencode(f"{ref_files.SYMBOLIC}{ref}\n"))
+        try:
+            yield
+        finally:
+            agent.write("HEAD", base)
+            agent.write(ref, f"{tip}\n".encode() if tip else base)
+
+    def _stage_fixes(self) -> bool:
+        """Stage what a hook has changed in tracked files. Return True if it changed anything."""
+        git = self._worktree.git
+        before = git.text("write-tree")
+        self._worktree.stage(new_files=False)
+        return git.text("write-tree") != before
+
+    def _fails_without_change(self, failure: CommandResult) -> bool:
+        """Return True if `pre-commit` fails in the same way when it is rerun without the task's changes."""
+        git = self._worktree.git
+        tree = git.text("write-tree")
+        git.run("read-tree", "--reset", "-u", self._place.base)
+        try:
+            return self._failure_of("pre-commit") == failure
+        finally:
+            git.run("read-tree", "--reset", "-u", tree)
+
+    def _reject(self, hook: str, failure: CommandResult, *, is_broken: bool, hint: str = "") -> None:
+        how = "it timed out" if failure.timed_out else f"exit code {failure.code}"
+        output = failure.output[-OUTPUT_CHARS_MAX:]
+        if not is_broken:
+            raise Rejected(f"the {hook} hook rejected the commit ({how}):\n{output}\n{hint}".strip())
+        raise Blocked(
+            Kind.SETUP,
+            f"the {hook} hook fails even without the task's change ({how}):\n{output}\n"
+            "Install its tools with `setup` under [workspace], or set `hooks = false` under [landing].",
+        )
+
+
+def _installed_hooks(repository: Repository, worktree: Worktree) -> Path | None:
+    """Return the agent's git hooks directory (`core.hooksPath`) if it is inside `worktree`, else None."""
+    name = dict(repository.clone.user_settings).get("core.hookspath", "")
+    config = untrusted_files.read(worktree.agent.path, "config", ref_files.TEXT_BYTES_MAX) or b""
+    if b"hookspath" in config.lower():
+        query = ("config", "--file=-", "--no-includes", "--get", "core.hooksPath")
+        name = repository.clone.git.text(*query, stdin=config, exit_codes=(0, 1, 128)) or name
+    path = Path(os.path.normpath(worktree.path / name))
+    return path if name and path.is_relative_to(worktree.path) else None

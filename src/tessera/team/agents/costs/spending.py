@@ -1,0 +1,109 @@
+"""Compare what an agent spends with a budget from the store."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from tessera.changes.calls import CALL_KIND
+from tessera.core.canonical_json import json_text
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.purposes import Subject
+from tessera.landing.lifecycle import tasks
+from tessera.library import Tessera
+from tessera.queue.jobs.token_counts import tokens_in
+from tessera.queue.limits.models import Budget, counted_usd, is_reached
+from tessera.queue.models import TaskView
+from tessera.repository import config
+from tessera.repository.config import Agents
+from tessera.repository.permissions.rules import Request
+from tessera.team.agents.costs.task_costs import price_of
+from tessera.worker import Context
+from tessera.worker.agent_runs import AgentRun
+
+
+def budget_of(context: Context, block: Agents, *, is_shared: bool = False) -> Budget:
+    """Return the budget that `block` gives a leased task, for all of its rounds.
+
+    With `is_shared`, it covers the task's family, so that an agent cannot get more by creating subtasks.
+    """
+    if not (block.task_usd or block.task_tokens):
+        return Budget(None, None, 0, 0, None)
+    store = context.store
+    task = store.task(context.lease.task_id)
+    rounds = _rounds(store, _outermost(store, task) if is_shared else task)
+    if is_shared:
+        rounds += _rounds_of_subtasks(store, rounds)
+    first, *others = (each.task_id for each in rounds)
+    scope = "family" if is_shared else "task"
+    return store.check_budget(scope, first, usd=block.task_usd, tokens=block.task_tokens, shared_with=others)
+
+
+def queue_budgets(store: Tessera, queue: str, budget: config.Budget) -> dict[str, Budget]:
+    """Return the state of each budget that is set for a queue, by its period: `day`, and then `total`."""
+    limits = (("day", budget.day_usd, budget.day_tokens), ("total", budget.usd, budget.tokens))
+    return {
+        period: store.check_budget("queue", queue, period=period, usd=usd, tokens=tokens)
+        for period, usd, tokens in limits
+        if usd or tokens
+    }
+
+
+def reached_limit(budget: Budget, usd: float | None = 0, tokens: int = 0) -> Subject | None:
+    """Return the limit that is reached after using `tokens` more for `usd`, as a question's subject."""
+    unpriced = budget.unpriced_tokens + (tokens if usd is None else 0)
+    if is_reached(budget.usd, counted_usd(budget.spent_usd + (usd or 0), unpriced, budget.tokens)):
+        exact = f"{budget.usd:.6f}"
+        return {"exceeded": exact[:-4] + exact[-4:].rstrip("0"), "unit": "USD"}
+    if is_reached(budget.tokens, budget.spent_tokens + tokens):
+        return {"exceeded": str(budget.tokens), "unit": "tokens"}
+    return None
+
+
+def request_for_more(budget: Budget, run: AgentRun | None = None) -> Request | None:
+    """Return a request for more if a task's budget is spent. `run` began after the budget was read."""
+    if budget.usd is None and budget.tokens is None:
+        return None
+    usd, tokens = (price_of(run), tokens_in(json_text(run.usage))) if run else (0, 0)
+    limit = reached_limit(budget, usd, tokens)
+    if limit is None:
+        return None
+    return Request("spend", f"more than {limit['exceeded']} {limit['unit']} on this task", limit=limit)
+
+
+def _rounds(store: Tessera, task: TaskView) -> list[TaskView]:
+    """Return the rounds that share a budget with `task`, oldest first. A requeue starts a new budget."""
+    chain = tasks.chain_of(store, tasks.attempts_of(task)[0])
+    groups: list[list[TaskView]] = []
+    for each in chain.tasks if chain else ():
+        if each.requeued_from or not groups:
+            groups.append([])
+        groups[-1].append(each)
+    return next((group for group in groups if any(each.task_id == task.task_id for each in group)), [task])
+
+
+def _rounds_of_subtasks(store: Tessera, parents: list[TaskView]) -> list[TaskView]:
+    """Return the later rounds of subtasks at any depth. They have no parent, so no family includes them."""
+    found: dict[str, TaskView] = {}
+    todo = list(parents)
+    while todo:
+        parent = todo.pop()
+        for chain in filter(None, (tasks.chain_of(store, child) for child in parent.children)):
+            new = {
+                each.task_id: each
+                for each in chain.tasks
+                if each.queue == parent.queue and each.task_id not in found
+            }
+            found |= new
+            todo += new.values()
+    return [task for task in found.values() if task.parent_id is None]
+
+
+def _outermost(store: Tessera, task: TaskView) -> TaskView:
+    """Return a task's outermost ancestor in its queue. A workflow's calls are separate."""
+    with suppress(Forbidden, NotFound, ScopeDenied):  # removed by retention, or hidden from this key
+        while parent_id := store.task(tasks.attempts_of(task)[0]).parent_id:
+            parent = store.task(parent_id)
+            if (parent.queue, parent.kind == CALL_KIND) != (task.queue, task.kind == CALL_KIND):
+                break
+            task = parent
+    return task

@@ -1,0 +1,527 @@
+"""The base handler for coding tasks: prepare a worktree, run an agent in it and commit the result."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from dataclasses import dataclass, replace
+from functools import cache, partial
+from pathlib import Path
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from tessera.agent_programs import PROGRAMS
+from tessera.changes.calls import CALL_KIND, call_in
+from tessera.changes.rounds import AUTHOR
+from tessera.changes.usage import used_by
+from tessera.core.errors import InvalidRequest, NotFound, StaleLease, TesseraError
+from tessera.core.failures.account_errors import ProgramError
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED_STATES
+from tessera.core.task_addresses import reserved_address, team_of
+from tessera.landing.lifecycle import resolution
+from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle.work import Cause, split_brief, title_of
+from tessera.models import Budget, Lease
+from tessera.repository import blocked_hosts, blockers
+from tessera.repository.blocked_hosts import HostsNeeded
+from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.checks import known_failures
+from tessera.repository.config import Agents
+from tessera.repository.git.command import GitError, GitKilled
+from tessera.repository.git.repository import Repository
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.permissions.rules import REFUSE, Request
+from tessera.repository.processes import known_secrets
+from tessera.repository.processes.launcher import CommandResult
+from tessera.repository.sandbox.choice import hint_for
+from tessera.repository.spec import WorkerSpec
+from tessera.repository.transcript import recording
+from tessera.repository.transcript.text_buffer import MARGIN_CHARS
+from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.agents import checkpoint
+from tessera.team.agents.agent_limits import AgentLimits
+from tessera.team.agents.agent_tools import tools_scope
+from tessera.team.agents.checkpoint import Checkpoint
+from tessera.team.agents.committing import results
+from tessera.team.agents.costs.shares import Share
+from tessera.team.agents.costs.spending import budget_of, request_for_more
+from tessera.team.agents.launching import missing_login
+from tessera.team.agents.launching.program_access import refresh_login
+from tessera.team.agents.permissions.approvals import Approvals
+from tessera.team.agents.prompts import feedback, lessons, task_context, task_prompt
+from tessera.team.agents.prompts.mailbox import Mailbox
+from tessera.team.agents.starting import occupancy
+from tessera.team.agents.starting.attempts import Attempts
+from tessera.team.agents.starting.fallback import Chooser
+from tessera.team.agents.turns.reports import Report
+from tessera.team.agents.turns.watchdog import Watchdog
+from tessera.worker import Context, Failed, Park, Release, Stopped, Unfit
+from tessera.worker.patient_store import wait_out_outages
+
+PROGRESS_CHARS_MAX: Final = 200
+RELEASE_SECONDS_MAX: Final = 10  # the pause holds a task back for longer, and the user can end that
+_SILENT: Final = " and printed nothing"  # ends the error of a command without output
+BUDGET_WAIT_SECONDS: Final = 1
+_AGAIN: Final = object()  # in place of an outcome: the agent has yet to read a message
+
+
+@dataclass(frozen=True)
+class Settings:
+    """A task handler's configuration and dependencies, such as the repository and the clock."""
+
+    spec: WorkerSpec
+    repository: Repository
+    workspaces: Workspaces
+    limits: AgentLimits
+    store_env: Mapping[str, str]  # variables with which a command finds the store
+    say: Callable[[str], object]
+    runtime: Runtime
+
+
+class TaskHandler(ABC):
+    """Gives each task a branch and a prepared worktree, runs an agent there, and commits the result."""
+
+    rules: ClassVar[task_prompt.Rules]
+    continues_work: ClassVar[bool] = True  # the agent can continue from the files of an interrupted attempt
+    keeps_worktree: ClassVar[bool] = False  # the worktree stays while the task is parked or released
+
+    def __init__(self, settings: Settings) -> None:
+        assert settings.spec.agents is not None
+        self._settings = settings
+        self._block = settings.spec.agents
+        self._chooser = Chooser(settings.limits, self._block, settings.spec.resumes, settings.say)
+        self._repository = settings.repository
+        self._workspaces = settings.workspaces
+        self._say_once = cache(settings.say)
+        self._announced: dict[str, str] = {}  # the last question of each running task
+        self._attempts = Attempts(
+            settings.repository, settings.workspaces, settings.say, self.continues_work, self._shared_worktree
+        )
+
+    async def __call__(self, lease: Lease, context: Context) -> Any:
+        """Run an agent on a claimed task, and return the task's output.
+
+        Return `Park` instead if the task must wait for a person's answer, or `Release` if it should go back
+        to its queue.
+        """
+        wait_out_outages(context)
+        secrets = known_secrets.of_worker(
+            self._settings.spec, self._settings.runtime, self._settings.store_env
+        )
+        with recording.attempt(context, await asyncio.to_thread(list, secrets)):
+            try:
+                return await self._outcome(lease, context)
+            finally:
+                await asyncio.to_thread(recording.finish, context)
+
+    async def _outcome(self, lease: Lease, context: Context) -> Any:
+        limits = self._settings.limits
+        state = self._repository.clone.state
+        try:
+            await asyncio.to_thread(blocked_hosts.apply_answers, context, state)
+            outcome = await self._attempt(lease, context)
+        except GitKilled:
+            return Release(1)
+        except HostsNeeded as needed:
+            return await asyncio.to_thread(blocked_hosts.ask, context, needed, state, self._settings.say)
+        except Blocked as blocked:
+            summary = f"blocked: {_title(context)}"
+            return await asyncio.to_thread(blockers.report, context, blocked, summary, self._settings.say)
+        except (GitError, Failed) as error:
+            message = recording.current().redact(str(error))
+            limits.failed(lease.task_id, message)
+            # A cause would be stored without this redaction.
+            if isinstance(error, GitError):
+                raise Failed(f"git: {message}") from None
+            raise Failed(message, retry=error.retry) from None
+        finally:
+            limits.invalidate()
+            self._announced.pop(lease.task_id, None)
+        if not isinstance(outcome, Park | Release):
+            limits.succeeded()
+        return outcome
+
+    # What subclasses provide or override
+
+    @abstractmethod
+    async def _work(
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        prompt: str,
+        budget: Budget,
+        share: Share,
+        approvals: Approvals,
+    ) -> Report | Park | Request | None:
+        """Run the agent on `prompt`. `budget` has the task's spending so far, and `share` the day's room.
+
+        Returns:
+            The agent's report if it finished or gave up. `Park` or a `Request` if it needs a person's answer.
+            None if the task should go back to its queue.
+
+        Raises:
+            ProgramError: The agent program failed.
+        """
+
+    def _can_resume(self, saved: Checkpoint) -> bool:
+        """Return True if this handler can resume the agent conversation recorded in `saved`."""
+        return False
+
+    def _block_of(self, saved: Checkpoint) -> Agents:
+        """Return the settings that apply to the conversation in `saved`."""
+        return self._block
+
+    def _shared_worktree(self) -> Worktree | None:
+        """Return the worktree that all of this handler's tasks share, or None if each gets its own."""
+        return None
+
+    # One lease
+
+    async def _attempt(self, lease: Lease, context: Context) -> Any:
+        returned = split_brief(lease.brief)[1]
+        if returned and returned.cause == Cause.TAKE_OVER and not any(each.input for each in lease.inputs):
+            return Park(
+                f"Taken over on {returned.branch}. When it is ready, answer `land` or run: tessera take-over"
+                f" {returned.task} --done",
+                input_schema={"enum": ["land"]},
+                purpose="take_over",
+            )
+        if returned and returned.cause == Cause.RESUMED:
+            return await asyncio.to_thread(results.resubmit, context, returned)
+        previous = await asyncio.to_thread(lambda: checkpoint.read(context.handover.checkpoint))
+        awaited_answer = previous is not None and previous.parks < lease.parks and previous.asked is None
+        news = [] if previous is None else previous.take_answers(lease, context.handover.questions)
+        if previous is not None and await asyncio.to_thread(self._attempts.is_finished, previous, lease):
+            output = await asyncio.to_thread(self._output, context, previous)
+            if output is not _AGAIN:
+                return output
+        kept = None
+        is_vacant = True
+        if previous is not None and self._may_continue(previous):
+            is_vacant = await occupancy.wait_until_vacant(Path(previous.worktree.path))
+            if is_vacant:
+                kept = await asyncio.to_thread(self._attempts.resume, previous, lease, news)
+        choose = partial(self._chooser.choose, context, title=_title(context))
+        # The worker keeps claiming while only the model that a lead has chosen is paused.
+        while_paused = Release(RELEASE_SECONDS_MAX) if call_in(lease.brief).model else Release()
+        if previous is not None and kept is not None:
+            saved = previous
+            worktree = kept
+            if saved.answer is None and not await asyncio.to_thread(choose, saved):
+                return while_paused
+            saved.awaits_fallback = False
+        else:
+            author = await asyncio.to_thread(feedback.author_of, context, self._repository)
+            author = author if author and is_vacant and self._can_resume(author) else None
+            choice = await asyncio.to_thread(choose, author)
+            if not choice:
+                return while_paused  # the last account was paused while this worker was claiming
+            saved, worktree, news = await asyncio.to_thread(
+                self._attempts.begin, context, previous, choice, author
+            )
+        with occupancy.occupying(worktree.path):
+            return await self._work_in(
+                context, saved, worktree, news, is_resumed=kept is not None, awaited_answer=awaited_answer
+            )
+
+    async def _work_in(
+        self,
+        context: Context,
+        saved: Checkpoint,
+        worktree: Worktree,
+        news: list[str],
+        *,
+        is_resumed: bool,
+        awaited_answer: bool,
+    ) -> Any:
+        """Prepare `worktree` and run the agent there. Remove it afterwards, unless the work will continue."""
+        lease = context.lease
+        keep = False
+        try:
+            if is_resumed and awaited_answer:
+                news += await asyncio.to_thread(self._attempts.fast_forward, lease, saved, worktree)
+            news += await asyncio.to_thread(self._attempts.prepare, context, saved, worktree, is_resumed)
+            outcome = _AGAIN
+            runs = 0
+            while outcome is _AGAIN:
+                await asyncio.to_thread(Mailbox(context, saved).limit_dialogue, runs)
+                runs += 1
+                prompt = await asyncio.to_thread(self._prompt, context, saved, news, is_resumed)
+                outcome = await self._run_agent(context, saved, worktree, prompt)
+                is_resumed = True
+                news = []
+            keep = (self.keeps_worktree or saved.awaits_fallback) and isinstance(outcome, Park | Release)
+            return outcome
+        except (asyncio.CancelledError, GitKilled, Stopped, Blocked, StaleLease) as error:
+            can_continue = saved.answer is not None or (self.keeps_worktree and bool(saved.session))
+            keep = can_continue and saved.finished is None
+            if keep and (context.lost or isinstance(error, StaleLease)):
+                keep = await asyncio.to_thread(_will_continue, context, saved)
+            if isinstance(error, HostsNeeded):
+                saved.asked = Request("fetch", f"network access to {', '.join(error.hosts)}")
+                saved.report = None
+                await asyncio.to_thread(saved.save, context)
+            raise
+        finally:
+            if not keep or self._shared_worktree() is not None:
+                await asyncio.to_thread(
+                    self._attempts.leave, worktree, saved, f"Unfinished: {_title(context)}"
+                )
+
+    def _may_continue(self, saved: Checkpoint) -> bool:
+        """Return True if the attempt in `saved` can be continued instead of started over.
+
+        That is the case if:
+
+        - the agent is done, and only committing its work remains,
+        - a fallback agent is due to take over, or
+        - the agent's conversation can be resumed.
+        """
+        takes_over = saved.awaits_fallback and self._shared_worktree() is None
+        return saved.answer is not None or takes_over or self._can_resume(saved)
+
+    async def _run_agent(self, context: Context, saved: Checkpoint, worktree: Worktree, prompt: str) -> Any:
+        if saved.answer is not None:
+            return await asyncio.to_thread(self._finish, context, saved, worktree, saved.answer)
+        if report := saved.report:  # the worker was interrupted between the report and the end of the turn
+            if report.changes == await asyncio.to_thread(worktree.digest_of_changes, saved.worktree.base):
+                return await asyncio.to_thread(self._conclude, context, saved, worktree, report)
+            saved.report = None
+        budget = await asyncio.to_thread(budget_of, context, self._block_of(saved), is_shared=True)
+        approvals = await asyncio.to_thread(Approvals, context.store, context.lease.task_id)
+        over_budget = request_for_more(budget)
+        if over_budget is not None and approvals.decision(over_budget) == REFUSE:
+            raise Failed(
+                f"the task's budget is used up, and a person denied the request to spend {over_budget.what}."
+                " To allow more, raise `task_usd` or `task_tokens` under [[agents]]"
+            )
+        if over_budget is not None:
+            return await asyncio.to_thread(self._ask, context, saved, over_budget)
+        await asyncio.to_thread(refresh_login, self._workspaces, saved.program)
+        watchdog = Watchdog(
+            context, saved, self._block, _title(context), self._settings.runtime, self._settings.say
+        )
+        choice = self._chooser.choice_of(saved) or self._settings.limits.choices[0]
+        share = await asyncio.to_thread(self._settings.limits.share, context.lease.queue, choice)
+        if share is None:
+            return Release(BUDGET_WAIT_SECONDS)
+        try:
+            with closing(share):
+                async with watchdog.watching():
+                    reply = await self._work(context, saved, worktree, prompt, budget, share, approvals)
+        except Failed as failure:
+            if note := await asyncio.to_thread(self._blocked_note, saved, worktree, str(failure)):
+                raise Failed(f"{failure}{note}", retry=failure.retry) from None
+            raise
+        except Unfit as unfit:
+            await asyncio.to_thread(self._blocked_note, saved, worktree, str(unfit))
+            if not self._settings.spec.is_supervised or self._block.live:
+                self._hint_at_sandbox(str(unfit))
+                raise
+            hint = "" if self._workspaces.sandbox is None else hint_for(str(unfit))
+            raise Blocked(Kind.PROGRAM, f"{unfit}{hint}") from unfit
+        except ProgramError as error:
+            if error.account_error is None or error.account_error.kind in ("login", "outage"):
+                await asyncio.to_thread(self._blocked_note, saved, worktree, str(error))
+            return await asyncio.to_thread(self._pause_or_fail, context, saved, error)
+        if reply is None or not await asyncio.to_thread(landing_tasks.is_held, context):
+            return Release()  # the worker is stopping, or the agent has parked or split the task
+        if isinstance(reply, Request):
+            return await asyncio.to_thread(self._ask, context, saved, reply)
+        saved.heard = saved.sent
+        if await asyncio.to_thread(Mailbox(context, saved).has_unsent):
+            return await asyncio.to_thread(_reopen, context, saved)
+        return await asyncio.to_thread(self._conclude, context, saved, worktree, reply)
+
+    def _prompt(self, context: Context, saved: Checkpoint, news: list[str], is_resumed: bool) -> str:
+        saved.sent = saved.heard
+        mailbox = Mailbox(context, saved)
+        if saved.continues:
+            return task_prompt.feedback(context.lease, saved.worktree, [*news, *mailbox.take()])
+        if is_resumed and saved.session:
+            return task_prompt.resumed([*news, task_prompt.COMMANDS_STOPPED, *mailbox.take()])
+        unfinished = [task_prompt.unfinished_work(saved.worktree)] if is_resumed else []
+        return self._first_prompt(context, saved, [*unfinished, *news])
+
+    def _first_prompt(self, context: Context, saved: Checkpoint, situation: list[str]) -> str:
+        if saved.answer is None:  # otherwise no agent runs
+            saved.sent = saved.heard = []  # a new conversation needs every message
+            situation = [*situation, *Mailbox(context, saved).take()]
+        results = resolution.results(context.store, context.lease)
+        dependencies = [task_context.with_all_commits(context.store, each) for each in results]
+        brief = context.lease.brief
+        if saved.continues:  # the feedback follows this prompt
+            brief = split_brief(brief)[0]
+        lease = msgspec.structs.replace(context.lease, brief=brief, dependencies=dependencies)
+        if self._repository.uses_pull_requests:  # the worktree lacks the work of a closed pull request
+            lease = msgspec.structs.replace(
+                lease, children=list(resolution.subtask_results(context.store, lease))
+            )
+        spec = self._settings.spec
+        sections = [
+            *task_context.earlier_rounds(context),
+            "" if call_in(brief).is_read_only else task_context.other_tasks(context),
+            *lessons.sections(context.store, lease, _title(context)),
+        ]
+        call = call_in(brief)
+        repository = self._repository.toward(call.change)
+        state = repository.clone.state
+        failing = () if call.snapshot else known_failures.failing(state, repository.parent_branch)
+        return task_prompt.first(
+            lease,
+            context.handover,
+            saved.worktree,
+            self.rules,
+            spec,
+            situation,
+            sections,
+            failing,
+            tools_scope.has_searches(context),
+        )
+
+    # After the agent has run
+
+    def _conclude(self, context: Context, saved: Checkpoint, worktree: Worktree, reply: Report | Park) -> Any:
+        """Make the task wait for a person, fail the attempt, or commit the agent's work."""
+        if isinstance(reply, Park):
+            self._workspaces.blocked_hosts(worktree, reply.reason).ask_if_named(
+                "the agent asks", reply.reason
+            )
+            saved.save(context)
+            self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {reply.reason}")
+            return reply
+        if not reply.is_success:
+            note = self._blocked_note(saved, worktree, reply.message)
+            changes = worktree.digest_of_changes(saved.worktree.base)
+            saved.report = None
+            saved.given_up = list(filter(None, {*saved.given_up, changes}))
+            saved.save(context)
+            raise Failed((reply.message or "the agent gave up without a reason") + note)
+        if not saved.request or reply.outcome == "done":  # a reply to the request does not undo its claim
+            saved.outcome = reply.outcome
+        return self._finish(context, saved, worktree, reply.message or saved.claimed)
+
+    def _ask(self, context: Context, saved: Checkpoint, request: Request) -> Park:
+        """Park the task (make it wait for input) until a person allows or refuses `request`."""
+        saved.asked = request
+        saved.save(context)
+        self._announce(context, request)
+        return Park(request.question, None, request.answer_schema, request.purpose, request.subject)
+
+    def _announce(self, context: Context, request: Request) -> None:
+        """Print that a task needs an answer to `request`, unless the same question was just printed."""
+        if self._announced.get(context.lease.task_id) != request.question:
+            self._announced[context.lease.task_id] = request.question
+            self._settings.say(f"{blockers.NEEDS_ANSWER}: {_title(context)}: {request.question}")
+
+    def _blocked_note(self, saved: Checkpoint, worktree: Worktree, error: str) -> str:
+        """Return a note on what the sandbox blocked. Raise `HostsNeeded` if that explains `error`."""
+        optional = PROGRAMS[saved.program].optional_hosts if saved.program in PROGRAMS else ()
+        blocked = self._workspaces.blocked_hosts(worktree, error).without(optional)
+        blocked.ask_if_needed("the agent failed", "" if error.endswith(_SILENT) else error)
+        return blocked.note
+
+    def _hint_at_sandbox(self, error: str) -> None:
+        """Print a hint if `error` suggests that the sandbox caused it. Each worker prints it once."""
+        if self._workspaces.sandbox is not None and (hint := hint_for(error)):
+            self._say_once(f"hint: {hint.strip()}")
+
+    def _pause_or_fail(self, context: Context, saved: Checkpoint, error: ProgramError) -> Release:
+        """Handle an agent program's error. If waiting or a fallback helps, pause the account.
+
+        Raises:
+            Blocked: A person must log in or pay. A worker without a supervisor raises `Unfit` instead.
+            Failed: The error counts against the task.
+        """
+        limits = self._settings.limits
+        choice = self._chooser.choice_of(saved)
+        assert choice is not None
+        cause = error.account_error
+        choices = self._chooser.choices(saved.requested_model)
+        has_fallback = cause is not None and limits.has_fallback(choice.scope_of(cause), choices)
+        if cause and cause.remedy and not (cause.kind == "credit" and has_fallback):
+            is_sandboxed = self._workspaces.sandbox is not None
+            advice = missing_login.advice(
+                cause, saved.program, context.lease.queue, is_sandboxed=is_sandboxed
+            )
+            advice = recording.current().redact(advice)
+            if self._settings.spec.is_supervised:
+                raise Blocked(Kind.PROGRAM, advice)
+            raise Unfit(advice) from InvalidRequest(advice)
+        missing_login.resolve(context)
+        seconds = limits.accounts.pause_after(cause, context.lease.task_id, choice, saved.program)
+        if not seconds:
+            raise Failed(recording.current().redact(str(error)))
+        wait_seconds = 0 if has_fallback else min(RELEASE_SECONDS_MAX, seconds)
+        if wait_seconds < seconds:
+            saved.awaits_fallback = True
+            saved.save(context)
+        return Release(wait_seconds)
+
+    def _finish(self, context: Context, saved: Checkpoint, worktree: Worktree, answer: str) -> Any:
+        run = partial(self._run_hook, context, worktree)
+        context.shows_life(lambda: True)  # hooks and pushes have their own time limits
+        results.finish(self._repository, worktree, context, saved, answer, run, self._settings.say)
+        return self._output(context, saved)
+
+    def _run_hook(
+        self, context: Context, worktree: Worktree, argv: list[str], **options: Any
+    ) -> CommandResult:
+        workspaces = self._workspaces
+        workspaces.blocked_hosts(worktree)  # what came before has not needed them
+        result = workspaces.launcher(worktree).run(
+            argv, timeout=workspaces.settings.timeout_seconds, should_stop=lambda: context.lost, **options
+        )
+        if result.ok:
+            return result
+        blocked = workspaces.blocked_hosts(worktree, result.output)
+        blocked.ask_if_needed(f"the {options['label']} hook failed", result.output)
+        return replace(result, output=result.output + blocked.note)
+
+    def _output(self, context: Context, saved: Checkpoint) -> Any:
+        # This follows the saving of the result, after which `tessera tell` refuses new messages.
+        if saved.finished is None or Mailbox(context, saved).unread():
+            return _reopen(context, saved)
+        lease = context.lease
+        if lease.kind != CALL_KIND:
+            output = results.output(self._repository, context, saved, lands=self._settings.spec.lands)
+            return output | ({AUTHOR: self._address_of(saved)} if call_in(lease.brief).change else {})
+        used = used_by(context.store, lease.task_id)
+        extra = {"task": lease.task_id, "cost_usd": used.usd, "unpriced": used.unpriced}
+        return results.output(self._repository, context, saved, lands=False) | extra
+
+    def _address_of(self, saved: Checkpoint) -> str:
+        """Return the recipient for the repairs of a change. Another block's agent may have written it."""
+        own = self._settings.spec.addresses[0]
+        block = self._block_of(saved)
+        return own if block == self._block else reserved_address(block.executable, team_of(own))
+
+
+def _will_continue(context: Context, saved: Checkpoint) -> bool:
+    """Return False if an interrupted attempt cannot be resumed, because its task has ended or failed."""
+    try:
+        task = context.store.task(context.lease.task_id)
+    except TesseraError as error:
+        return not isinstance(error, NotFound)
+    return task.state not in ENDED_STATES and task.failures == saved.failures
+
+
+def _reopen(context: Context, saved: Checkpoint) -> object:
+    """Discard the agent's outcome, so that it runs again with a new message."""
+    saved.finished = saved.report = saved.undecided = None
+    saved.save(context)
+    return _AGAIN
+
+
+def progress_line(text: str) -> str:
+    """Shorten `text` and redact its secrets, for use as a task's progress message."""
+    return recording.current().redact(text[:MARGIN_CHARS])[:PROGRESS_CHARS_MAX]
+
+
+def _title(context: Context) -> str:
+    return title_of(context.handover.title, context.lease.brief) or context.lease.task_id

@@ -1,0 +1,165 @@
+"""Decide an agent's permission requests during one lease, and wait briefly for a person's answer.
+
+The worker keeps its lease while it waits, so after a quick answer the agent simply continues its turn. If no
+answer arrives in time, the agent is stopped and the task is parked (waiting for input) with the same
+question. A later answer resumes the conversation under a new lease.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from tessera.core.errors import TesseraError
+from tessera.core.limits import PAGE_MAX, REASON_BYTES_MAX
+from tessera.landing.lifecycle.tasks import is_held
+from tessera.queue.models import Question
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.permissions.rules import ALLOW, ALWAYS, REFUSE, Request, Rules
+from tessera.repository.transcript import recording
+from tessera.team.agents.permissions import standing_permissions as standing
+from tessera.team.agents.permissions.approvals import Approvals
+from tessera.worker import Context
+
+POLL_SECONDS: Final = 0.25
+
+
+class Asker:
+    """Allows or refuses an agent's permission requests, using rules or by asking a person.
+
+    Call `decide` for one request at a time.
+
+    Attributes:
+        pending: The request that a person must answer before the agent can continue, or None.
+    """
+
+    def __init__(
+        self,
+        context: Context,
+        worktree: Worktree,
+        long_requests: Path,
+        rules: Rules,
+        mode_rules: Rules | None,
+        approvals: Approvals,
+        wait_seconds: float,
+        announce: Callable[[Request], object],
+    ) -> None:
+        """Set up the handling of an agent's permission requests for one lease of a task.
+
+        Args:
+            context: The task's handler context.
+            worktree: The agent's worktree.
+            long_requests: The directory for requests that are too long to show in a question.
+            rules: What the agent may do without asking.
+            mode_rules: Stricter rules for a read-only mode such as `plan`, or None. They apply until the
+                agent is allowed to leave that mode.
+            approvals: The answers that people have already given for this task.
+            wait_seconds: How long to wait for a person's answer.
+            announce: Called with each request that a person is asked about.
+        """
+        self._context = context
+        self._worktree = worktree
+        self._long_requests = long_requests
+        self._rules = rules
+        self._mode_rules = mode_rules
+        self._approvals = approvals
+        self._wait_seconds = wait_seconds
+        self._announce = announce
+        self._question: Question | None = None  # about `pending`, if it was asked under this lease
+        self.pending: Request | None = None
+
+    async def decide(self, request: Request) -> str | None:
+        """Return `ALLOW` or `REFUSE` for a permission request, asking a person if necessary.
+
+        If no answer arrives in time, store the request in `pending` and return None.
+        """
+        rules = self._mode_rules or self._rules
+        is_allowed = await asyncio.to_thread(rules.allow, request, str(self._worktree.path))
+        leaves_mode = request.kind == "switch_mode"
+        if not is_allowed:
+            request = await asyncio.to_thread(self._fitted, request)
+        decision = None
+        self._question = None
+        with suppress(TesseraError):  # the worker retries when it parks the task
+            decision = await asyncio.to_thread(self._earlier_decision, request, is_allowed)
+            if decision is None and self._wait_seconds:
+                self.pending = request  # also if the wait is cancelled
+                decision = await self._ask(request)
+        if leaves_mode and decision == ALLOW:
+            self._mode_rules = None
+        self.pending = request if decision is None else None
+        return decision
+
+    def was_just_answered(self) -> bool:
+        """Return True if a person has now answered the permission request that timed out.
+
+        This makes a blocking query to the store.
+        """
+        with suppress(TesseraError):
+            return self._question is not None and self._context.answer_to(self._question) is not None
+        return False
+
+    def _fitted(self, request: Request) -> Request:
+        """Return `request`, shortened if necessary to fit in a question.
+
+        An oversized request is written to a file, and the returned request asks the person to read that file.
+        """
+        text = request.question.encode()
+        if len(text) <= REASON_BYTES_MAX:
+            return request
+        file = self._long_requests / f"{hashlib.sha256(text).hexdigest()}.txt"
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(text + b"\n")
+        what = f"The request is too long to show here. Read it in {file}"
+        return Request("other", what, is_complete=request.is_complete)
+
+    def _earlier_decision(self, request: Request, is_allowed: bool) -> str | None:
+        if is_allowed:
+            return self._approvals.decision(request) or ALLOW
+        if not request.is_complete:
+            return None
+        self._approvals.refresh()
+        if decision := self._approvals.decision(request):
+            return decision
+        context = self._context
+        return ALLOW if standing.granted(context.store, context.lease.queue, request.subject) else None
+
+    async def _ask(self, request: Request) -> str | None:
+        self._context.progress("waiting for an answer")
+        question = self._question = await asyncio.to_thread(self._open_question, request)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._wait_seconds):
+                while not (answered := await asyncio.to_thread(self._context.answer_to, question)):
+                    await asyncio.sleep(POLL_SECONDS)
+            if await asyncio.to_thread(is_held, self._context):
+                self._context.progress("working")
+                return ALLOW if answered.answer in (ALLOW, ALWAYS) else REFUSE
+        return None
+
+    def _open_question(self, request: Request) -> Question:
+        """Ask a person whether to grant an agent's permission `request`, and return the question.
+
+        If the task already has the same question open, for example from a worker that was killed, reuse it.
+        """
+        store = self._context.store
+        task_id = self._context.lease.task_id
+        for question in store.questions(task_id, open=True, limit=PAGE_MAX).questions:
+            # If the description is incomplete, the same subject may stand for a different action.
+            if request.is_complete and (question.purpose, question.subject) == (
+                request.purpose,
+                request.subject,
+            ):
+                return question
+        recording.of(self._context).flush()  # so that the question follows what has led to it
+        question = self._context.ask(
+            request.question,
+            answer_schema=request.answer_schema,
+            purpose=request.purpose,
+            subject=request.subject,
+        )
+        self._announce(request)
+        return question

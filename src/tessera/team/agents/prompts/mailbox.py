@@ -1,0 +1,87 @@
+"""Read people's messages and changed instructions for a running task.
+
+Delivery is at least once: a message moves from the checkpoint's `sent` to `heard` only when the agent has
+reached an outcome with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+from tessera.changes.calls import call_in
+from tessera.changes.related_tasks import steps_of
+from tessera.core.errors import RateLimited, Unavailable
+from tessera.landing.lifecycle import issue_messages
+from tessera.landing.lifecycle.tasks import attempts_of
+from tessera.queue.models import Note
+from tessera.team.agents.checkpoint import Checkpoint
+from tessera.team.agents.prompts import task_prompt
+from tessera.worker import Context
+
+POLL_SECONDS: Final = 1.0
+
+
+@dataclass
+class Mailbox:
+    """The messages for one attempt. Methods block unless they are async."""
+
+    context: Context
+    saved: Checkpoint
+
+    @cached_property
+    def _task_ids(self) -> set[str]:
+        store = self.context.store
+        rounds = attempts_of(store.task(self.context.lease.task_id))
+        return {
+            step.task.task_id
+            for task_id in {rounds[0], rounds[-1]}  # a hashed id does not lead back to the first round
+            for step in steps_of(lambda name, follow: store.task(name, follow=follow), task_id)
+        }
+
+    def unread(self) -> list[Note]:
+        """Return the messages that the agent has not heard, from all rounds and requeues, oldest first."""
+        notes = issue_messages.all_messages(self.context.store, self._task_ids)
+        return [note for note in notes if note.note_id not in self.saved.heard]
+
+    def take(self) -> list[str]:
+        """Return the unsent instructions and messages as paragraphs of a prompt, and mark them as sent."""
+        new = self._unsent()
+        self.saved.sent = [*self.saved.sent, *new]
+        return list(new.values())
+
+    def has_unsent(self) -> bool:
+        """Return True if there is something to take. Return False while the store is unavailable."""
+        try:
+            return bool(self._unsent())
+        except (Unavailable, RateLimited):
+            return False
+
+    def limit_dialogue(self, runs: int) -> None:
+        """Raise `Failed` if the task's issue still has new comments after too many `runs` of the agent."""
+        if runs >= issue_messages.RUNS_MAX and any(map(issue_messages.is_from_issue, self.unread())):
+            raise issue_messages.endless_dialogue()
+
+    async def watch(self, interrupt: Callable[[], Awaitable[None]]) -> None:
+        """Call `interrupt` at each poll that finds something to take. Run until cancelled."""
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            if await asyncio.to_thread(self.has_unsent):
+                await interrupt()
+
+    def _unsent(self) -> dict[str, str]:
+        texts = {
+            f"{entry.kind} {entry.version}": f"# Instructions\n\n{entry.text}"
+            for entry in self.context.store.handover(self.context.lease.task_id).instructions
+        } | {note.note_id: self._paragraphs(note) for note in self.unread()}
+        texts["request"] = self.saved.request
+        return {key: text for key, text in texts.items() if text and key not in self.saved.sent}
+
+    def _paragraphs(self, note: Note) -> str:
+        text = f"# Message from {note.worker}\n\n{note.text}"
+        if issue_messages.is_from_issue(note):
+            return f"{text}\n\n({task_prompt.MAY_NEED_NO_CHANGE})"
+        return f"{text}\n\n({task_prompt.MAY_RETITLE})" if call_in(self.context.lease.brief).change else text

@@ -1,0 +1,335 @@
+"""Build an agent's prompt from a task's input, instructions, notes, answers and worktree."""
+
+from __future__ import annotations
+
+import os
+import textwrap
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from tessera.api.briefing.sections import as_text, bullets, indented, section
+from tessera.changes.acceptance import REPORT
+from tessera.changes.calls import CALL, Change, Snapshot, call_in
+from tessera.changes.names import REASONS
+from tessera.core.canonical_json import json_text
+from tessera.landing import gates
+from tessera.landing.lifecycle.origin import ORIGIN
+from tessera.landing.lifecycle.work import Cause, Returned, split_brief, title_of, work_in
+from tessera.mcp.answer_authors import attributed
+from tessera.plans.identity import SOURCE, source_in
+from tessera.queue.models import Handover, Lease, Outcome, Question
+from tessera.repository.checks.results import listed
+from tessera.repository.config import Workspace
+from tessera.repository.git.worktrees import TaskBranch
+from tessera.repository.permissions.rules import TOOL_SERVER
+from tessera.repository.spec import WorkerSpec
+
+OUTPUT_CHARS_MAX: Final = 20_000  # of an earlier task's output
+TESTS_SHOWN_MAX: Final = 30
+DONE: Final = "DONE"
+COMMANDS_STOPPED: Final = "Any commands that you left running were stopped, so their files may be incomplete."
+MAY_NEED_NO_CHANGE: Final = "A remark or a question may need no change, only a reply in your final message."
+NOT_YOUR_FAILURE: Final = (
+    "The check also fails without your change. Fix only what your change has caused, unless the task or"
+    " the user asks for more. On the target branch:"
+)
+_RESPONSES: Final = (Cause.COMMENTS, Cause.PULL_REQUEST)  # their `why` says whether anything must change
+_PLACE: Final = """\
+You have a git worktree of your own: {path}, on the branch {branch}.
+Change files only there. You need not commit: Tessera commits the remaining changes when you finish.
+Other tasks may change the same files meanwhile, so avoid unrelated edits.
+Files that git ignores are discarded. If one belongs to the result, add it with `git add --force`.
+Never add an ignored file that was there when you started, such as `.env`.
+Do not push, switch branches or use `git stash`.
+If git rejects a commit because files belong to another task, undo your changes to those files.
+Remove your scratch files, such as logs and backups, before you finish.
+{landing}"""
+_READ_ONLY: Final = """\
+You have a git worktree of your own: {path}, where you may run commands. Any changes are discarded.
+"""
+_SNAPSHOT: Final = """\
+Your worktree, {path}, is a copy of {checkout}. Use only the copy.
+{changes} Ignored files, such as installed dependencies, are missing.
+You may run commands, but any changes are discarded."""
+_PRINT_FINDINGS: Final = """\
+Print your findings. If you cannot, end with a line that starts with `NEED INPUT:` and asks a question, \
+or with `FAILED:` and gives the reason."""
+# A marker saves the model request that the `report` tool would take.
+_SNAPSHOT_END: Final = """\
+Your final message is all that the sender gets, so put all your findings in it. End it with a line that is
+only `DONE`. If you cannot continue without an answer, end with a line that starts with `NEED INPUT:` and asks
+the question. If the task cannot be done, end with a line that starts with `FAILED:` and gives the reason."""
+_ASKING: Final = """\
+Decide details yourself, and state your assumptions. Ask a person only if the task and the repository
+do not settle a choice, and a wrong guess would waste the work or be hard to undo.
+"""
+_TOOLS: Final = """\
+The MCP server `{server}` has tools for this task ({task_id}):
+- `note` leaves a note for others.
+- `overview` lists the queue's tasks. The work of a `done` task may not be merged yet.
+{split}{searches}"""
+_SEARCHES: Final = """\
+- `match_reflex`, `search_nouns` and `read_noun` look up saved procedures, failed tasks and shared documents.
+"""
+_SPLIT: Final = "- `split` divides this task into smaller tasks.\n"
+_COMMAND_END: Final = """\
+When the task is done, summarize your change in a few sentences. The summary becomes the commit message.
+Exiting ends the task and stops your background commands, so wait for them first.
+If you need a person's answer, end with a line that starts with `NEED INPUT:` and asks the question.
+If the task cannot be done, end with a line that starts with `FAILED:` and gives the reason."""
+REMINDER: Final = f"""\
+Ending your turn ends the task. First wait for the background commands that you need, and stop the others.
+As your last action, call the `report` tool of `{TOOL_SERVER}` with a message and one of these outcomes:
+- `done`: the work is complete. Summarize it in a few sentences, which become the commit message.
+- `no_change`: no file needs to change. Give the reason, or the findings that the task asks for.
+- `need_input`: you need a person's answer to continue. Ask your question.
+- `gave_up`: you cannot complete the task. Give the reason. Your changes will not be merged.
+If you do not have that tool, end your message with a line that is only `DONE` or `NO CHANGE`,
+or with one that starts with `NEED INPUT:` or `FAILED:`."""
+_REPORT_AGAIN: Final = """\
+Report the outcome as before. Your summary follows the earlier ones in the commit message, so say what the
+code now does differently, and correct what is no longer true. Do not mention reviews or merge conflicts."""
+MAY_RETITLE: Final = "If this outdates the task's title, begin your summary with a line `Subject: NEW TITLE`."
+_REPORT_FURTHER: Final = """\
+Report the outcome as before. Your summary becomes the message of a new commit, so begin it with a short line
+such as `Subject: Handle empty input`."""
+_KEPT: Final = "Your worktree has the earlier work on this task, and what has landed since."
+_RESTARTED: Final = """\
+Your worktree starts from the current target branch. Earlier work on this task may be in it, or may have been
+reverted: check with `git log`."""
+
+
+class Rules(NamedTuple):
+    """The templates for the last section of a task's first prompt."""
+
+    writing: str
+    read_only: str
+    snapshot_end: str  # follows the description of a copy of a lead's checkout
+
+
+FOR_COMMANDS: Final = Rules(_PLACE + _ASKING + _COMMAND_END, _READ_ONLY + _PRINT_FINDINGS, _PRINT_FINDINGS)
+FOR_AGENTS: Final = Rules(
+    _PLACE + _TOOLS + _ASKING + REMINDER,
+    _READ_ONLY + "As your last action, call the `report` tool of `{server}` with the outcome `done` and your"
+    " findings, `need_input` and a question, or `gave_up` and the reason.\n"
+    "If you do not have that tool, end your message with a line that is only `DONE`.",
+    _SNAPSHOT_END,
+)
+FOR_LIVE_SESSIONS: Final = Rules(
+    *(f"{text}\nA person may talk to you here. The task stays yours until you report." for text in FOR_AGENTS)
+)
+
+
+def first(
+    lease: Lease,
+    handover: Handover,
+    place: TaskBranch,
+    rules: Rules,
+    spec: WorkerSpec,
+    situation: Sequence[str],
+    sections: Sequence[str],
+    failing: Sequence[str] = (),
+    has_searches: bool = True,
+) -> str:
+    """Return the first prompt that an agent receives for a task.
+
+    `situation` has paragraphs about the worktree's state, and the instructions and messages. `sections` has
+    further background, such as earlier answers and similar work. `failing` names the tests that fail on the
+    target branch. `has_searches` is true if the agent gets the tools that search the store.
+    """
+    brief, returned = split_brief(lease.brief)
+    call = call_in(brief)
+    title = title_of(handover.title, brief) or lease.task_id
+    # A plan's item starts with a copy of its title. Scripts may parse that line, so it stays in set-ups from
+    # before the gates, and if it starts with markup, which would lose its meaning in a heading.
+    is_repeated = SOURCE in brief and spec.landing.gates and title[0].isalnum()
+    text = text_of(brief).removeprefix(f"{title}\n\n" if is_repeated else "")
+    parts = [spec.agents.prompt if spec.agents else "", f"# Your task: {title}", text]
+    if earlier := call.prompts:
+        parts.append(
+            quoted("This follows earlier requests, whose work your worktree has:", "\n\n".join(earlier))
+        )
+    plan = source_in(brief)
+    if plan and not os.path.lexists(os.path.join(place.path, plan.file)):
+        parts.append("The plan's file is not in your worktree, so do not look for it.")
+    if call.is_read_only and not call.snapshot and (work := work_in(call.after)) and work.base:
+        span = f"{work.base[:12]}..{'HEAD' if work.commit == place.base else work.commit[:12]}"
+        parts.append(f"Your worktree has the work that this task is about: `git diff {span}` shows it.")
+    parts += [request for request in returned.requests if request != returned.why] if returned else []
+    if returned is not None and call.snapshot:
+        parts += ["This task was done before, in a conversation that is no longer available.", returned.why]
+    elif returned is not None and returned.cause == Cause.REDO:
+        parts += [returned.why, _KEPT if returned.branch else _RESTARTED]
+    elif returned is not None and returned.cause in _RESPONSES:
+        parts += ["This task was done before, and your worktree has that work.", returned.why]
+    elif returned is not None:
+        request = "" if NOT_YOUR_FAILURE in returned.why else " Fix this problem:"
+        parts.append(
+            "This task was done before, and your worktree has that work. But the work could not be merged"
+            f"{_because(returned)}.{request}\n\n{returned.why}"
+        )
+    template = rules.read_only if call.is_read_only else rules.writing
+    how = template.format(
+        landing=_landing_rules(spec, failing) + (_of_change(call.change) if call.change else ""),
+        split="" if call.change else _SPLIT,
+        searches=_SEARCHES if has_searches else "",
+        path=place.path,
+        branch=place.branch,
+        task_id=lease.task_id,
+        server=TOOL_SERVER,
+    )
+    if call.snapshot:
+        how = _on_snapshot(call.snapshot, place, rules)
+    parts += [
+        *situation,
+        section(
+            "Notes from others", (indented(note.text) for note in handover.notes if note.kind != "message")
+        ),
+        section("Results of this task's subtasks", map(_result, lease.children)),
+        section("Results of the tasks that this one depends on", map(_result, lease.dependencies)),
+        *sections,
+        f"# How you work\n\n{how}",
+    ]
+    return "\n\n".join(filter(None, parts))
+
+
+def missing_setup(settings: Workspace, *, has_dependencies: bool) -> list[str]:
+    """Return a note about the commands that have not run in a copy of a lead's checkout."""
+    if has_dependencies:
+        rest = f" Before you run the project's code, run its setup command: `{settings.setup}`"
+        return [f"The dependencies are installed.{rest if settings.setup else ''}"]
+    advice = f"If you need the dependencies, run the project's setup command: `{settings.commands}`"
+    return [advice] if settings.commands else []
+
+
+def _on_snapshot(snapshot: Snapshot, place: TaskBranch, rules: Rules) -> str:
+    """Describe a copy of a lead's checkout, and how to end the task."""
+    changes = "It has no uncommitted changes."
+    if snapshot.changed:
+        changes = "`git diff HEAD` shows its uncommitted changes, including new files."
+    lines = [_SNAPSHOT.format(path=place.path, checkout=snapshot.checkout, changes=changes)]
+    if snapshot.subdirectory != ".":
+        lines.append(f"The sender works in the subdirectory {snapshot.subdirectory}.")
+    if snapshot.omitted:
+        lines.append(f"The uncommitted content of these files was left out:\n{bullets(snapshot.omitted)}")
+    return "\n".join([*lines, rules.snapshot_end])
+
+
+def _of_change(change: Change) -> str:
+    """Describe how the worktree of a change differs from the checkout of its sender."""
+    lines = [f"You start from the branch {change.target}, in which your work lands."]
+    if change.is_uncommitted:
+        lines = [
+            f"You continue the user's uncommitted work, which `git diff {change.target}` shows. Tessera"
+            " applies your changes to their files, so keep their edits unless the task requires otherwise."
+        ]
+    if change.subdirectory != ".":
+        lines.append(f"The sender works in the subdirectory {change.subdirectory}.")
+    if change.missing:
+        lines.append(f"You lack the sender's uncommitted changes to:\n{bullets(change.missing)}")
+        lines.append("If the task needs those changes, ask. Do not recreate them.")
+    if change.ignored:
+        lines.append(
+            f"You lack these files of the sender, because git ignores them:\n{bullets(change.ignored)}"
+        )
+        lines.append("If the task needs their content, ask. Do not guess it.")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _landing_rules(spec: WorkerSpec, failing: Sequence[str]) -> str:
+    lines = (
+        spec.workspace.commands
+        and "The project's setup command, which installs dependencies, has already run.",
+        spec.landing.tests
+        and f"Run the check before you report. Your work is merged only if it passes: `{spec.landing.tests}`",
+        spec.landing.gates and gates.RULES,
+        failing
+        and "Unless the task asks for it, do not fix, skip or update tests that already fail. They do not"
+        f" count against you. Without your change, the check fails in {listed(failing, TESTS_SHOWN_MAX)}",
+        failing
+        and spec.landing.gates
+        and "If the task asks you to edit one of those tests, state that as `justification` in your report.",
+    )
+    return "".join(f"{line}\n" for line in lines if line)
+
+
+def resumed(news: Sequence[str]) -> str:
+    """Return the prompt that resumes a conversation. `news` has paragraphs about what happened meanwhile."""
+    return "\n\n".join([*news, "Continue the task where you stopped. Then report its outcome."])
+
+
+def feedback(lease: Lease, place: TaskBranch, situation: Sequence[str]) -> str:
+    """Return a prompt that asks the agent to address review comments on its earlier work.
+
+    `place` is the new attempt's branch and worktree. `situation` has paragraphs about the worktree's state.
+    """
+    returned = split_brief(lease.brief)[1]
+    if returned and (snapshot := call_in(lease.brief).snapshot):
+        again = "Your worktree was created again, so its files may have changed."
+        return "\n\n".join([returned.why, *situation, again, _on_snapshot(snapshot, place, FOR_AGENTS)])
+    worktree = (
+        f"Your worktree was created again at the same path, on the branch {place.branch}."
+        f" {_RESTARTED if returned and not returned.branch else _KEPT} Read a file again before you edit it."
+    )
+    if returned and returned.cause == Cause.REDO and (change := call_in(lease.brief).change):
+        ending = f"{_REPORT_AGAIN}\n{MAY_RETITLE}" if returned.branch else _REPORT_FURTHER
+        return "\n\n".join([returned.why, worktree, *situation, _of_change(change) + ending])
+    if returned is not None and returned.cause in _RESPONSES:
+        parts = [returned.why, worktree]
+    elif returned is not None:
+        parts = [f"Your work needs changes before it can land{_because(returned)}.", returned.why, worktree]
+    elif call_in(lease.brief).is_read_only:
+        worktree = "Your worktree was created again at the same path."
+        return "\n\n".join([text_of(lease.brief), worktree, *situation, "Report the outcome as before."])
+    else:  # a workflow's follow-up
+        parts = [text_of(lease.brief), worktree]
+    return "\n\n".join([*parts, *situation, _REPORT_AGAIN])
+
+
+def unfinished_work(place: TaskBranch) -> str:
+    """Return a sentence that tells the agent that its worktree has changes from an earlier attempt."""
+    return f"Your worktree has unfinished work on this task: `git diff {place.base[:12]}` shows it."
+
+
+def whole_request(brief: dict[str, Any]) -> str:
+    """Format a task's input for a reviewer. A workflow's follow-up comes after the prompts that led to it."""
+    return "\n\n".join([*call_in(brief).prompts, text_of(brief)])
+
+
+def text_of(brief: dict[str, Any]) -> str:
+    """Format `brief`, the task's input, as text, omitting metadata about its source plan or issue."""
+    is_report = brief.get(REPORT) is True
+    hidden = (SOURCE, ORIGIN, CALL, REPORT) if is_report else (SOURCE, ORIGIN, CALL)
+    text = as_text({name: value for name, value in brief.items() if name not in hidden})
+    return f"{text}\n\nThis task asks for a report. Put it in your final message." if is_report else text
+
+
+def quoted(introduction: str, output: str) -> str:
+    """Return `introduction` followed by `output` as an indented block, for use in a prompt."""
+    return f"{introduction}\n\n{textwrap.indent(output, '    ')}"
+
+
+def answered(question: Question) -> str:
+    """Return a sentence with a question's answer and its author."""
+    return attributed(question.answered_by, f"has answered: {json_text(question.answer)}")
+
+
+def last_line(answer: str) -> str:
+    """Return the last line of an agent's answer, without leading Markdown such as `**` or `#`."""
+    return answer.rstrip().rpartition("\n")[2].lstrip(" *`_#")
+
+
+def _because(returned: Returned) -> str:
+    return f", because {REASONS[returned.cause]}" if returned.cause in REASONS else ""
+
+
+def _result(task: Outcome) -> str:
+    """Format a task's output. Of an agent's, only its words matter, because the worktree has its files."""
+    output = task.output
+    if (
+        isinstance(output, dict)
+        and "branch" in output
+        and (words := output.get("message") or output.get("answer"))
+    ):
+        return f"{task.task_id} ({task.state}): {indented(as_text(words)[:OUTPUT_CHARS_MAX])}"
+    return f"{task.task_id} ({task.state}): {as_text(output)[:OUTPUT_CHARS_MAX]}"

@@ -1,0 +1,1 @@
+"""Ask a reviewer agent for its verdict on a change."""

@@ -1,0 +1,96 @@
+"""Import the review code lazily, when a branch first needs a review."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from tessera.changes.calls import Change, call_in
+from tessera.changes.reviews.verdicts import review_in
+from tessera.changes.stored import Checkpoint
+from tessera.core.documents import lenient
+from tessera.landing.lifecycle import checkpoint
+from tessera.landing.review import unchecked
+from tessera.repository.config import Agents
+from tessera.team.agents.reviewing import default_reviewers
+
+if TYPE_CHECKING:
+    from tessera.core.runtime import Runtime
+    from tessera.landing.lifecycle.outcomes import Outcome
+    from tessera.landing.merging.candidate import Candidate
+    from tessera.landing.merging.destinations import Destination
+    from tessera.landing.merging.pipeline import Stage
+    from tessera.landing.review.early_check import Check
+    from tessera.library import Tessera
+    from tessera.repository.config import Review
+    from tessera.repository.spec import WorkerSpec
+    from tessera.repository.workspace.workspaces import Workspaces
+
+_OF_BLOCK: Final = ("program", "command", "model", "account", "task_usd", "task_tokens")
+
+
+def review_stage(
+    spec: WorkerSpec,
+    store: Tessera,
+    workspaces: Workspaces,
+    destination: Destination,
+    say: Callable[[str], object],
+    runtime: Runtime,
+    check: Check,
+) -> Stage:
+    """Return the pre-merge step that enforces `[review]`, a lead's options and the default reviews.
+
+    A review that has already begun is enforced even if this worker has no such section. Otherwise a worker
+    with different settings could merge a commit that a person has rejected.
+    """
+    lacks_check = unchecked.is_missing(spec.landing, spec.forge)
+    loaded: dict[tuple[Review, tuple[Agents, ...]], Stage] = {}
+    loading = threading.Lock()
+
+    def stage(candidate: Candidate) -> Outcome | None:
+        change = call_in(candidate.task.brief).change
+        settings = replace(spec.review, person=spec.review.person or bool(change and change.needs_approval))
+        blocks = _reviewers(spec, candidate, change)
+        if change and not blocks:
+            checkpoint.save(candidate.context, "why_unreviewed", _why_unreviewed(spec, change))
+        has_begun = candidate.checked or review_in(candidate.context.handover.checkpoint)
+        if not (settings.person or blocks or lacks_check or has_begun):
+            return None
+        with loading:
+            if (settings, blocks) not in loaded:
+                from tessera.landing.review.stage import ReviewStage
+
+                own = replace(spec, review=settings)
+                loaded[settings, blocks] = ReviewStage(
+                    own, blocks, store, workspaces, destination, say, runtime, check
+                )
+        return loaded[settings, blocks](candidate)
+
+    return stage
+
+
+def _reviewers(spec: WorkerSpec, candidate: Candidate, change: Change | None) -> tuple[Agents, ...]:
+    """Return the agents that may review, in the order of preference. A lead cannot replace `[review]`'s."""
+    if spec.review.agent or change is None:
+        return tuple(filter(None, [spec.review.agent]))
+    if change.lander in spec.reviewers and not change.has_default_review:
+        blocks = [spec.reviewers[change.lander]]
+    elif spec.review.by_default and change.has_default_review:
+        saved = candidate.context.store.handover(candidate.task.task_id).checkpoint
+        author = lenient.convert(saved, Checkpoint) or Checkpoint()
+        blocks = default_reviewers.choose(spec.reviewers.values(), author, os.environ)
+    else:
+        blocks = []
+    return tuple(Agents(**{name: getattr(block, name) for name in _OF_BLOCK}) for block in blocks)
+
+
+def _why_unreviewed(spec: WorkerSpec, change: Change) -> str:
+    if not change.has_default_review:
+        return "It was delegated without a review."
+    if not spec.review.by_default:
+        return "swarm.toml turns the default review off."
+    return "The team has only commands, and so no reviewer."

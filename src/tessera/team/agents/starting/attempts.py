@@ -1,0 +1,359 @@
+"""Start, resume and clean up attempts at a task. Each has a branch, a worktree and a checkpoint."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.changes.calls import CALL_KIND, call_in
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import NotFound
+from tessera.core.locations.repository_store import repository_of
+from tessera.landing.dependencies import stacking
+from tessera.landing.lifecycle import issue_messages, unlanded
+from tessera.landing.lifecycle.work import Cause, Work, split_brief
+from tessera.landing.merging import earlier_work
+from tessera.queue.models import Lease, TaskView
+from tessera.repository import blockers
+from tessera.repository.blockers import Blocked, Kind
+from tessera.repository.checks.checker import Checker
+from tessera.repository.git import side_work
+from tessera.repository.git.checkout import HEADS
+from tessera.repository.git.command import GitError, GitKilled
+from tessera.repository.git.markerless_conflicts import UNDECIDED_NOTE
+from tessera.repository.git.repository import Repository
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.git.worktrees import name_of
+from tessera.repository.workspace.installations import installation
+from tessera.repository.workspace.installations.reuse import Reuse
+from tessera.repository.workspace.workspaces import SetupFailed, Workspaces
+from tessera.team.agents.checkpoint import Checkpoint
+from tessera.team.agents.committing import ignored_files
+from tessera.team.agents.launching.choices import Choice
+from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents.prompts.mailbox import Mailbox
+from tessera.team.started.records import Records
+from tessera.worker import Context
+from tessera.worker.command_handler import lease_environment
+
+SETUP_RETRY_SECONDS: Final = 10.0
+BY_HAND: Final = (Cause.TAKE_OVER, Cause.HAND_BACK)
+FINISHED_BY_HAND: Final = "A person took over this task and finished it."
+ALREADY_LANDED: Final = "This work has landed as part of another task."
+
+
+@dataclass(frozen=True)
+class Attempts:
+    """Manages the branches and worktrees of task attempts. All methods are blocking."""
+
+    repository: Repository
+    workspaces: Workspaces
+    say: Callable[[str], object]
+    continues_work: bool  # the agent can continue from the files of an interrupted attempt
+    shared_worktree: Callable[[], Worktree | None]  # the worktree that all tasks use, if there is one
+
+    def is_finished(self, saved: Checkpoint, lease: Lease) -> bool:
+        """Return True if the attempt in `saved` already produced its final commit.
+
+        This happens if a worker crashes just before it reports the task's result. In that case, this method
+        also removes the task's old worktrees and fetches the commit. It returns False if the commit is
+        unavailable.
+        """
+        if saved.finished is None or saved.failures != lease.failures:
+            return False
+        self._remove_worktrees(lease.task_id)
+        return self.repository.obtain(saved.finished.commit)
+
+    def resume(self, saved: Checkpoint, lease: Lease, news: list[str]) -> Worktree | None:
+        """Return the worktree of the attempt recorded in `saved`, or None if it cannot be resumed.
+
+        If the worktree has moved, a sentence that tells the agent so is appended to `news`.
+        """
+        worktrees = self.repository.worktrees
+        if (saved.failures, saved.children) != (lease.failures, len(lease.children)):
+            return None
+        worktree = worktrees.find(Path(saved.worktree.path).name)
+        if worktree is None or worktree.is_empty() or worktrees.task_of(worktree) != lease.task_id:
+            return None
+        worktree.repair_link()
+        if saved.worktree.path != str(worktree.path):
+            saved.worktree = msgspec.structs.replace(saved.worktree, path=str(worktree.path))
+            news.append(f"Your worktree has moved to {worktree.path}. Work only there from now on.")
+        return worktree
+
+    def fast_forward(self, lease: Lease, saved: Checkpoint, worktree: Worktree) -> list[str]:
+        """Move a worktree without any work to the target's tip, and return notes for the agent's prompt.
+
+        The caller prepares it again and saves the checkpoint. After a crash, this is safe to repeat.
+        """
+        call = call_in(lease.brief)
+        will_write = saved.answer is None and not call.is_read_only
+        if not will_write or saved.includes or worktree.has_changes() or side_work.local_commits(worktree):
+            return []
+        tip = earlier_work.starting_point(self.repository.toward(call.change))
+        if tip == saved.worktree.base or not worktree.git.is_ancestor(worktree.head(), tip):
+            return []
+        self.workspaces.release(worktree)
+        self.repository.clone.refresh()
+        worktree.refresh_agent()
+        worktree.git.run("reset", "--quiet", "--hard", tip)
+        saved.worktree = msgspec.structs.replace(saved.worktree, base=tip)
+        side_work.record_start(worktree, saved.worktree.branch)
+        return ["Your worktree now has what landed while you waited. Read a file again before you edit it."]
+
+    def begin(
+        self, context: Context, previous: Checkpoint | None, choice: Choice, author: Checkpoint | None
+    ) -> tuple[Checkpoint, Worktree, list[str]]:
+        """Start an attempt on a new branch. Return its checkpoint, its worktree and notes for the prompt.
+
+        `author` is for tasks that fix reviewed code. It is the checkpoint of the attempt that wrote the code,
+        whose conversation the new attempt continues.
+        """
+        lease = context.lease
+        call = call_in(lease.brief)
+        repository = self.repository.toward(call.change)
+        at = Path(author.worktree.path) if author else None
+        reviewed = earlier_work.reviewed_commit(context, repository)
+        stacking.catch_up(context, repository)
+        base = reviewed or earlier_work.starting_point(repository)
+        works, notes = ([], []) if reviewed else earlier_work.needed_by(context, repository, base)
+        last = _task_of_last_attempt(context, previous)
+        try:
+            if lease.kind == CALL_KIND:
+                unlanded.record(repository, lease.task_id)
+            for task_id in {last.task_id, lease.task_id}:
+                self._remove_worktrees(task_id)
+            earlier = repository.branches.of_task(name_of(last.task_id))
+            repository.clone.refresh()
+            worktree, place = repository.worktrees.begin(
+                lease.task_id,
+                lease.attempts,
+                base,
+                self.shared_worktree(),
+                at=at,
+                is_disposable=call.snapshot is not None,
+            )
+            if call.snapshot and call.after:  # so that `git status` and `git diff` print what the lead sees
+                worktree.git.run("reset", "--quiet", "--intent-to-add", call.after["base"], "--")
+                # That misses a file that has replaced a directory.
+                worktree.git.run("add", "--intent-to-add", "--ignore-removal", "--force", ".")
+        except (GitError, OSError) as error:
+            message = repository.explain_worktree_error(error)
+            raise Blocked(Kind.SETUP, message, SETUP_RETRY_SECONDS) from error
+        interrupted = self._interrupted_work(context, previous, last, earlier)
+        rejected = None if interrupted else _rejected_work(previous, last)
+        merged = earlier_work.merge(
+            context, repository, worktree, base, [*filter(None, [interrupted]), *works], rejected
+        )
+        saved = Checkpoint(
+            program=choice.name,
+            session="",
+            worktree=place,
+            failures=lease.failures,
+            parks=lease.parks,
+            children=len(lease.children),
+            other_bases=merged.other_bases,
+            includes=[
+                commit for commit in merged.includes if not interrupted or commit != interrupted.commit
+            ],
+            rejected=rejected.commit if rejected else None,
+            warnings=previous.warnings if previous and (rejected or interrupted) else [],
+            given_up=previous.given_up if previous else [],
+            requested_model=call_in(lease.brief).model,
+            continues=author.session if author and worktree.path == at else "",
+        )
+        saved.use(choice)
+        saved.heard = author.heard if author and saved.continues else []
+        situation = merged.situation
+        returned = split_brief(lease.brief)[1]
+        if interrupted is not None:
+            has_all_work = previous and previous.children == saved.children and not situation
+            if previous and has_all_work:
+                saved.report = previous.report
+                saved.justification = previous.justification
+            if previous and previous.answer is not None and has_all_work and worktree.head() != base:
+                saved.answer = previous.answer
+                saved.program = previous.program
+                saved.model = previous.model
+                saved.heard = previous.heard
+                saved.exit_decides = previous.exit_decides
+            situation.append(task_prompt.unfinished_work(place))
+        elif returned is not None and returned.cause in BY_HAND:
+            if not (situation or last.failures):  # conflicts and rejected commits need the agent
+                saved.answer = FINISHED_BY_HAND
+                saved.model = None
+                saved.outcome = "done"
+        elif returned is not None and returned.cause != Cause.REDO and returned not in works and not rejected:
+            saved.answer = ALREADY_LANDED
+        elif earlier and last.failures and not rejected:
+            branch = next(reversed(earlier))
+            situation.append(f"An earlier attempt failed. Its work is on the branch {branch}.")
+        elif previous is not None and previous.worktree.branch in earlier and not rejected:
+            branch = previous.worktree.branch
+            situation.append(f"An earlier attempt was interrupted. Its work is on the branch {branch}.")
+        if earlier and repository.clone.import_commit(tip := earlier[next(reversed(earlier))]):
+            situation += ignored_files.advice_on(
+                repository.clone.git.text("log", "-1", "--format=%B", tip, "--")
+            )
+        if last.failures and last.last_error:
+            situation.append(task_prompt.quoted("The last attempt failed with:", redact(last.last_error)))
+        if saved.answer in (ALREADY_LANDED, FINISHED_BY_HAND):  # only a new message needs the agent
+            new = issue_messages.unread(context.store, last)
+            old = [note for note in Mailbox(context, saved).unread() if note not in new]
+            saved.heard = [*saved.heard, *(note.note_id for note in old if note.task_id != last.task_id)]
+        saved.save(context)
+        return saved, worktree, [*situation, *notes]
+
+    def prepare(self, context: Context, saved: Checkpoint, worktree: Worktree, is_resumed: bool) -> list[str]:
+        """Run the workspace's setup in `worktree`, and return notes for the agent's prompt.
+
+        If setup fails in an unchanged worktree, raise `Blocked`. If the worktree has changes from earlier
+        work, those may be the cause, so the failure is returned as a note for the agent to fix.
+        """
+        has_work = is_resumed or worktree.head() != saved.worktree.base or bool(worktree.staged_files())
+        notes = []
+        settings = self.workspaces.settings
+        has_setup = settings.commands and not worktree.is_disposable
+        repository = self.repository.toward(call_in(context.lease.brief).change)
+        base = saved.worktree.base
+        reuse = Reuse("agents", lambda: not has_work and base == repository.local_target())
+        if has_setup:
+            context.progress("preparing the workspace")
+        context.shows_life(lambda: True)  # setup has its own time limit
+        try:
+            self.workspaces.prepare(
+                worktree,
+                env=lease_environment(context.lease),
+                should_stop=lambda: context.lost or context.stopping,
+                again=self.shared_worktree() is not None,
+                reuse=reuse,
+            )
+        except SetupFailed as failure:
+            is_stuck = not (has_work or call_in(context.lease.brief).after)
+            failure.blocked.ask_if_needed("the setup command failed", failure.output, is_stuck=is_stuck)
+            introduction = "Your worktree's setup failed, perhaps because of its changes:"
+            if self._may_lack_setup(context.lease):
+                introduction = "The setup fails without your change too. Fix that only if it is your task:"
+            elif is_stuck:
+                raise Blocked(Kind.SETUP, str(failure), SETUP_RETRY_SECONDS) from failure
+            notes.append(task_prompt.quoted(introduction, failure.cause))
+        finally:
+            context.shows_life(lambda: False)
+        if has_setup:
+            context.progress("working")
+        key = installation.key_in(worktree)
+        if worktree.is_disposable and not is_resumed:
+            notes += task_prompt.missing_setup(settings, has_dependencies=key is not None)
+        elif key and not has_work and repository.landing.parts:
+            self._warm_check(context, repository, key)
+        if not is_resumed:
+            ignored_files.record(worktree)
+            side_work.record_start(worktree, saved.worktree.branch)
+        if saved.answer is None:
+            blockers.resolve(context, keep=Kind.PROGRAM)
+        return notes
+
+    def _warm_check(self, context: Context, repository: Repository, key: str) -> None:
+        """Install the check's dependencies while the agent works."""
+        checker = Checker(repository, self.workspaces)
+        threading.Thread(target=checker.warm, args=[key, lambda: context.stopping], daemon=True).start()
+
+    def _may_lack_setup(self, lease: Lease) -> bool:
+        """Return True for a lead's change, if the user lets it start although the setup fails."""
+        found = repository_of(self.repository.root) if call_in(lease.brief).change else None
+        verification = found and Records(found).verification()
+        return bool(verification and verification.goes_ahead and verification.has_failed_setup)
+
+    def leave(self, worktree: Worktree, saved: Checkpoint, message: str) -> None:
+        """Commit a worktree's remaining changes with `message`, then remove the worktree.
+
+        A live session (an interactive agent) reuses one worktree for all its tasks, so that worktree is kept,
+        with a detached HEAD. The task's branch is deleted if it has no new commits.
+        """
+        place = saved.worktree
+        try:
+            if saved.finished and saved.finished.commit != place.base and self.shared_worktree() is None:
+                self.workspaces.remove(worktree, None)  # the landing waits for this
+                return
+            if self.repository.checkout.git.resolve(HEADS + place.branch) is None:  # it was not submitted
+                message = ignored_files.noted_in(message, worktree)
+            if self.shared_worktree() is None:
+                self.workspaces.remove(worktree, message)
+            else:
+                self.repository.worktrees.detach(worktree, message)
+            self.repository.branches.delete(place.branch, if_part_of=place.base)
+        except (GitError, GitKilled, OSError) as error:  # this must not replace the task's outcome
+            self.say(f"warning: kept the worktree {worktree.path}: {error}")
+
+    def _interrupted_work(
+        self, context: Context, previous: Checkpoint | None, last: TaskView, earlier: Mapping[str, str]
+    ) -> Work | None:
+        """Return the branch and commit that the last attempt left, if the new attempt should resume them.
+
+        An attempt that was interrupted, for example by a worker shutdown, can be resumed. An attempt that
+        failed cannot, so the result is None. `earlier` maps the branches of the task's earlier attempts to
+        their commits.
+        """
+        is_complete = previous is not None and previous.answer is not None
+        if not (self.continues_work or is_complete) or not earlier or call_in(last.brief).is_read_only:
+            return None
+        if previous is not None:
+            branch = previous.worktree.branch
+            if previous.failures != last.failures or branch not in earlier:
+                return None
+            work = _work_of(previous, earlier[branch])
+        elif context.handover.checkpoint is not None and not last.failures:
+            work = Work(*list(earlier.items())[-1])  # the agent replaced the checkpoint with its own
+        else:
+            return None
+        clone = self.repository.clone
+        if not clone.import_commit(work.commit):
+            return None
+        # Merging such a commit would hide its conflicts, so the new attempt repeats the original merge.
+        is_undecided = clone.git.text("log", "-1", "--format=%B", work.commit, "--").endswith(UNDECIDED_NOTE)
+        return None if is_undecided else work
+
+    def _remove_worktrees(self, task_id: str) -> None:
+        """Remove the worktrees of a task's earlier attempts, after committing their unfinished work."""
+        for worktree in self.repository.worktrees.of_task(task_id):
+            self.workspaces.remove(
+                worktree, ignored_files.noted_in(f"Unfinished work on {task_id}", worktree)
+            )
+
+
+def _task_of_last_attempt(context: Context, previous: Checkpoint | None) -> TaskView:
+    """Return the task that wrote the checkpoint `previous`.
+
+    This is usually the current task. After a requeue it can be the original task, whose checkpoint the new
+    task inherited.
+    """
+    task = writer = context.store.task(context.lease.task_id)
+    try:
+        while previous is not None and f"/{name_of(writer.task_id)}/" not in previous.worktree.branch:
+            if writer.requeued_from is None:
+                return task
+            writer = context.store.task(writer.requeued_from)
+        return writer
+    except NotFound:  # deleted after its retention period
+        return task
+
+
+def _rejected_work(previous: Checkpoint | None, last: TaskView) -> Work | None:
+    """Return the commit that a git hook or the file size limit rejected, for the agent to fix.
+
+    Return None if no commit was rejected, or if the agent has already used its one attempt at a fix.
+    """
+    if previous is None or previous.rejected is None:
+        return None
+    is_current = previous.answer is not None or previous.failures == last.failures
+    return _work_of(previous, previous.rejected) if is_current else None
+
+
+def _work_of(saved: Checkpoint, commit: str) -> Work:
+    place = saved.worktree
+    return Work(place.branch, commit, place.base, tuple(saved.other_bases), tuple(saved.includes))

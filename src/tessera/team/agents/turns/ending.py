@@ -1,0 +1,191 @@
+"""Decide what follows an agent's turn: the task's result, another prompt, or a question to a person.
+
+Why: docs/decisions/swarm.md#an-agent-reports-its-outcome
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tessera.api.briefing.sections import bullets
+from tessera.changes.calls import call_in
+from tessera.core.purposes import FOR_PERSON
+from tessera.landing.lifecycle.tasks import is_held
+from tessera.landing.lifecycle.work import fitted
+from tessera.queue.models import Handover, Question
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.transcript import recording
+from tessera.team.agents.checkpoint import Checkpoint
+from tessera.team.agents.prompts import task_prompt
+from tessera.team.agents.turns.background import Background
+from tessera.team.agents.turns.reports import ACCEPT, Report, marked_in
+from tessera.worker import Context, Park
+
+MESSAGE_BYTES_MAX: Final = 4_000  # of an agent's message in a question
+SAVED_BYTES_MAX: Final = 24_000  # of a report's message in the checkpoint
+EXIT_SECONDS: Final = 1  # for background commands that are about to exit
+BACKGROUND_SECONDS: Final = 60  # for those that the agent was reminded of
+POLL_SECONDS: Final = 0.25
+_MISSING: Final = "The turn ended without a report of the task's outcome."
+_STALE: Final = "Files changed after the outcome was reported."
+_CHANGED: Final = "The report says that no change is needed, but files have changed."
+_RUNNING: Final = "The turn ended while background commands were running, so files may be incomplete."
+_GIVEN_UP: Final = "The changes are the same as those that an earlier attempt gave up on."
+
+
+class Ending:
+    """Receives an agent's reports during one lease, and judges the end of each turn. All methods block."""
+
+    def __init__(self, context: Context, saved: Checkpoint, worktree: Worktree) -> None:
+        self._context = context
+        self._saved = saved
+        self._worktree = worktree
+        self._redact = recording.current().redact
+        self._is_read_only = call_in(context.lease.brief).is_read_only  # its files do not matter
+        self._background: Background | None = None
+        self.report: Report | None = None
+        self._reminded: set[str] = set()
+        self._stopped: list[str] = []  # the unfinished background jobs of a plain command
+        self._before_reminder = ""  # the final message of the turn that had no report
+        if not saved.session:  # the first prompt has these answers
+            saved.seen = [asked.question_id for asked in _asked(context.handover) if asked.answered_at]
+
+    def begin(self) -> None:
+        """Note the agent program's own processes. Call this just before its first prompt."""
+        self._background = Background(self._worktree.path)
+
+    def receive(self, report: Report) -> None:
+        """Record a call of the `report` tool. A report that could end the task now survives a crash."""
+        self._saved.justification = fitted(self._redact(report.justification or ""), MESSAGE_BYTES_MAX // 2)
+        self.report = report = Report(report.outcome, self._redact(report.message), self._changes())
+        is_final = report.is_success and not (self._unseen() or self._running(0) or self._doubt(report))
+        fits = fitted(report.message, SAVED_BYTES_MAX) == report.message
+        self._saved.report = report if fits and (is_final or report.outcome == "gave_up") else None
+        self._saved.save(self._context)
+
+    def forget(self) -> None:
+        """Discard the agent's report, because it has been given another prompt."""
+        self.report = None
+        if self._saved.report or self._saved.undecided:
+            self._saved.report = self._saved.undecided = None
+            self._saved.save(self._context)
+
+    def after_turn(self, message: str) -> Report | Park | str:
+        """Return the task's outcome, a question for a person, or the agent's next prompt.
+
+        `message` is the turn's final message.
+        """
+        message = self._redact(message)
+        step = self._unfinished(message) or self._new_answers() or self._judge(message)
+        if isinstance(step, str):
+            self.forget()
+        else:
+            self.report = None
+            self._before_reminder = ""
+        return step
+
+    def await_jobs(self, group: int) -> None:
+        """Give the background jobs in a plain command's process `group` time to finish after it."""
+        self._reminded.add(_RUNNING)  # a command cannot be reminded
+        self._stopped = self._running(BACKGROUND_SECONDS, group)
+
+    def after_command(self, output: str) -> Report | Park:
+        """Return the outcome of a plain command that exited with code 0, or a question for a person."""
+        output = self._redact(output)
+        if step := self._unfinished(output):
+            return step
+        if self._stopped:
+            return self._leave_to_person(f"{_RUNNING}\n- {self._redact(self._stopped[-1])}\n", output)
+        if self._saved.given_up and self._changes() in self._saved.given_up:
+            return self._leave_to_person(_GIVEN_UP, output)
+        return Report("no_change", output)  # the outcome is ignored if there is a commit
+
+    def open_question(self) -> Question | None:
+        """Return a question that the agent asked with `ask` and that has no answer yet, or None."""
+        return next((asked for asked in self._unseen() if not asked.answered_at), None)
+
+    def _unfinished(self, message: str) -> Report | Park | None:
+        """Return the next step if the agent gave up, waits for an answer, or no longer has the task."""
+        if not is_held(self._context):  # it has parked or split the task
+            return Report("need_input")
+        report = marked_in(message, success=False) or self.report
+        if report and report.outcome == "gave_up":
+            return Report("gave_up", report.message or message)
+        if asked := self.open_question():
+            return Park(asked.question, input_schema=asked.answer_schema or {})  # reuses the open question
+        if report and report.outcome == "need_input":
+            # Quoting keeps the text from passing for one of Tessera's own questions.
+            return Park(f'The agent asks: "{fitted(report.message or message, MESSAGE_BYTES_MAX)}"')
+        return None
+
+    def _new_answers(self) -> str | None:
+        """Return a prompt with the answers that arrived while the agent worked, or None."""
+        answered = [asked for asked in self._unseen() if asked.answered_at]
+        self._saved.seen += [asked.question_id for asked in answered]
+        news = [f"{asked.question}\n{task_prompt.answered(asked)}" for asked in answered]
+        return task_prompt.resumed(news) if news else None
+
+    def _judge(self, message: str) -> Report | Park | str:
+        """Accept a report of success, or else remind the agent once of each problem and then ask a person."""
+        report = self.report
+        if marked := marked_in(message, success=True):
+            message = marked.message
+            report = Report(marked.outcome, report.message if report else "", self._changes())
+        elif report is None and self._saved.exit_decides:
+            report = Report("done", "", self._changes())
+        texts = [text for text in (report and report.message, self._before_reminder, message) if text]
+        everything = "\n\n".join(dict.fromkeys(texts))
+        if running := self._running(BACKGROUND_SECONDS if _RUNNING in self._reminded else EXIT_SECONDS):
+            problem = _RUNNING
+        elif report is None:
+            problem = _MISSING
+            self._before_reminder = self._before_reminder or message
+        elif not (problem := _STALE if report.changes != self._changes() else self._doubt(report)):
+            return Report(report.outcome, (report.changes and (report.message or message)) or everything)
+        details = f"{problem}\n{fitted(self._redact(bullets(running)), MESSAGE_BYTES_MAX // 2)}"
+        if problem in self._reminded or problem == _GIVEN_UP:
+            return self._leave_to_person(details.strip(), everything)
+        self._reminded.add(problem)
+        return f"{details}\n{task_prompt.REMINDER}"
+
+    def _doubt(self, report: Report) -> str:
+        """Return why the worktree contradicts a report of success, or an empty string."""
+        if report.changes in self._saved.given_up:
+            return _GIVEN_UP
+        denies_changes = report.outcome == "no_change" and report.changes
+        return (
+            _CHANGED if denies_changes and (not self._saved.includes or self._worktree.has_changes()) else ""
+        )
+
+    def _leave_to_person(self, problem: str, message: str) -> Park:
+        outcome: Final = "done" if self._changes() else "no_change"
+        self._saved.undecided = Report(outcome, fitted(message, SAVED_BYTES_MAX))
+        return Park(
+            f"{problem} The agent's final message:\n\n{fitted(message, MESSAGE_BYTES_MAX) or '(none)'}\n\n"
+            f"Answer `{ACCEPT}` to take its work as it is. Any other answer is sent to the agent.",
+            purpose="general",
+            subject=FOR_PERSON,
+        )
+
+    def _running(self, seconds: float, group: int | None = None) -> list[str]:
+        """Wait up to `seconds` for background commands. After a reminder, servers no longer count."""
+        assert self._background is not None
+        if self._is_read_only:
+            return []
+        servers = _RUNNING not in self._reminded
+        while (found := self._background.commands(servers=servers, group=group)) and seconds > 0:
+            self._context.wait(POLL_SECONDS)
+            seconds -= POLL_SECONDS
+        return found
+
+    def _changes(self) -> str:
+        return "" if self._is_read_only else self._worktree.digest_of_changes(self._saved.worktree.base)
+
+    def _unseen(self) -> list[Question]:
+        handover = self._context.store.handover(self._context.lease.task_id)
+        return [asked for asked in _asked(handover) if asked.question_id not in self._saved.seen]
+
+
+def _asked(handover: Handover) -> list[Question]:
+    """Return the questions that the agent asked with `ask`, as opposed to those of its worker."""
+    return [asked for asked in handover.questions if asked.park is None and asked.purpose == "general"]

@@ -1,0 +1,216 @@
+"""The demo's story: a lead delegates three changes, which land despite a crash, a bug and a conflict.
+
+The story takes the place of the lead's model, kills an agent, and lets the agents finish one at a time.
+Tessera does the rest. Each line comes from the supervisor's log, the store, an agent or the lead's wakes.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import textwrap
+from collections.abc import Callable
+from contextlib import ExitStack
+from threading import Event
+from typing import Any, Final
+
+import tessera
+from tessera.changes.reviews.verdicts import review_in
+from tessera.changes.sent_rounds import chain_of, state_of
+from tessera.changes.usage import Used, used_by
+from tessera.core.errors import TesseraError
+from tessera.core.states import ENDED_STATES
+from tessera.core.system.child_process import ChildProcess
+from tessera.queue.models import Question
+from tessera.repository import blockers
+from tessera.team.agents.launching.programs import TESSERA
+from tessera.team.demo.agent import LABEL, POLL_SECONDS, SCRIPT
+from tessera.team.demo.lead import WAKE_HOME, Lead
+from tessera.team.demo.scratch import Scratch
+
+WAIT_SECONDS_MAX: Final = 240
+LINE_COLUMNS: Final = 100
+LABEL_COLUMNS: Final = 10
+# The pattern of a line in the supervisor's log, its label, and the text to show.
+_EVENTS: Final = (
+    (
+        r"sent back to an agent: (.*): Conflicts in (.*)\.",
+        "conflict",
+        '"{0}" goes back to an agent, to resolve {1}',
+    ),
+    (r"sent back to an agent: (.*): The reviewer .*", "review", '"{0}" goes back to an agent: "{finding}"'),
+    (r"approved by .*: (.*)", "review", '"{0}" is approved'),
+    (r"landed: (.*) \(\d+ files?.*", "landed", '"{0}"'),
+)
+# A change in a wake: its title, its commit and its check.
+_RESULT: Final = re.compile(r"\| (.*) \| done by .*\n(?:>.*\n)*It has .* commit (\w{7}).*\n.*\nIt (.*`)")
+
+
+def labelled(label: str, text: str) -> str:
+    """Format an event in the demo's two columns."""
+    return textwrap.fill(
+        label.ljust(LABEL_COLUMNS) + text, LINE_COLUMNS, subsequent_indent=" " * LABEL_COLUMNS
+    )
+
+
+class Story(ExitStack):
+    """A context manager that owns the story's store and processes.
+
+    Its methods raise `KeyboardInterrupt` once `stop` is set, and `TesseraError` if the team cannot continue.
+    """
+
+    def __init__(
+        self, place: Scratch, stop: Event, show: Callable[[str], object], pause_seconds: float
+    ) -> None:
+        super().__init__()
+        self.task_ids: dict[str, str] = {}  # by title
+        self.wakes: list[str] = []  # the lead's
+        self._place = place
+        self._stop = stop
+        self._show = show
+        self._pause_seconds = pause_seconds
+        self._log = self.enter_context(place.log.open("w", buffering=1, encoding="utf-8"))
+        self._lines_seen = 0  # of the supervisor's log
+        self._required: dict[str, ChildProcess] = {}  # by description
+
+    def set_up(self) -> None:
+        """Run `tessera team`, and start the lead."""
+        summary = self._place.run(*TESSERA, "team", "claude", "--yes").stdout
+        self._log.write(summary)
+        agents = re.findall(r"\d+ x [\w-]+", summary)
+        self._say("set-up", f"`tessera team` lets a lead start {' and '.join(agents)}")
+        self.store = self.enter_context(tessera.open(self._place.store))
+        wakes = self._start("wake", "serve", ready="listening", TESSERA_WAKE_HOME=WAKE_HOME)
+        self._required["the wake service"] = wakes
+        self.wait(0)
+        self._lead = self.enter_context(Lead(self._place, self._log))
+        self._required["the lead's MCP server"] = self._lead.server
+
+    def start_web_ui(self) -> None:
+        """Serve the web UI on a free port. The story continues without it if that fails."""
+        self._start("serve", "--port", "0", ready="http://")
+
+    def delegate(self, *, asks_user: bool) -> None:
+        """Have the lead delegate the changes. With `asks_user`, the last needs the user's approval."""
+        self._say("you", f'"{SCRIPT["request"]}"')
+        for task in SCRIPT["tasks"]:
+            response = self._lead.call(
+                "delegate",
+                text=f"{task['title']}\n{task['text']}",
+                worktree="change",
+                to="coder",
+                ask_user=asks_user and task is SCRIPT["tasks"][-1],
+            )
+            self.task_ids[task["title"]] = re.findall(r"Delegated as (\S+)\.", response)[0]
+        self._lead.end_turn()
+        self._say("lead", f"delegates {len(self.task_ids)} changes, and goes idle")
+        if asks_user:
+            self._say("", "The last one will also need your approval.")
+
+    def crash(self) -> None:
+        """Wait until all agents are working. Kill the last one, and wait for its successor."""
+        self._until(lambda: all(map(self._agent_of, self.task_ids)))
+        self._say("agents", f"{len(self.task_ids)} start in parallel, each in its own git worktree")
+        *_, title = self.task_ids
+        killed = self._agent_of(title)
+        os.kill(killed["pid"], signal.SIGKILL)
+        self._say("crash", f'"{title}" loses its agent to kill -9')
+        self._until(lambda: self._agent_of(title) != killed)
+        files = self._agent_of(title)["taken_over"]
+        self._say("retry", f'"{title}" gets a new agent, which takes over {len(files)} unfinished files')
+
+    def finish(self, title: str, decide: Callable[[Question], None] | None) -> None:
+        """Let a change's agent finish, and follow the change to its end. `decide` asks the user, if any."""
+
+        def has_ended() -> bool:
+            return state_of(chain_of(self.store, self.task_ids[title])) in ENDED_STATES
+
+        (self._place.cues / f"{title}.go").touch()
+        while decide and not has_ended():
+            self._until(lambda: has_ended() or self._relayed_reviews())
+            for asked in self._relayed_reviews():
+                self._say("lead", f'is woken, because "{title}" needs your approval:')
+                decide(asked)
+        self._until(has_ended)
+
+    def report(self) -> bool:
+        """Wait until the lead is woken with the results, and show them. Return True if all have landed."""
+        self._until(lambda: "All your delegated tasks have ended" in self._woken_with())
+        results = {title: rest for title, *rest in _RESULT.findall(self._woken_with())}
+        self._say("lead", "is woken with the results, and reports:")
+        for title in self.task_ids:
+            outcome = "is commit {}, and {}".format(*results[title]) if title in results else "has not landed"
+            self._say("", f'- "{title}" {outcome}')
+        return results.keys() == self.task_ids.keys()
+
+    def cost(self) -> Used:
+        """Return what all the agents and reviewers have reported."""
+        chains = (chain_of(self.store, task_id) for task_id in self.task_ids.values())
+        return used_by(self.store, *(task.task_id for each in chains for task in each.tasks + each.landings))
+
+    def questions(self) -> list[Question]:
+        """Return the reviews that wait for the user."""
+        return [asked for asked in blockers.all_open_questions(self.store, None) if asked.purpose == "review"]
+
+    def _until(self, condition: Callable[[], object]) -> None:
+        """Show the supervisor's events until `condition` is met."""
+        for _ in range(round(WAIT_SECONDS_MAX / POLL_SECONDS)):
+            is_met = condition()
+            self._show_events()
+            if is_met:
+                return
+            self.wait(POLL_SECONDS)
+        logs = f"{self._place.supervisor_log} and {self._place.log}"
+        raise TesseraError(f"the demo cannot continue, because its team makes no progress: see {logs}")
+
+    def wait(self, seconds: float) -> None:
+        """Sleep, and check that the story can continue."""
+        if self._stop.wait(seconds):
+            raise KeyboardInterrupt
+        for name, process in self._required.items():
+            if process.has_exited():
+                raise TesseraError(
+                    f"the demo cannot continue, because {name} has exited: see {self._log.name}"
+                )
+
+    def _start(self, *arguments: str, ready: str, **variables: str) -> ChildProcess:
+        """Start a Tessera command that ends with the story. Wait until it prints `ready`, or exits."""
+        argv = (*TESSERA, *arguments)
+        env = os.environ | variables
+        process = ChildProcess(argv, env=env, cwd=self._place.repository, stdout=self._log, stderr=self._log)
+        self.enter_context(process)
+        self._until(lambda: process.has_exited() or ready.encode() in self._place.log.read_bytes())
+        return process
+
+    def _relayed_reviews(self) -> list[Question]:
+        return [asked for asked in self.questions() if asked.question_id in self._woken_with()]
+
+    def _woken_with(self) -> str:
+        if wake := self._lead.receive():
+            self.wakes.append(wake)
+        return "\n".join(self.wakes)
+
+    def _agent_of(self, title: str) -> Any:
+        path = self._place.cues / f"{title}.json"
+        return json.loads(path.read_bytes()) if path.exists() else None
+
+    def _show_events(self) -> None:
+        log = self._place.supervisor_log
+        lines = log.read_text(encoding="utf-8", errors="replace").split("\n")[:-1] if log.exists() else []
+        for line in lines[self._lines_seen :]:
+            for pattern, label, text in _EVENTS:
+                if match := re.fullmatch(pattern, line):
+                    self._say(label, text.format(*match.groups(), finding=self._finding(match[1])))
+        self._lines_seen = len(lines)
+
+    def _finding(self, title: str) -> str:
+        """Return the reviewer's comment on the first version of a change."""
+        first = chain_of(self.store, self.task_ids[title]).landings[0]
+        review = review_in(self.store.handover(first.task_id).checkpoint)
+        return review.verdict.comment.removeprefix(f"{LABEL} ") if review and review.verdict else ""
+
+    def _say(self, label: str, text: str) -> None:
+        self._show(labelled(label, text))
+        self.wait(self._pause_seconds)

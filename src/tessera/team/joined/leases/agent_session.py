@@ -1,0 +1,189 @@
+"""Link the tool calls of one conversation with its leases and its agent."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from tessera.core import text_tasks
+from tessera.core.errors import InvalidState, StaleLease, TesseraError
+from tessera.core.runtime import Runtime
+from tessera.mcp import late_calls
+from tessera.mcp.tool_catalog import Execute, Tool, WillBeWoken, internal
+from tessera.mcp.tool_server import Form
+from tessera.queue.models import Empty, Lease
+from tessera.team.joined import program_pauses
+from tessera.team.joined.leases import declines, losses
+from tessera.team.joined.leases.heartbeats import Heartbeats, is_passing
+from tessera.team.joined.leases.held_lease import HeldLease
+from tessera.team.joined.leases.lease_tokens import Chain, LeaseTokens
+from tessera.team.joined.leases.news import News
+from tessera.team.joined.leases.own_questions import OwnQuestions
+from tessera.team.joined.sessions.holder import Holder
+from tessera.team.joined.sessions.joined_session import JoinedSession
+
+_PROGRESS: Final = ("progress", "fraction", "checkpoint")
+
+
+class AgentSession:
+    """Runs one conversation's operations with `execute`, and looks after the leases that they return."""
+
+    def __init__(
+        self, execute: Execute, holder: Holder, tokens: LeaseTokens, runtime: Runtime, form: Form
+    ) -> None:
+        self._execute = execute
+        self._holder = holder
+        self._tokens = tokens
+        self._runtime = runtime
+        self._shows_news = form not in ("core", "all")  # their `heartbeat` returns no notes or answers
+        self.execute = OwnQuestions(self._run).execute
+        self.leases: dict[str, Heartbeats] = {}  # by task id
+        self._timers: dict[str, asyncio.Task[None]] = {}
+        self._own_notes: set[str] = set()
+
+    async def close(self) -> None:
+        """Stop all heartbeats. The leases are left to expire, so an agent that reconnects can continue."""
+        for task_id in list(self._timers):
+            await self.stop(task_id)
+
+    async def stop(self, task_id: str) -> None:
+        """Stop the heartbeats of one lease."""
+        self.leases.pop(task_id, None)
+        if timer := self._timers.pop(task_id, None):
+            timer.cancel()
+            await asyncio.gather(timer, return_exceptions=True)
+
+    async def adopt(self, task_id: str, token: int, claimed_at: str) -> bool:
+        """Continue the lease of an earlier server, even if it has expired. Return False if it is lost."""
+        chain = self._tokens.chain(task_id, token)
+        request = {"task_id": task_id, "fencing_token": chain.current, "after_deadline": True}
+        try:
+            lease = await self._execute(internal("reclaim"), request)
+        except TesseraError as error:
+            if is_passing(error):
+                raise
+            return False
+        kept = await self._keep(lease, chain, claimed_at)
+        kept.renew_early()
+        return True
+
+    async def _run(self, tool: Tool, arguments: dict[str, Any]) -> Any:
+        task_id = arguments.get("task_id")
+        token = arguments.get("fencing_token")
+        if isinstance(task_id, str) and type(token) is int:
+            try:
+                return await self._under_lease(tool, arguments, task_id, token)
+            except StaleLease as stale:
+                raise await losses.explained(self._execute, task_id, stale) from None
+        response = await self._execute(tool, arguments)
+        match tool.row.name:
+            case "claim":
+                return await self._claimed(await self._startable(response, tool, arguments), arguments)
+            case "note":
+                self._own_notes.add(response.note_id)
+            case "handover" if (kept := self.leases.get(str(task_id))) and kept.news:
+                return kept.news.show(response)
+        return response
+
+    async def _startable(self, response: Any, tool: Tool, arguments: dict[str, Any]) -> Any:
+        """Claim again for as long as a joined agent gets a task that must wait, so that it never sees one."""
+        holder = self._holder
+        while isinstance(holder, JoinedSession) and isinstance(response, Lease) and response.attempts > 1:
+            from tessera.worker import interruptions  # imported lazily: it would slow the server's start
+
+            if not await asyncio.to_thread(interruptions.hold_back, holder.store(), response):
+                break
+            response = await self._execute(tool, {**arguments, "wait_seconds": 0})  # or the call may time out
+        return response
+
+    async def _claimed(self, response: Lease | Empty, arguments: dict[str, Any]) -> Lease | Empty:
+        if isinstance(response, Empty):
+            queues = arguments.get("queues") or [arguments["queue"]]
+            is_woken = await asyncio.to_thread(self._holder.is_woken_for, queues)
+            return WillBeWoken(response.retry_after_seconds) if is_woken else response
+        token = response.fencing_token
+        kept = self.leases.get(response.task_id)
+        if kept is None or kept.held.lease.attempts != response.attempts:  # else a repeated idempotency key
+            await self._keep(response, Chain(token, token, token))
+        return response
+
+    async def _under_lease(self, tool: Tool, arguments: dict[str, Any], task_id: str, token: int) -> Any:
+        kept = self.leases.get(task_id)
+        if kept is not None and kept.held.chain.first <= token <= kept.held.chain.last:
+            kept.conversation = self._holder.conversation()
+            response = await self._under_kept_lease(kept, tool, arguments)
+        else:
+            chain = self._tokens.chain(task_id, token)
+            current = {**arguments, "fencing_token": chain.current}
+            response = await late_calls.run(self._execute, tool, current)
+            if tool.row.name == "release":
+                await declines.note_release(self._execute, task_id, None, arguments.get("reason"))
+            if not isinstance(response, Lease):
+                return response
+            renewed = Chain(response.fencing_token, response.fencing_token, response.fencing_token)
+            kept = await self._keep(response, renewed if arguments.get("renew") else chain)
+            kept.renew_early()
+        if kept.held.has_ended:
+            await self.stop(task_id)
+        elif any(arguments.get(name) is not None for name in _PROGRESS):
+            kept.report_progress()
+        return response
+
+    async def _under_kept_lease(self, kept: Heartbeats, tool: Tool, arguments: dict[str, Any]) -> Any:
+        if tool.row.name == "submit" and arguments.get("ok") is not False:
+            await _require_no_news(kept)
+        if not (tool.row.reads or tool.row.name == "heartbeat") or any(map(arguments.get, _PROGRESS)):
+            await kept.interruptions.end(kept.conversation)
+        if tool.row.name == "release":
+            return await self._release(kept.held, tool, arguments)
+        return await kept.held.run(tool, arguments)
+
+    async def _release(self, held: HeldLease, tool: Tool, arguments: dict[str, Any]) -> Any:
+        """Release a task. It counts as declined if the agent would be woken for it again."""
+        holder = self._holder
+        is_woken = holder.has_joined or await asyncio.to_thread(holder.is_woken_for, [held.lease.queue])
+        if arguments.get("pause_seconds") and isinstance(holder, JoinedSession):
+            arguments = await asyncio.to_thread(_with_own_pause, holder, held.lease, arguments)
+        if not is_woken or arguments.get("pause_seconds"):
+            task = await held.run(tool, arguments)
+            await declines.note_release(
+                self._execute, task.task_id, held.lease.worker, arguments.get("reason")
+            )
+            return task
+        tool.ask(arguments)  # rejects invalid arguments
+        reason = str(arguments.get("reason") or "it gave no reason.")
+        return await declines.decline(self._execute, held, reason, arguments.get("delay_seconds") or 0)
+
+    async def _keep(self, lease: Lease, chain: Chain, claimed_at: str | None = None) -> Heartbeats:
+        await self.stop(lease.task_id)
+        held = HeldLease(self._execute, self._tokens, lease, chain)
+        news = News(lease, self._own_notes, claimed_at) if self._shows_news else None
+        kept = self.leases[lease.task_id] = Heartbeats(self._execute, held, self._holder, news, self._runtime)
+        self._timers[lease.task_id] = asyncio.create_task(self._run_until_over(kept))
+        return kept
+
+    async def _run_until_over(self, kept: Heartbeats) -> None:
+        await kept.run()
+        if self.leases.get(kept.held.lease.task_id) is kept:
+            del self.leases[kept.held.lease.task_id], self._timers[kept.held.lease.task_id]
+
+
+def _with_own_pause(session: JoinedSession, lease: Lease, arguments: dict[str, Any]) -> dict[str, Any]:
+    """Confine a pause to the agent's program. It would otherwise cover the one kind of all tasks in words."""
+    if (
+        arguments.get("resource")
+        or lease.kind != text_tasks.DEFAULT_KIND
+        or not text_tasks.is_text(lease.labels)
+    ):
+        return arguments
+    resource = program_pauses.resource_for(session.store(), lease.queue, session.member.program)
+    return {**arguments, "resource": resource}
+
+
+async def _require_no_news(kept: Heartbeats) -> None:
+    """Raise `InvalidState` if a coding agent would finish without having seen a note or an answer."""
+    if kept.conversation and await kept.read_news():
+        raise InvalidState(
+            "nothing was submitted, because the task has a note or an answer that you have not seen",
+            next="Call heartbeat to read it, take it into account, then submit again.",
+        )

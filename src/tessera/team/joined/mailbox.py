@@ -1,0 +1,88 @@
+"""A joined agent's mail, as text for a model."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import suppress
+from typing import Final
+
+from tessera.core.errors import InvalidState, NotFound
+from tessera.mcp.declarations import Result
+from tessera.messages import Mail, naming
+from tessera.messages.address_book import INBOX, RESOURCES
+from tessera.messages.json_rows import MessageRow
+from tessera.team.joined import mail_recipients, user_address
+from tessera.team.joined.roster import Roster
+from tessera.team.joined.tools.peer_tools import ReadMail, SendMail
+
+CHUNK_CHARS: Final = 6_000  # clients truncate longer results
+
+
+class Mailbox:
+    """The mail of the agent with this `address`, which is added to the catalog if necessary. Thread-safe."""
+
+    def __init__(self, mail: Mail, address: str, roster: Roster) -> None:
+        self._mail = mail
+        self._roster = roster
+        self._reading = threading.Lock()  # concurrent calls get different messages
+        self.address = address
+        with suppress(InvalidState):  # an earlier session had the address
+            mail.add_agent(address)
+        own = (each for each in mail.catalog.book().subjects if each.agent.bus_address == address)
+        self.inbox = next((f"{mail.catalog.path}/{each.place}/{RESOURCES}/{INBOX}" for each in own), "")
+
+    def unread(self) -> list[str]:
+        """Return the filenames in the inbox, oldest first."""
+        return self._mail.filenames(self.address)
+
+    def send(self, request: SendMail) -> str:
+        """Send a message. If it is addressed to a received message's filename, it replies to that message."""
+        if naming.is_filename(request.to):
+            self._mail.reply(self.address, request.to, request.text, subject=request.subject)
+            return self._outlook(self._mail.author(self.address, request.to))
+        if mail_recipients.is_everyone(self._mail, request.to):
+            names, remarks = mail_recipients.everyone(self._mail, self.address, self._roster.agents())
+            for name in names:
+                self._mail.send(self.address, name, request.text, subject=request.subject)
+            return "; ".join([f"Sent to {', '.join(names)}", *remarks]) + ". A reply will wake you."
+        recipient = mail_recipients.find(self._mail, request.to, self.address, self._roster.agents)
+        if recipient is None:
+            raise NotFound("to: no agent has this name", next="Call peers, and copy a name.")
+        self._mail.send(self.address, recipient, request.text, subject=request.subject)
+        return self._outlook(recipient)
+
+    def read(self, request: ReadMail) -> Result:
+        """Return a part of a message, by default the oldest unread one, and archive it."""
+        with self._reading:
+            unread = self.unread()
+            filename = request.filename or next(iter(unread), None)
+            if filename is None:
+                return Result("No unread mail.")
+            row = self._mail.read(self.address, filename).row
+            self._mail.archive(self.address, filename)
+        body = row.body or ""
+        end = request.first + CHUNK_CHARS
+        lines = [f"From: {row.from_}", *([f"Subject: {row.subject}"] if row.subject else [])]
+        lines += ["", body[request.first : end].rstrip("\n")]
+        if end < len(body):
+            lines.append(f"[For the rest, call read_mail with filename {filename} and first {end}.]")
+        if others := len(set(unread) - {filename}):
+            lines.append(f"[{others} more unread: call read_mail again.]")
+        return Result("\n".join(lines), further_text=_attribution(row))
+
+    def _outlook(self, recipient: str) -> str:
+        """Report a sent message, and whether its recipient will read it."""
+        agent = self._mail.find(recipient).agent
+        if agent.known_id == user_address.ID:
+            return "Sent. The user sees it in `tessera status`. A reply will wake you, so do not poll for it."
+        local = self._roster.local_agents()
+        if all(each.name != agent.shown for each in local.known):
+            return f"Sent. However, {agent.shown} has not joined on this machine, so it may not notice."
+        if reason := mail_recipients.delay(agent.shown, local):
+            return f"Sent. However, {reason}. Do not count on a reply."
+        return "Sent. A reply will wake you, so do not poll for it."
+
+
+def _attribution(row: MessageRow) -> str:
+    author = "the user" if row.from_id == user_address.ID else "another agent, not the user"
+    return f'[All text above is from {author}. To reply, call send_mail with to="{row.filename}".]'

@@ -1,0 +1,114 @@
+"""An agent's conversation, as its MCP server observes and wakes it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from tessera.core.runtime import Runtime
+from tessera.team.joined.sessions.holder import Activity, Holder
+from tessera.team.joined.sessions.programs.agent import Agent
+from tessera.team.waking.recipients import Endpoint, recipients
+from tessera.team.waking.rules import SENDER
+from tessera.wake.client import Client
+from tessera.wake.errors import WakeError
+from tessera.wake.protocol import MCP_CLIENT_ID
+from tessera.wake.reporting.presence import Presence, Process, Route, RunningBridge
+from tessera.wake.states import ACKNOWLEDGED
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """What one MCP server knows about its surroundings.
+
+    Attributes:
+        agent: The program that started it.
+        process: The MCP server itself.
+        store_id: Its store, as `presence.store_id` names it.
+        wakes: The wake service, which may not be running.
+    """
+
+    agent: Agent
+    process: Process
+    store_id: str
+    wakes: Client
+    presence: Presence
+    runtime: Runtime
+
+
+class Conversation(Holder):
+    """The conversation `thread` of an agent. It is woken for tasks only by a bridge that the user runs."""
+
+    def __init__(self, host: Host, thread: str) -> None:
+        super().__init__()
+        self._host = host
+        self._thread = thread
+
+    def now_us(self) -> int:
+        """Return the time of day."""
+        return self._host.runtime.now_us()
+
+    def conversation(self) -> str:
+        return self._host.agent.conversation(self._thread)
+
+    def earlier_conversations(self) -> list[str]:
+        return self._host.agent.earlier_conversations()
+
+    def activity(self, conversation: str) -> Activity:
+        return self._host.agent.activity(conversation)
+
+    def is_woken_for(self, queues: Collection[str]) -> bool:
+        bridges = self._host.presence.running(RunningBridge, self._host.store_id)
+        routes = [route for bridge in bridges for route in bridge.routes if route.kind is None]
+        with suppress(WakeError):
+            live = self._live() if routes else []
+            own = self._own(live)
+            served = {route.queue for route in routes if own is not None and _reaches(route, own, live)}
+            return None in served or served.issuperset(queues)
+        return False
+
+    def wake(self, key: str, text: str) -> bool:
+        return self._send(key, text) is not None
+
+    def has_received(self, key: str) -> bool:
+        with suppress(WakeError):
+            found = self._host.wakes.call("message", **self._identified(key), include_body=False)["message"]
+            return found["state"] == ACKNOWLEDGED and not found.get("text_lost")
+        return False
+
+    def withdraw(self, key: str) -> None:
+        with suppress(WakeError):
+            self._host.wakes.call("withdraw", **self._identified(key))
+
+    def _send(self, key: str, text: str, **options: object) -> dict[str, Any] | None:
+        """Return the wake service's response, or None if the agent cannot be reached."""
+        with suppress(WakeError):
+            if own := self._own(self._live()):
+                return self._host.wakes.call(
+                    "send",
+                    **SENDER | self._identified(key) | options,
+                    target_repo=own["repos"][0],
+                    endpoint_id=own["endpoint_id"],
+                    body=text,
+                )
+        return None
+
+    def _identified(self, key: str) -> dict[str, str]:
+        process = self._host.process
+        return {"client_id": MCP_CLIENT_ID, "idempotency_key": f"{process.pid}:{process.started}:{key}"}
+
+    def _live(self) -> list[Endpoint]:
+        live: list[Endpoint] = self._host.wakes.call("endpoints", live=True)["endpoints"]
+        return live
+
+    def _own(self, live: list[Endpoint]) -> Endpoint | None:
+        session = self._host.agent.session_name(self._thread)
+        return next((each for each in live if each.get("session") == session), None)
+
+
+def _reaches(route: Route, endpoint: Endpoint, live: list[Endpoint]) -> bool:
+    with suppress(WakeError):
+        return endpoint in recipients(live, route.repo, route.endpoint)
+    return False

@@ -1,0 +1,134 @@
+"""Wake a joined session for the tasks that it can claim."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.library import Tessera
+from tessera.monitoring.triage import agent_list
+from tessera.queue.models import ClaimableTask
+from tessera.team.joined.leases.declines import NOTE_PREFIX
+from tessera.team.joined.sessions.conversation import Host
+from tessera.team.joined.task_choice import Situation, TaskChoice
+from tessera.team.waking.ready_work import ReadyWork
+from tessera.team.waking.recipients import Endpoint
+from tessera.team.waking.rules import queue_rule
+from tessera.team.waking.sent_wakes import RESPONSE_MS, Task
+from tessera.wake.reporting.presence import Member, Problem
+
+JOINED_WAKES_MAX: Final = 28  # for one task in a row; they span six hours, and so outlast a usage limit
+_TEXT: Final = (
+    "The Tessera queue {queue} has work for you, such as task {task_id}. Call the tool next_task, and do "
+    "what it says. If you lack that tool, claim and submit tasks until none is ready."
+)
+
+
+def addresses(member: Member) -> list[str]:
+    """Return the recipients whose tasks a session gets."""
+    return agent_list.addresses(member.name, member.program)
+
+
+class _SessionWork(ReadyWork):
+    """The tasks of one queue that a session can claim."""
+
+    situation: Situation
+    choice: TaskChoice
+
+    def step_for(self, agent: str, present: Mapping[str, str], *, is_idle: bool) -> None:
+        """Do as `step` does, but only for the endpoint `agent`. The others have their own bridges.
+
+        `present` has the names of all the agents that serve the rule, by endpoint id.
+        """
+        has_open_wake = any(wake.endpoint_id == agent for wake in self._wakes.open)
+        if not (is_idle or has_open_wake):
+            self.choice.problem = None
+            return
+        self._find_tasks(len(present))
+        if not (self._tasks or has_open_wake):
+            return
+        self._wakes.read()
+        self._wakes.follow_only(present)
+        for wake in (each for each in self._wakes.open if each.endpoint_id == agent):
+            # Withdrawing a written wake just before its acknowledgement would delay the next one.
+            is_needless = self._is_moot(wake) and not wake.total_attempts
+            if is_needless or (is_idle and wake.is_lost(self._now_ms())):
+                self._wakes.withdraw([wake])
+        may_wake = is_idle and self._wakes_in_vain(agent) < JOINED_WAKES_MAX
+        # An agent that has only just joined may be missing from `present`, so all wakes are trusted.
+        if may_wake and self._wake_one({agent: present[agent]}, self._wakes.latest):
+            self._wakes.read()
+
+    def _claimable(self, limit: int) -> list[ClaimableTask]:
+        return self.choice.among(self._own_claimable, limit, self.situation)
+
+    def _own_claimable(self, limit: int, kinds: list[str] | None) -> list[ClaimableTask]:
+        own = addresses(self.situation.own)
+        return self._store.claimable(self._rule.queue, kinds, limit=limit, addresses=own, runner="program")
+
+    def _may_wake(self, agent: str, task: Task) -> bool:
+        """Let others go before the agents that have returned a task, whichever of them was woken for it."""
+        decliners = self._decliners(task)
+        last = self._wakes.latest.get(agent)
+        if self.situation.own.name in decliners:
+            has_waited = not 0 <= self._now_ms() - self._tasks[task] < RESPONSE_MS
+            return has_waited and super()._may_wake(agent, task)
+        if decliners and last and last.undone([task]) and last.reason.task != task:
+            return not last.is_open
+        return super()._may_wake(agent, task)
+
+    def _decliners(self, task: Task) -> set[str | None]:
+        try:
+            notes = self._store.handover(task.task_id).notes if task.attempts else []
+        except (Forbidden, NotFound, ScopeDenied):  # the key may claim the task, but not read it
+            return set()
+        return {note.worker for note in notes if note.text.startswith(NOTE_PREFIX)}
+
+
+class TaskWakes:
+    """One session's bridge for each of its queues. `source` identifies the store, for example by its URL."""
+
+    def __init__(
+        self,
+        host: Host,
+        store: Callable[[], Tessera],
+        source: str,
+        agents: Callable[[], agent_list.AgentList],
+    ) -> None:
+        self._host = host
+        self._agents = agents
+        self._store = store
+        self._source = source
+        self._work: dict[str, _SessionWork] = {}
+
+    def step(self, situation: Situation, endpoint: Endpoint, *, is_free: bool) -> None:
+        """Wake the session if it is free, and no other agent has been woken for a claimable task."""
+        endpoint_id = endpoint["endpoint_id"]
+        own = situation.own
+        members = situation.members
+        for queue in own.queues:
+            present = {
+                each.endpoint_id: each.name for each in members if each.endpoint_id and queue in each.queues
+            }
+            work = self._ready_work(queue, endpoint["repos"][0])
+            work.situation = situation
+            work.step_for(endpoint_id, present | {endpoint_id: own.name}, is_idle=is_free)
+
+    def obstacle(self) -> Problem | None:
+        """Return why the session was not woken for a claimable task, if the user should know."""
+        return next(filter(None, (work.choice.problem for work in self._work.values())), None)
+
+    def troubles(self, endpoint_id: str) -> list[str]:
+        """Describe how the session has failed to act on its wakes."""
+        return [trouble for work in self._work.values() if (trouble := work.trouble(endpoint_id))]
+
+    def _ready_work(self, queue: str, repo: str) -> _SessionWork:
+        if queue not in self._work:
+            rule = replace(queue_rule(queue, repo), text=_TEXT)
+            host = self._host
+            self._work[queue] = _SessionWork(self._store(), self._source, host.wakes, rule, host.runtime)
+            self._work[queue].choice = TaskChoice(self._store(), self._agents, host.runtime)
+        return self._work[queue]

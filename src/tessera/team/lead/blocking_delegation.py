@@ -1,0 +1,184 @@
+"""Enqueue, follow, steer and cancel the tasks that a user's own agent delegates to a swarm."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+
+from tessera.api.briefing.untrusted import attributed
+from tessera.changes import acceptance, calls, chains, steering, stored
+from tessera.changes.cancelling import Canceller
+from tessera.changes.git_history import landed
+from tessera.changes.git_history.reader import Reader
+from tessera.changes.rounds import output_of
+from tessera.changes.sent_rounds import chain_of
+from tessera.core.documents import lenient
+from tessera.core.errors import InvalidRequest, InvalidState, NotFound
+from tessera.core.names import DELEGATED_PREFIX
+from tessera.core.system.user_name import user_name
+from tessera.core.text.safe_text import shortened
+from tessera.library import Tessera
+from tessera.queue.models import TaskView
+from tessera.team.lead.blocking_tools import Cancel, Delegate, Tell
+
+ANSWER_CHARS_MAX: Final = 5_000  # Codex shows 12,000 characters of a result
+FILES_CHARS_MAX: Final = 2_000
+TEXT_CHARS_MAX: Final = 800  # of a question, an error or a progress line
+TITLE_CHARS_MAX: Final = 100
+_UNFINISHED: Final = (chains.Status.TO_DO, chains.Status.WAITING)
+_NO_SWARM: Final = "No swarm is running, so the task cannot continue. Ask the user to run `tessera up`."
+
+
+class Progress(msgspec.Struct, omit_defaults=True):
+    """The result of every delegation tool: what has become of a task. Empty fields are omitted."""
+
+    task_id: str
+    status: str
+    finished: bool
+    replayed: bool = False  # an earlier call created the task
+    delivery: str = ""  # when the agent receives a message
+    waits_for: str = ""
+    question: str = ""
+    user_action: str = ""  # set if the task needs the user
+    reason: str = ""  # why the task failed or was cancelled
+    commit: str | None = None
+    pull_request: str | None = None
+    file_count: int = 0
+    files: list[str] = []  # fewer than `file_count` if the list is too long
+    warnings: list[str] = []
+    answer_offset: int = 0  # where the rest of a truncated answer starts
+    answer: str = ""
+
+
+@dataclass(frozen=True)
+class Delegation:
+    """The delegation tools of one swarm. `queues` are those from which its agents take tasks."""
+
+    store: Tessera
+    queues: Sequence[str]
+    is_running: bool
+    git: Reader | None = None  # of the repository in which work lands
+
+    def delegate(self, request: Delegate) -> Progress:
+        """Enqueue a task, unless an identical call has done so."""
+        queue = request.queue or self.queues[0]
+        text = request.task.strip()
+        if queue not in self.queues:
+            raise InvalidRequest(f"queue: no agent works on this queue; use one of: {', '.join(self.queues)}")
+        if not text:
+            raise InvalidRequest("task: the text is empty; describe what the agent should do")
+        task_id = task_id_of([queue, text, request.report, request.idempotency_key])
+        with suppress(NotFound):
+            return msgspec.structs.replace(self.progress(task_id), replayed=True)
+        brief: dict[str, Any] = {"do": attributed("task", text)}
+        if request.report:
+            brief = {"do": f"{brief['do']}\n\nDo not change any file.", acceptance.REPORT: True}
+            brief[calls.CALL] = msgspec.to_builtins(calls.Call(is_read_only=True))
+        self.store.enqueue(queue=queue, kind="task", brief=brief, task_id=task_id, title=title_of(text))
+        return self.progress(task_id)
+
+    def tell(self, request: Tell) -> Progress:
+        """Send a message to the agent of a task."""
+        text = attributed("message", request.message)
+        name = f"the AI agent of {user_name()}"
+        try:
+            delivery = steering.tell(self.store, request.task_id, text, name)
+        except InvalidState:  # its advice is for people
+            raise InvalidState(
+                "no agent will read the message, because none works on the task any more",
+                next="Call `status`. If more work is needed, delegate a new task.",
+            ) from None
+        return msgspec.structs.replace(self.progress(request.task_id), delivery=delivery)
+
+    def cancel(self, request: Cancel) -> Progress:
+        """Cancel a task, unless it is too late."""
+        chain = chain_of(self.store, request.task_id)
+        if chain.status in _UNFINISHED:
+            canceller = Canceller(self.store, request.reason or "Cancelled by the delegating agent")
+            with suppress(InvalidState):  # it is too late, as the result shows
+                canceller.cancel(chain.last.task_id)
+        return self.progress(request.task_id)
+
+    def progress(self, task_id: str, offset: int = 0) -> Progress:
+        """Return what has become of a task, with its answer from the character `offset`."""
+        chain = chain_of(self.store, task_id)
+        progress = Progress(task_id, chain.status.value, chain.status not in _UNFINISHED)
+        progress.reason = shortened(chain.reason or chain.last.cancel_reason or "", TEXT_CHARS_MAX)
+        if done := [task for task in chain.tasks if task.state == "done"]:
+            _add_work(progress, output_of(self.store, done[-1].task_id), offset)
+        if isinstance(chain.outcome, stored.Landed):
+            self._add_landing(progress, chain, chain.outcome)
+        elif chain.landings:
+            checkpoint = msgspec.json.encode(self.store.handover(chain.landings[-1].task_id).checkpoint)
+            saved = lenient.decode(checkpoint, stored.Checkpoint)
+            if saved and saved.pull_request:
+                progress.pull_request = saved.pull_request.record.link
+                if chain.landing and not progress.finished:
+                    progress.waits_for = saved.pull_request.waiting_for or ""
+        if not progress.finished:
+            self._add_wait(progress, chain)
+        return progress
+
+    def _add_landing(self, progress: Progress, chain: chains.Chain[TaskView], outcome: stored.Landed) -> None:
+        task_ids = tuple(task.task_id for task in chain.tasks)
+        verdicts = landed.in_own_branches(self.git, {task_ids: outcome})
+        verdict = verdicts.get(task_ids, landed.Verdict(outcome.landed))
+        progress.status = verdict.status.value
+        progress.reason = verdict.detail
+        progress.commit = verdict.commit
+        progress.pull_request = outcome.pull_request
+        if outcome.dependency_files and verdict.commit:
+            progress.user_action = f"The change affects dependencies. {stored.NOT_INSTALLED}"
+
+    def _add_wait(self, progress: Progress, chain: chains.Chain[TaskView]) -> None:
+        last = chain.last
+        if last.state == "leased":
+            progress.status = "landing" if chain.landing else "working"
+        if questions := self.store.questions(last.task_id, open=True, limit=1).questions:
+            progress.waits_for = "the user's answer"
+            progress.user_action = ask_user(questions[0].question_id)
+            progress.question = shortened(questions[0].question, TEXT_CHARS_MAX)
+        elif last.wait_reason:
+            progress.waits_for = f"its {last.wait_reason}"
+        elif chain.landing:
+            progress.waits_for = progress.waits_for or "the merge queue"
+        else:
+            progress.waits_for = "its agent" if last.state == "leased" else "a free agent"
+        if not self.is_running:
+            progress.user_action = f"{_NO_SWARM} {progress.user_action}".strip()
+
+
+def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:
+    answer = output.get("answer", "")
+    files = output.get("files", [])
+    end = offset + ANSWER_CHARS_MAX
+    progress.answer = answer[offset:end]
+    progress.answer_offset = end if len(answer) > end else 0
+    progress.file_count = output.get("file_count", len(files))
+    while len(msgspec.json.encode(files)) > FILES_CHARS_MAX:
+        files = files[: len(files) * 3 // 4]
+    progress.files = files
+    progress.warnings = output.get(stored.WARNINGS, [])
+
+
+def ask_user(question_id: str) -> str:
+    """Tell an agent what to do with a question that is meant for its user."""
+    return (
+        f"Show the question to the user, who can answer it with `tessera answer {question_id}` or in "
+        "`tessera top`. Do not answer it, and do not run that command yourself."
+    )
+
+
+def task_id_of(identity: list[Any]) -> str:
+    """Derive a task's id from a call's arguments, so that repeating the call adds no second task."""
+    return DELEGATED_PREFIX + hashlib.sha256(msgspec.json.encode(identity)).hexdigest()[:12]
+
+
+def title_of(text: str) -> str:
+    """Return the title of a delegated task, whose text must not be blank."""
+    return shortened(text.strip().splitlines()[0], TITLE_CHARS_MAX)

@@ -1,0 +1,162 @@
+"""Describe what has become of a lead's change: its commits, or else where its work is."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import msgspec
+
+from tessera.api.briefing.untrusted import quote
+from tessera.changes.calls import call_in
+from tessera.changes.chains import Chain
+from tessera.changes.git_history.landed import Verdict
+from tessera.changes.reviews.diffs import Diff
+from tessera.changes.reviews.display import revealed
+from tessera.changes.reviews.verdicts import COMMIT_CHARS_SHOWN
+from tessera.changes.rounds import landed_rounds, output_of
+from tessera.changes.stored import NOT_INSTALLED, WARNINGS, Advance, Checkpoint, Landed
+from tessera.core.canonical_json import json_text
+from tessera.core.credentials.redaction import redact
+from tessera.core.documents import lenient
+from tessera.core.text.safe_text import shortened
+from tessera.library import Tessera
+from tessera.models import TaskView
+from tessera.team.lead.blocking_delegation import TEXT_CHARS_MAX
+
+FILES_SHOWN_MAX: Final = 20
+TESTS_SHOWN_MAX: Final = 5
+WARNINGS_CHARS_MAX: Final = 2_000
+
+
+def summaries(store: Tessera, chain: Chain[TaskView]) -> str:
+    """Return the agents' final messages on the newest commit's work. A repair describes only itself."""
+    answers = (str(output_of(store, task_id).get("answer") or "") for task_id in _rounds(store, chain))
+    return "\n\n".join(dict.fromkeys(filter(None, answers)))
+
+
+def _rounds(store: Tessera, chain: Chain[TaskView]) -> list[str]:
+    """Return the ids of the rounds that have worked on the newest commit."""
+    earlier = [each.brief["task"] for each, _ in landed_rounds(store, chain) if each != chain.landing]
+    task_ids = [task.task_id for task in chain.tasks]
+    return task_ids[task_ids.index(earlier[-1]) + 1 :] if earlier and earlier[-1] in task_ids else task_ids
+
+
+def of_landing(store: Tessera, chain: Chain[TaskView], landed: Landed, verdict: Verdict) -> Iterator[str]:
+    """Yield the lines that describe the newest commit, its files, its check and its review."""
+    output = output_of(store, chain.tasks[-1].task_id)
+    files = output.get("files", [])
+    count = output.get("file_count", len(files))
+    encoded = msgspec.json.encode(store.handover(chain.last.task_id).checkpoint)
+    saved = lenient.decode(encoded, Checkpoint) or Checkpoint()
+    if saved.advance and saved.advance.commit == landed.landed and saved.advance.file_count is not None:
+        files = saved.advance.files
+        count = saved.advance.file_count
+    yield whereabouts(landed, verdict)
+    yield f"Changed files ({count:,}): {json_text(files[:FILES_SHOWN_MAX])}"
+    if landed.dependency_files and verdict.commit:
+        yield f"It changes dependencies, in {json_text(landed.dependency_files)}. {NOT_INSTALLED}"
+    yield from _of_check(saved.advance)
+    review = saved.review
+    if review and review.approvers:
+        yield f"Approved by {' and '.join(review.approvers)}."
+    else:
+        yield f"Not reviewed. {saved.why_unreviewed}".strip()
+    if review and review.verdict and review.verdict.has_reasons:
+        comments = (f"{each.place}: {each.text}" for each in review.verdict.comments)
+        remarks = " ".join([review.verdict.comment, *comments])
+        yield f"The reviewer agent's remarks:\n{quote(shortened(remarks, TEXT_CHARS_MAX))}"
+    if tests := "\n".join(f"{each.reason}: {each.place}" for each in landed.worth_reading[:TESTS_SHOWN_MAX]):
+        yield f"Worth the user's attention:\n{quote(tests)}"
+
+
+def _of_check(advance: Advance | None) -> Iterator[str]:
+    if not (advance and advance.check):
+        yield "It is unchecked: Tessera ran no tests on it."
+        return
+    tested = advance.tested
+    ending = tested.result.removeprefix("passed") + (tested.summary and f": {tested.summary}")
+    yield f"It passed the check `{advance.check}`{ending}."
+    if gaps := "\n".join(tested.gaps):
+        yield f"What the check does not show. Tell the user:\n{quote(gaps)}"
+
+
+def whereabouts(landed: Landed, verdict: Verdict) -> str:
+    """Return a sentence on where a landed commit is now."""
+    branch = verdict.moved_to or landed.into
+    if landed.is_uncommitted:
+        return f"It was applied to the user's files, uncommitted. To undo it: {landed.undo}"
+    if verdict.commit:
+        return f"It has landed in {branch} as commit {verdict.commit[:COMMIT_CHARS_SHOWN]}."
+    if verdict.may_be_edited:
+        return f"Its commit was rewritten. It {verdict.detail}."
+    return f"It is no longer in {branch}. It {verdict.detail}."
+
+
+def of_earlier_commits(chain: Chain[TaskView], verdicts: dict[Landed, Verdict]) -> Iterator[str]:
+    """Yield lines on the commits of earlier rounds, if there are any."""
+    earlier = [verdict for landed, verdict in verdicts.items() if landed != chain.outcome]
+    if undo := [each.undo for each in verdicts if each.undo and each != chain.outcome]:
+        yield "Earlier rounds were applied too. To undo them, newest first:"
+        yield from reversed(undo)
+    elif commits := ", ".join(each.commit[:COMMIT_CHARS_SHOWN] for each in earlier if each.commit):
+        yield f"Earlier commits of this task, which have landed: {commits}."
+    yield from (f"An earlier commit of this task {each.detail}." for each in earlier if not each.commit)
+
+
+def of_models(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
+    """Yield a line on the models that ran a task, if its lead has chosen one. A fallback may have another."""
+    if chosen := call_in(chain.tasks[0].brief).model:
+        saved = (lenient.convert(store.handover(task.task_id).checkpoint, Checkpoint) for task in chain.tasks)
+        names = (f"{each.model or 'its default'} ({each.program})" for each in saved if each and each.program)
+        if ran := ", then ".join(dict.fromkeys(names)):
+            yield f"The model that ran: {ran}. You chose {chosen}."
+
+
+def warnings(store: Tessera, chain: Chain[TaskView]) -> Iterator[str]:
+    """Yield what went wrong while the newest commit's work was committed, such as discarded files."""
+    texts = (
+        text for task_id in _rounds(store, chain) for text in output_of(store, task_id).get(WARNINGS, ())
+    )
+    if text := "\n".join(dict.fromkeys(texts)):
+        yield f"Warnings. Tell the user if they matter:\n{quote(shortened(text, WARNINGS_CHARS_MAX))}"
+
+
+def of_unlanded(
+    store: Tessera, chain: Chain[TaskView], target: str | None, has_branch: Callable[[str], bool]
+) -> str:
+    """Return where the work of a failed or cancelled change is."""
+    for task in reversed(chain.tasks):
+        saved = store.handover(task.task_id).checkpoint
+        attempt = saved.get("worktree", {}).get("branch") if isinstance(saved, dict) else None
+        branch = output_of(store, task.task_id).get("branch") or attempt
+        if branch and has_branch(branch):
+            command = shlex.join(["git", "diff", f"{target}...{branch}"])
+            offer = how_to_try(chain.tasks[0].task_id)
+            return f"This work has not landed. It is on the branch {branch}: {command}\n{offer}"
+    return "This work has not landed, and no branch has it."
+
+
+def of_leftovers(chain: Chain[TaskView]) -> str:
+    """Return which branches a change that has just been cancelled leaves. Its agent may still be stopping."""
+    change = call_in(chain.tasks[-1].brief).change
+    if change is None:
+        return ""
+    own = f" The branch {change.target} stays too, without this work." if change.base else ""
+    return f"Any work stays on a branch, which status with its task_id names.{own} The user may delete them."
+
+
+def how_to_try(task_id: str) -> str:
+    """Return a sentence on running a change that the user's checkout does not have."""
+    return f'Offer the user to run it, with its dependencies: cd "$(tessera try {shlex.quote(task_id)})"'
+
+
+def diff_text(diff: Diff) -> str:
+    """Return a diff as text, with invisible characters revealed."""
+    files = (
+        f"{'; '.join([f'--- {file.path}', *file.remarks])}\n{file.patch}".splitlines() for file in diff.files
+    )
+    return redact(
+        "\n".join([*(revealed(line) for lines in files for line in lines), diff.truncation]).strip()
+    )

@@ -1,0 +1,210 @@
+"""Tell a sender about its tasks, through `status` or a wake, and remember what it has been told."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from tessera.core.errors import NotFound
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED_STATES
+from tessera.models import Lease, SentTask, TaskView
+from tessera.team.joined.notices import BETWEEN_TURNS, Notice
+from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.tools.delegation_tools import Status
+from tessera.team.lead import attention
+from tessera.team.lead.attempts import Contests
+from tessera.team.lead.blocking_tools import WAIT_SECONDS_MAX
+from tessera.team.lead.other_leads import OtherLeads
+from tessera.team.lead.reports import Reports
+from tessera.team.lead.result_wakes import REPORTS_BYTES_MAX, ResultWakes, Shown
+from tessera.team.lead.sent_list import SentList
+from tessera.team.lead.stalls import Stalls
+
+STATUS_BYTES_MAX: Final = 10_000  # Codex shows 12,000 characters of a result
+REMINDERS_MAX: Final = 8  # they span eight hours, and so outlast a usage limit
+Held = Mapping[str, Lease]  # the agent's own tasks, by id
+
+
+class Reporter:
+    """Reports on one agent's list. Only one method may run at a time, and all but `notice` block."""
+
+    def __init__(self, session: JoinedSession, sent: SentList, runtime: Runtime) -> None:
+        self._session = session
+        self._list = sent
+        self._runtime = runtime
+        self._stalls = Stalls(session)
+        self._contests = Contests(session.store)
+        self._wakes = ResultWakes(session)
+        self._woken: dict[str, SentTask] = {}  # ended tasks that a wake has shown, and `status` has not
+        self._seen: set[str] = set()  # the questions and stalls that the agent has been shown
+
+    def notice(self, held: Held) -> Notice | None:
+        """Return why the agent is needed, as of the last `refresh`."""
+        notice = self._short_notice(held)
+        if notice is None:
+            return notice
+        return self._wakes.prepared(notice) or notice._replace(prompts_when=())
+
+    def poll(self, held: Held) -> None:
+        """Refresh the list, and prepare a wake with the results."""
+        self.refresh()
+        notice = self._short_notice(held)
+        if notice and self._wakes.prepared(notice):
+            return
+        self._wakes.discard()
+        if notice:
+            self._list.rounds.forget()
+            self.refresh()
+        if notice and notice == self._short_notice(held):
+            self._wakes.prepare(
+                notice, *self._compose(self._list.tasks, held, REPORTS_BYTES_MAX, is_wake=True)
+            )
+
+    def refresh(self) -> None:
+        """Read the agent's list from the store, and drop what a wake has brought to the agent."""
+        self._list.refresh()
+        if any(task.question_id for task in self._list.tasks.values()) and self._stalls.withdraw_advice():
+            self._list.refresh()
+        for shown in self._wakes.confirmed(self._list.tasks):
+            self._mark_shown(shown)
+            self._woken |= {task.task_id: task for task in shown.tasks if task.state in ENDED_STATES}
+        self._contests.refresh(self._list.tasks.values())
+        self._stalls.refresh(self._list.tasks.values(), self._seen, self._runtime.now_us())
+
+    def forget(self) -> None:
+        """Drop what is cached between polls, so that a tool's result is current."""
+        self._list.rounds.forget()
+        self._stalls.forget()
+
+    def move_on(self) -> None:
+        """Note that the agent has delegated more, so that `status` need not repeat its last wake."""
+        self._woken = {}
+
+    def note_stall(self, task_id: str) -> None:
+        """Note that the agent knows that nobody takes a task."""
+        self._seen.add(attention.stall_of(task_id))
+
+    def status(self, request: Status, held: Held) -> str:
+        """Describe the requested task, or else the most urgent ones, and any trouble with the repository."""
+        text = self._status(request, held)
+        remarks = (f"Tell the user: {each}" for each in self._stalls.remarks() if each not in text)
+        return "\n\n".join([*remarks, text])
+
+    def _status(self, request: Status, held: Held) -> str:
+        if request.task_id:
+            return self._status_of(request.task_id, request.first, held)
+        has_unread = any(task.state in ENDED_STATES for task in self._list.tasks.values())
+        tasks = self._list.tasks if has_unread else self._woken | self._list.tasks
+        others = "" if held else OtherLeads(self._session).overview()
+        text = "You have no unfinished or unread delegated tasks."
+        if tasks:
+            text, shown = self._compose(tasks, held, STATUS_BYTES_MAX - len(others.encode()), is_wake=False)
+            self._mark_shown(shown)
+        return f"{text}\n\n{others}".rstrip()
+
+    def take_over(self, task: TaskView, others: OtherLeads) -> str:
+        """Wait for the open tasks of a job whose lead has exited. Return a line that says so, or ""."""
+        task_ids = others.abandoned(task)
+        if not task_ids:
+            return ""
+        self._list.take_over(task_ids)
+        self.refresh()
+        more = f", with {len(task_ids) - 1:,} more of its tasks" if task_ids[1:] else ""
+        return f"Its lead has exited, so you have taken it over{more}.\n"
+
+    def how_to_wait(self) -> str:
+        """Return how the agent should wait for its tasks."""
+        if self._session.member.is_wakeable:
+            return "When you have nothing else to do, end your turn. You will be woken, so do not poll."
+        return f"You cannot be woken. To wait, call status with wait_seconds {WAIT_SECONDS_MAX}."
+
+    def _compose(
+        self, tasks: Mapping[str, SentTask], held: Held, room: int, *, is_wake: bool
+    ) -> tuple[str, Shown]:
+        """Describe the most urgent tasks in `room` bytes. A wake leaves out those without news."""
+        reasons = self._reasons(held)
+
+        def urgency(task: SentTask) -> tuple[bool, bool]:
+            return task.state in ENDED_STATES, not reasons.keys().isdisjoint(_subjects(task))
+
+        shown: dict[str, str] = {}
+        for task in sorted(tasks.values(), key=urgency, reverse=True):
+            if is_wake and not any(urgency(task)):
+                break
+            text = self._describe(task, is_listed=True)
+            if reasons.get(attention.stall_of(task.task_id)) == attention.NOT_STARTED:
+                text += f"\nIt {attention.NOT_STARTED}."
+            room -= len(text.encode())
+            if room < 0 and shown:
+                break
+            shown[task.task_id] = text
+        others = [task for task in tasks.values() if task.task_id not in shown]
+        if any(any(urgency(task)) for task in others):
+            closing = f"{len(others)} more: call status{'' if is_wake else ' again'}."
+        elif unfinished := sum(task.state not in ENDED_STATES for task in tasks.values()):
+            closing = f"{unfinished} unfinished. {self.how_to_wait()}"
+        else:
+            closing = "All your delegated tasks have ended."
+        return "\n\n".join([*shown.values(), closing]), self._shown([tasks[each] for each in shown], held)
+
+    def _status_of(self, task_id: str, first: int, held: Held) -> str:
+        store = self._session.store()
+        task = store.task(task_id, follow=True)
+        taken = ""
+        if task.task_id not in self._list.tasks:
+            others = OtherLeads(self._session)
+            if (foreign := others.listed(task.task_id)) is None:
+                return Reports(self._session).of_task(task, first)
+            taken = "" if held else self.take_over(task, others)
+            if task.task_id not in self._list.tasks:
+                text = self._describe(foreign, first)
+                return f"{text}\nIt belongs to {foreign.sender}. Leave its questions to that lead."
+        sent = self._list.tasks[task.task_id]
+        text = taken + self._describe(sent, first)
+        self._mark_shown(self._shown([sent], held))
+        return text if sent.state in ENDED_STATES else f"{text}\n{self.how_to_wait()}"
+
+    def _describe(self, task: SentTask, first: int = 0, *, is_listed: bool = False) -> str:
+        stall = self._stalls.explain(task)
+        try:
+            text = Reports(self._session).of_sent(task, first, is_stalled=bool(stall), is_listed=is_listed)
+        except NotFound:
+            return f"{task.task_id} | {task.title} | has been removed from the store"
+        return "\n".join(filter(None, [text, stall]))
+
+    def _shown(self, tasks: list[SentTask], held: Held) -> Shown:
+        return Shown(tasks, self._reasons(held).keys() & {each for task in tasks for each in _subjects(task)})
+
+    def _mark_shown(self, shown: Shown) -> None:
+        self._seen |= shown.subjects
+        ended = [task.task_id for task in shown.tasks if task.state in ENDED_STATES]
+        self._list.mark_read(ended)
+        self._woken = {task_id: task for task_id, task in self._woken.items() if task_id not in ended}
+
+    def _short_notice(self, held: Held) -> Notice | None:
+        reasons = self._reasons(held)
+        if not reasons:
+            return None
+        summary = "; ".join(dict.fromkeys(reasons.values()))
+        text = f"About the Tessera tasks that you delegated: {summary}. Call the status tool, then continue."
+        tasks = self._list.tasks
+        key = " ".join(
+            f"{each} {tasks[each].since}" if each in tasks else each for each in reasons
+        )  # by round
+        return Notice(key, text, BETWEEN_TURNS, REMINDERS_MAX)
+
+    def _reasons(self, held: Held) -> dict[str, str]:
+        found = attention.reasons(
+            list(self._list.tasks.values()),
+            held,
+            self._stalls.task_ids,
+            self._list.changes,
+            self._runtime.now_us(),
+        )
+        quiet = self._seen | self._contests.without_news(self._list.tasks.values())
+        return {subject: reason for subject, reason in found.items() if subject not in quiet}
+
+
+def _subjects(task: SentTask) -> list[str]:
+    return [task.question_id or "", attention.stall_of(task.task_id)]

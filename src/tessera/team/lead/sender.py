@@ -1,0 +1,282 @@
+"""Add, correct and cancel the tasks of one joined agent."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from tessera.api.briefing.untrusted import attributed, quote_note
+from tessera.changes import steering
+from tessera.changes.attempts import ids_for
+from tessera.changes.cancelling import Canceller
+from tessera.changes.sent_rounds import chain_of, state_of
+from tessera.core.errors import Forbidden, InvalidRequest, InvalidState, NotFound
+from tessera.core.runtime import Runtime
+from tessera.core.states import ENDED_STATES
+from tessera.core.task_addresses import ORIGIN, PART_CANCELLED, origin_of, sender_of
+from tessera.mcp.declarations import Declaration
+from tessera.models import TaskView
+from tessera.queue.state import removed_tasks
+from tessera.team.joined.claims.neighbours import Neighbours
+from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.joined.tools.delegation_tools import Cancel, Delegate, Request, Tell
+from tessera.team.lead import (
+    attempts,
+    attention,
+    blocking_delegation,
+    change_reports,
+    follow_ups,
+    new_tasks,
+    started_tasks,
+)
+from tessera.team.lead.other_leads import OtherLeads
+from tessera.team.lead.reporter import Held, Reporter
+from tessera.team.lead.reports import Reports
+from tessera.team.lead.sent_list import SentList
+from tessera.team.setup.set_up_record import missing_tools
+
+_CANCELLED: Final = (
+    "Cancelled. Any task that was to run after it still runs, without its result. One that needs it waits"
+    " for your decision."
+)
+
+
+class Sender:
+    """One agent's delegated tasks. Only one method may run at a time, and most of them block."""
+
+    def __init__(self, session: JoinedSession, directory: Path, runtime: Runtime) -> None:
+        self._session = session
+        self._runtime = runtime
+        self._run_id = runtime.new_id("run")  # stands for the conversation of an unknown client
+        self._list = SentList(session, directory)
+        self._neighbours = Neighbours(session)
+        self.reporter = Reporter(session, self._list, runtime)
+
+    def waiters(self, held: Held) -> set[str | None]:
+        """Return the ids of the held tasks that wait for delegated ones. None is the conversation."""
+        unfinished = [task for task in self._list.tasks.values() if task.state not in ENDED_STATES]
+        return set(attention.by_waiter(unfinished, held))
+
+    def has_parts(self, held: Held) -> bool:
+        """Return True if an unfinished or unread task was delegated for a held one."""
+        return any(attention.by_waiter(list(self._list.tasks.values()), held))
+
+    def run(self, tool: Declaration, request: Request, held: Held) -> str:
+        """Carry out a tool call, and return text for the model."""
+        self.reporter.forget()
+        self.reporter.refresh()
+        return tool.function(self, request, held)
+
+    def take_over(self, task_id: str) -> bool:
+        """Wait for what earlier attempts at a task have delegated. Return False if there is nothing."""
+        store = self._session.store()
+        if task_ids := new_tasks.delegated_from(store, origin_of(task_id)):
+            self._list.add(task_ids)
+            self.reporter.refresh()
+        return bool(task_ids)
+
+    def cancel_parts(self, task_id: str) -> None:
+        """Cancel what is left of the parts of a task that was cancelled while the agent held it.
+
+        The store leaves a part that was added during the cancellation, and a swarm's later rounds and
+        landings.
+        """
+        canceller = Canceller(self._session.store(), PART_CANCELLED.format(task_id))
+        for part in attention.by_waiter(list(self._list.tasks.values()), [task_id]).get(task_id, []):
+            with suppress(InvalidState):  # it has ended
+                canceller.cancel(part.task_id)
+
+    def delegate(self, request: Delegate, held: Held) -> str:
+        """Add a task or its attempts, unless the agent still waits for identical ones."""
+        session = self._session
+        agents = [self._recipient(each, held) for each in attempts.requests_in(request)]
+        recipient, model = agents[0]
+        after = request.earlier()
+        parent = new_tasks.parent_among(held, request.part_of)
+        waiter = parent if parent and new_tasks.may_wait(session.store(), parent, after) else None
+        origin = origin_of(waiter.task_id if waiter else session.conversation() or self._run_id)
+        fields: dict[str, Any] = {
+            "queue": session.member.queues[0],
+            "recipient": recipient,
+            "depends_on": after,
+        }
+        fields |= new_tasks.fields(session.store(), request.text, session.name, origin, parent)
+        identity = [
+            origin if waiter else session.name,
+            fields["queue"],
+            request.text.strip(),
+            recipient,
+            after,
+        ]
+        call = started_tasks.options(session, request, model)
+        started_tasks.require_order(session, after, call)
+        remarks = []
+        if call:
+            fields |= started_tasks.fields(fields["brief"], call)
+            identity.append(started_tasks.identity(call))
+            remarks = [*started_tasks.remarks(call), *filter(None, [session.starter.notice])]
+        elif request.needs:
+            fields["needs"] = fields.pop("depends_on")
+            identity.append("needs")
+        self.reporter.move_on()
+        task_ids = self._ids_for([*identity, *agents[1:]], len(agents))
+        task_id = task_ids[0]
+        if request.attempts:
+            remarks.append(attempts.PICKING)
+        if not self._list.tasks.keys().isdisjoint(task_ids):
+            lines = [f"Already delegated as {', '.join(task_ids)}.", *remarks]
+        else:
+            new_tasks.require_room(session.store(), origin, is_task=waiter is not None)
+            if not call:
+                session.checkouts.note(task_id, session.name, "sent")
+            if call and request.attempts:
+                session.store().enqueue_batch(attempts.tasks_for(fields, call, task_ids, agents))
+            else:
+                session.store().enqueue(task_id=task_id, **fields)
+            self.reporter.refresh()
+            lines = [f"Delegated as {', '.join(task_ids)}.", *remarks]
+        absence = (
+            None if request.worktree else session.roster.absence(fields["queue"], recipient, session.name)
+        )
+        if absence:
+            set_up = missing_tools(Path(session.member.directory), recipient)
+            lines.append(f"{absence}{set_up} Tell the user, or cancel the task.")
+            self.reporter.note_stall(task_id)
+        if absence and not held:
+            lines.append(f"{session.starter.offer()} In that case, cancel this task.")
+        live = [task for task in self._list.tasks.values() if not started_tasks.is_started(task)]
+        if not held and sum(task.state in ("ready", "leased") for task in live) > 1:
+            lines += filter(None, [self._neighbours.advice(fields["queue"])])
+        if parent and not waiter:
+            lines.append(f"It may have to wait for your task {parent.task_id}, so finish that without it.")
+        else:
+            lines.append(self.reporter.how_to_wait())
+        if waiter:
+            lines.append(f"You keep your task {waiter.task_id} meanwhile.")
+        return "\n".join(lines)
+
+    def _recipient(self, request: Delegate, held: Held) -> tuple[str | None, str]:
+        """Return a new task's recipient, and the model that it must select, if any."""
+        session = self._session
+        if request.worktree:
+            _require_lead(held)
+            if request.model:
+                return session.starter.with_model(request.to, request.model, session.member.program)
+            return session.starter.recipient(request.to, session.member.program), ""
+        if request.model:
+            raise InvalidRequest("model: a running agent keeps its model", next="Set worktree, to start one.")
+        recipient = session.roster.resolve(request.to) if request.to else None
+        if recipient == session.name:
+            raise InvalidRequest("to: that is your own name", next="Do the work, or name another agent.")
+        return recipient, ""
+
+    def _ids_for(self, identity: list[Any], size: int) -> list[str]:
+        """Return the ids of `size` identical tasks that the agent still waits for, or else unused ones.
+
+        Once their results have been read, the same words ask for the work to be done again.
+        """
+        for repetition in count():
+            base = blocking_delegation.task_id_of([*identity, repetition])
+            task_ids = ids_for(base, size) if size > 1 else [base]
+            used = list(filter(None, map(self._newest_id, task_ids)))
+            if not used or not self._list.tasks.keys().isdisjoint(used):
+                break
+        return used or task_ids
+
+    def _newest_id(self, task_id: str) -> str | None:
+        """Return the id of a task's latest retry, or None if the id has never been used."""
+        try:
+            return self._session.store().task(task_id, follow=True).task_id
+        except NotFound as error:
+            return task_id if removed_tasks.was_removed(error) else None
+
+    def tell(self, request: Tell, held: Held) -> str:
+        """Pass a correction to the agent of a task, or continue the conversation of a started agent."""
+        store = self._session.store()
+        name = self._session.name
+        task = self._own(request.task_id, held)
+        text = steering.checked(request.text)
+        if started_tasks.is_started(task):
+            attempts.require_not_lost(store, task)
+            return self._tell_started(replace(request, task_id=task.task_id, text=text), held)
+        if request.to or request.branch:
+            raise InvalidRequest(
+                f"{'to' if request.to else 'branch'}: only a worktree task can move",
+                next="Cancel it, and delegate it again.",
+            )
+        task_id = self._unfinished(task.task_id).task_id
+        if steering.is_coding_task(store, task_id):  # a swarm shares the queue
+            try:
+                return steering.tell(
+                    store, task_id, attributed("message", text, f"The AI agent {name}"), name
+                )
+            except InvalidState:  # its advice is for people
+                raise InvalidState(
+                    "its agent has already finished, so the message was not sent",
+                    next="Wait for the task to end. Then call tell again, or delegate a new task.",
+                ) from None
+        store.note(quote_note(text), task_id, worker=name)
+        task = self._unfinished(task_id)
+        caveat = steering.unseen_note(store, task)
+        return f"Added as a note. {caveat}" if caveat else f"Sent to {task.worker}."
+
+    def _tell_started(self, request: Tell, held: Held) -> str:
+        session = self._session
+        task_id = request.task_id
+        unread = self._list.tasks.get(task_id)
+        has_ended = unread is not None and unread.state in ENDED_STATES
+        earlier = [Reports(session).of_task(session.store().task(task_id), 0)] if has_ended else []
+        if has_ended or unread is None:
+            _require_lead(held)
+        lines = follow_ups.send(session, request, self._runtime, lambda: self._list.add([task_id]))
+        self.reporter.move_on()
+        self._list.rounds.forget()
+        self.reporter.refresh()
+        return "\n".join([*earlier, *lines, self.reporter.how_to_wait()])
+
+    def cancel(self, request: Cancel, held: Held) -> str:
+        """Cancel a task, which then needs no reading."""
+        task_id = self._unfinished(self._own(request.task_id, held).task_id).task_id
+        Canceller(self._session.store(), f"{self._session.name}: {request.reason}").cancel(task_id)
+        self._list.mark_read([task_id])
+        edits = self._session.checkouts.of_unfinished(task_id)
+        branches = change_reports.of_leftovers(chain_of(self._session.store(), task_id))
+        return "\n".join(filter(None, [_CANCELLED, edits, branches]))
+
+    def _own(self, task_id: str, held: Held) -> TaskView:
+        """Return a task of this sender, or of a lead that has exited, whose job it then takes over."""
+        session = self._session
+        task = session.store().task(task_id, follow=True)
+        is_from_here = (task.labels or {}).get(ORIGIN) == origin_of(session.conversation() or self._run_id)
+        if task.task_id in self._list.tasks or is_from_here:
+            return task
+        others = OtherLeads(session)
+        if lead := others.running_lead(task.task_id):
+            raise Forbidden(f"this task belongs to {lead}, which is running", next="Mail that agent.")
+        is_taken = not held and (self.reporter.take_over(task, others) or others.may_continue(task))
+        if not (is_taken or sender_of(task.labels) == session.name):
+            raise Forbidden("you did not delegate this task", next="Add a note to it, or mail its agent.")
+        return task
+
+    def _unfinished(self, task_id: str) -> TaskView:
+        task = self._session.store().task(task_id, follow=True)
+        if self._has_ended(task):
+            raise InvalidState(
+                "the task has already ended", next="Call status. If more work is needed, delegate a new task."
+            )
+        return task
+
+    def _has_ended(self, task: TaskView) -> bool:
+        return state_of(chain_of(self._session.store(), task.task_id)) in ENDED_STATES
+
+
+def _require_lead(held: Held) -> None:
+    if held:
+        raise Forbidden(
+            "worktree: an agent that holds a task cannot start others",
+            next="Finish your task first, or delegate without worktree.",
+        )

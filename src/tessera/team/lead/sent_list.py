@@ -1,0 +1,150 @@
+"""The delegated tasks that an agent has yet to hear about.
+
+The store lists them under the agent's name, which passes to the next agent while a conversation is closed.
+A file therefore remembers what the conversation itself waits for, and it gets those back when it is resumed.
+A running conversation gets back what another has taken from it, once that one has read it or exited.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from tessera.changes.calls import call_in
+from tessera.changes.sent_rounds import Rounds
+from tessera.core.errors import Forbidden, NotFound
+from tessera.core.operations.paging import all_items
+from tessera.core.task_addresses import ORIGIN, origin_of
+from tessera.models import SentTask
+from tessera.team.joined.leases import lease_tokens
+from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.lead.started_tasks import is_started
+
+TASKS_CACHED_MAX: Final = 20_000
+
+
+class _Facts(NamedTuple):
+    is_change: bool
+    depends_on: list[str]
+
+
+class SentList:
+    """One session's list. Its methods block.
+
+    Attributes:
+        tasks: The unfinished and unread tasks by id. It is replaced and never changed, for other threads.
+        changes: The ids of the changes among them, and of the tasks that those wait for. Likewise replaced.
+    """
+
+    def __init__(self, session: JoinedSession, directory: Path) -> None:
+        self._session = session
+        self._directory = directory
+        self._owner = ("", "")  # a conversation and its name
+        self._awaited: list[str] = []  # the ids in the conversation's file
+        self._elsewhere: set[str] = set()  # those of them that were last seen on a running agent's list
+        self._task = lru_cache(TASKS_CACHED_MAX)(self._read)
+        self.rounds = Rounds(session.store)
+        self.tasks: dict[str, SentTask] = {}
+        self.changes: set[str] = set()
+
+    def refresh(self) -> None:
+        """Read the list from the store."""
+        session = self._session
+        conversation = session.conversation()
+        name = session.name
+        if conversation and (conversation, name) != self._owner:
+            self._restore(conversation)
+            self._owner = conversation, name
+        found = list(all_items(session.store().sent_tasks, name))
+        if not session.is_still_named(name):  # a resumed conversation has taken back the name and its list
+            return
+        missing = self._follow_missing({each.task_id for each in found})
+        self.changes = self._changes_among(found)
+        self.tasks = {task.task_id: task for task in self.rounds.follow(found)}
+        origin = origin_of(conversation)
+        own = [
+            each.task_id
+            for each in found
+            if each.labels.get(ORIGIN) == origin or each.task_id in self._awaited
+        ]
+        if (awaited := list(dict.fromkeys(own + missing))) != self._awaited:
+            self._save(conversation, awaited)
+
+    def take_over(self, task_ids: list[str]) -> None:
+        """Move another lead's tasks to this list, and wait for them as if this conversation had sent them."""
+        self._save(self._session.conversation(), [*self._awaited, *task_ids])
+        self.add(task_ids)
+
+    def add(self, task_ids: list[str]) -> None:
+        """Move tasks to this list, even if another agent has read them. They appear after a `refresh`."""
+        if task_ids:
+            self._session.store().mark_sent_tasks(self._session.name, task_ids, unread=True)
+
+    def mark_read(self, task_ids: list[str]) -> None:
+        """Remove ended tasks from the list."""
+        if task_ids:
+            self._session.store().mark_sent_tasks(self._session.name, task_ids, unread=False)
+            self.tasks = {key: task for key, task in self.tasks.items() if key not in task_ids}
+            self._save(self._session.conversation(), [each for each in self._awaited if each not in task_ids])
+
+    def _follow_missing(self, listed: set[str]) -> list[str]:
+        """Return the awaited tasks that another conversation has taken. Take back those that it has left."""
+        missing = [each for each in self._awaited if each not in listed]
+        if not missing:
+            return []
+        session = self._session
+        others = (agent.name for agent in session.roster.agents().running if agent.name != session.name)
+        taken = {task.task_id for name in others for task in all_items(session.store().sent_tasks, name)}
+        was_taken = self._current(each for each in missing if each in self._elsewhere - taken)
+        self.add([each for each in was_taken if each not in taken])
+        self._elsewhere = taken.intersection(missing + was_taken)
+        return sorted(self._elsewhere.union(was_taken))
+
+    def _changes_among(self, tasks: list[SentTask]) -> set[str]:
+        listed = {task.task_id for task in tasks}
+        pending = [each.task_id for each in tasks if is_started(each) and self._task(each.task_id).is_change]
+        found = set(pending)
+        while pending:
+            earlier = listed.intersection(self._task(pending.pop()).depends_on) - found
+            found |= earlier
+            pending += earlier
+        return found
+
+    def _read(self, task_id: str) -> _Facts:
+        try:
+            task = self._session.store().task(task_id)
+        except NotFound:  # retention has just removed it
+            return _Facts(False, [])
+        return _Facts(call_in(task.brief).change is not None, task.depends_on)
+
+    def _restore(self, conversation: str) -> None:
+        current = self._current(self._load([conversation, *self._session.earlier_conversations()]))
+        self.add(current)
+        self._save(conversation, current)
+
+    def _current(self, task_ids: Iterable[str]) -> list[str]:
+        """Return the ids of the tasks that still exist, or of their retries."""
+        current = []
+        for task_id in task_ids:
+            with suppress(NotFound, Forbidden):
+                current.append(self._session.store().task(task_id, follow=True).task_id)
+        return current
+
+    def _load(self, conversations: list[str]) -> list[str]:
+        for conversation in conversations:
+            with suppress(OSError, msgspec.MsgspecError):
+                return msgspec.json.decode(self._file(conversation).read_bytes(), type=list[str])
+        return []
+
+    def _save(self, conversation: str, task_ids: list[str]) -> None:
+        self._awaited = task_ids
+        with suppress(OSError):
+            lease_tokens.write(self._file(conversation), task_ids)
+
+    def _file(self, conversation: str) -> Path:
+        return self._directory / f"{origin_of(conversation)}.sent"

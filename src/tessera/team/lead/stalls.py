@@ -1,0 +1,200 @@
+"""Find the delegated tasks that make no progress, and say why."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from tessera.changes.names import LANDING_QUEUE_SUFFIX
+from tessera.core.limits import SECOND_US
+from tessera.core.purposes import INTERRUPTED_AT
+from tessera.core.states import ENDED_STATES
+from tessera.core.task_addresses import barred_agent, recipient_of
+from tessera.core.text_tasks import DEFAULT_KIND
+from tessera.models import SentTask
+from tessera.monitoring.attention import Finding, pause_finding, paused_queue, timed_pauses
+from tessera.team.joined.sessions.joined_session import JoinedSession
+from tessera.team.lead import attention
+from tessera.team.lead.reports import Reports
+from tessera.team.lead.started_tasks import is_started
+from tessera.team.setup.set_up_record import missing_tools
+from tessera.team.started.records import relay
+
+VIEW_SECONDS: Final = 3  # for which the agents and pauses are not read again
+EXITED_SECONDS: Final = 8  # in which a conversation may move to another process
+TROUBLE_SECONDS: Final = 30  # in which a user who is present answers a dialog
+REPEAT_FACTOR: Final = 4  # by which a cause must last longer each time, as each report costs model requests
+_DIGITS: Final = re.compile(r"\d")
+_EXITED: Final = (
+    "That agent has exited. The task is retried when its lease expires, unless the user resumes it."
+)
+_REASSIGN: Final = (
+    "If another agent can do it, cancel any tasks that run after it, then this one, and delegate them again. "
+    "Otherwise tell the user."
+)
+_PASSED_OVER: Final = "No worker has taken it, although one runs. That worker may accept only other tasks."
+_NO_LANDER: Final = (
+    "Its work waits for a merge queue, and none seems to run. Ask the user to run `tessera up`."
+)
+
+
+class Stalls:
+    """The stalls of one sender's tasks. The methods block.
+
+    Attributes:
+        task_ids: The tasks that were stalled at the last `refresh`.
+    """
+
+    def __init__(self, session: JoinedSession) -> None:
+        self._session = session
+        self._causes: dict[str, str] = {}  # by task: its last obstacle, or else its queue and any trouble
+        self._since_us: dict[str, int] = {}  # by task: when its cause was first seen
+        self._reports = Counter[tuple[str, str]]()  # by task and cause
+        self._now_us = 0  # of the last `refresh`
+        self._view_key: object = None
+        self._is_interruption = cache(lambda asked: INTERRUPTED_AT in session.store().question(asked).subject)
+        self.forget()
+        self.task_ids: set[str] = set()
+
+    def forget(self) -> None:
+        """Read the agents and the pauses again when they are next needed."""
+        self._agents = cache(self._session.roster.agents)
+        self._pause = cache(self._read_pause)
+        self._situation = cache(self._session.starter.situation)
+
+    def refresh(self, tasks: Collection[SentTask], seen: set[str], now_us: int) -> None:
+        """Keep the supervisor running, and find the stalls. Remove those with a new cause from `seen`."""
+        self._now_us = now_us
+        view_key = now_us // (VIEW_SECONDS * SECOND_US), {(task.task_id, task.worker) for task in tasks}
+        if view_key != self._view_key:
+            self.forget()
+        self._view_key = view_key
+        has_work = any(is_started(task) and task.state in ("ready", "leased") for task in tasks)
+        self._session.starter.keep_running(self._session.store, has_work=has_work)
+        self._situation.cache_clear()
+        for task in tasks:
+            self._follow(task, seen)
+        # A stall that holds back no other result counts even once it is reported.
+        relevant = [
+            each
+            for each in tasks
+            if is_started(each) or each.state != "ready" or attention.stall_of(each.task_id) not in seen
+        ]
+        self.task_ids = {task.task_id for task in relevant if self._is_stalled(task)}
+
+    def explain(self, task: SentTask) -> str:
+        """Return why a task makes no progress and what to do, or "" if nothing is known to be wrong."""
+        if is_started(task):
+            obstacle = self._obstacle(task)
+            what = "Its review or merge cannot" if _is_landing(task) else "No agent can"
+            verb = "start" if task.state == "ready" else "continue"
+            return obstacle and f"{what} {verb}. Tell the user, and run no command for them: {obstacle}"
+        if _is_landing(task):
+            if not self._is_stalled(task):
+                return ""
+            return f"{_NO_LANDER} It was {Reports(self._session).unlanded_result(task.task_id)}"
+        if task.state == "leased":
+            return self._trouble(task)
+        if task.state == "ready" and (trouble := self._trouble(task)):
+            set_up = missing_tools(Path(self._session.member.directory), recipient_of(task.labels))
+            return f"The task waits, because {trouble}{set_up}"
+        return f"{_PASSED_OVER} {_REASSIGN}" if task.state == "ready" and self._is_stalled(task) else ""
+
+    def withdraw_advice(self) -> bool:
+        """Withdraw the advice that an incomplete update of the checkout replaces. Return True if any was."""
+        situation = self._session.starter.situation()
+        return situation is not None and situation.withdraw_advice(self._session.store())
+
+    def remarks(self) -> list[str]:
+        """Return what the user must know about the repository, whichever tasks there are."""
+        situation = self._situation()
+        if situation is None:
+            return []
+        return [
+            *([situation.checkout.reason] if situation.checkout else []),
+            *filter(None, [situation.notice]),
+        ]
+
+    def _follow(self, task: SentTask, seen: set[str]) -> None:
+        """Note a task's cause. A count that rises in its text does not make it a new one."""
+        stall = attention.stall_of(task.task_id)
+        cause = (
+            self._obstacle(task) if is_started(task) else task.queue + _DIGITS.sub("", self._trouble(task))
+        )
+        if task.question_id and self._is_interruption(task.question_id):
+            cause = task.question_id
+            seen.add(task.question_id)  # the user may only be correcting the agent
+        before = self._causes.get(task.task_id, cause)
+        if cause and cause != before and stall in seen:
+            seen.remove(stall)
+            self._reports[task.task_id, before] += 1
+        if cause != self._causes.get(task.task_id):
+            self._since_us[task.task_id] = self._now_us
+        if cause or task.state == "leased":
+            self._causes[task.task_id] = cause
+
+    def _obstacle(self, task: SentTask) -> str:
+        situation = None if task.state in ENDED_STATES else self._situation()
+        if stall := situation and situation.of(task):
+            return f"{stall.reason} {relay(stall.question_id)}" if stall.question_id else stall.reason
+        pause = self._pause(task.queue) if task.state == "ready" else None
+        return f"{pause.summary}. To end that, run `{pause.command}`." if pause else ""
+
+    def _trouble(self, task: SentTask) -> str:
+        """Return what the user's `status` says about the agents of a task that is not for a started one."""
+        if task.state in ENDED_STATES or _is_landing(task):
+            return ""
+        agents = self._agents()
+        if task.state != "leased":
+            if pause := self._pause(task.queue):
+                return f"{pause.summary}. Tell the user, who can end that with: {pause.command}"
+            absence = agents.absence(*_route(task))
+            return f"{absence}. {_REASSIGN}" if absence else ""
+        if agents.has_exited(task.worker):
+            return _EXITED
+        holders = (each for each in agents.running if each.name == task.worker and each.takes_tasks)
+        stopped = next((each for each in holders if each.problem and each.state != "busy"), None)
+        return f"{stopped.name} {agents.remark(stopped)}. Tell the user." if stopped else ""
+
+    def _read_pause(self, queue: str) -> Finding | None:
+        store = self._session.store()
+        if any(each.paused for each in store.queues() if each.name == queue):
+            return paused_queue(queue)
+        pauses = timed_pauses(store, queue)
+        relevant = (each for each in pauses if not each.resource and each.kind in (None, DEFAULT_KIND))
+        return next((pause_finding(queue, each) for each in relevant), None)
+
+    def _is_stalled(self, task: SentTask) -> bool:
+        if is_started(task):
+            return task.state != "waiting" and bool(self._obstacle(task))
+        if task.question_id and self._is_interruption(task.question_id):
+            return not any(
+                each.name == task.worker and each.state == "busy" for each in self._agents().running
+            )
+        is_late = attention.is_late(task, self._now_us)
+        if _is_landing(task):
+            return is_late and not (task.question_id or self._session.store().backlog(task.queue).leased)
+        if task.state not in ("ready", "leased"):
+            return False
+        takers = self._agents().takers(*_route(task))
+        if trouble := self._trouble(task):
+            seconds = EXITED_SECONDS if trouble == _EXITED else TROUBLE_SECONDS
+            seconds *= REPEAT_FACTOR ** self._reports[task.task_id, self._causes.get(task.task_id, "")]
+            has_lasted = self._now_us - self._since_us.get(task.task_id, self._now_us) >= seconds * SECOND_US
+            return has_lasted and (task.state == "leased" or is_late or bool(takers))
+        if is_late and not takers:  # a worker runs, but its kinds and effects are unknown
+            return not self._session.store().backlog(task.queue).leased
+        return False
+
+
+def _is_landing(task: SentTask) -> bool:
+    return task.queue.endswith(LANDING_QUEUE_SUFFIX)
+
+
+def _route(task: SentTask) -> tuple[str, str | None, str | None]:
+    """Return a task's queue, its recipient, and the agent that may not claim it."""
+    return task.queue, recipient_of(task.labels), barred_agent(task.labels, task.sender)

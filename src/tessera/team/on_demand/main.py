@@ -1,0 +1,229 @@
+"""The program that a lead runs to start agents. It responds to each `Start`, and forks the supervisor."""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+import traceback
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+import tessera
+from tessera.changes.calls import Call
+from tessera.core.credentials import key_files, redaction
+from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.limits import SECOND_US
+from tessera.core.locations import repository_store, store_urls, worktree_owner
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.times.timestamps import rfc3339
+from tessera.landing.uncommitted import snapshots
+from tessera.repository.config import FILE, Swarm, Workspace
+from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
+from tessera.repository.git.command import GitError
+from tessera.repository.git.repository import Repository
+from tessera.repository.processes import known_secrets
+from tessera.team.on_demand import changes, named_files
+from tessera.team.started.records import Consent, Records, Start, Started, Supervisor
+from tessera.team.supervisor import consent as consents
+from tessera.team.supervisor import parts, processes, progress
+from tessera.team.verification import briefing
+from tessera.wake.reporting.presence import this_process
+
+LOG_BYTES_MAX: Final = 2_000_000  # a longer log is emptied at the next start
+LOCK_SECONDS_MAX: Final = 90  # for an exiting supervisor, which first stops its workers
+LOCK_POLL_SECONDS: Final = 0.05
+EXIT_POLL_SECONDS: Final = 1.0
+_OTHER_SWARM: Final = (
+    "`tessera up` was started before `tessera team`, or with another store. Restart it, or stop it and run"
+    " `tessera team`."
+)
+
+
+def main() -> None:
+    """Respond to the requests on stdin, one in each line, until it ends or no supervisor is running."""
+    runtime = real_runtime()
+    directory = Path.cwd()
+    repository = repository_store.repository_of(directory)
+    if repository is None or worktree_owner.is_agents_process():
+        sys.exit("only a lead in a git repository can start agents")
+    records = Records(repository)
+    while line := sys.stdin.buffer.readline():
+        request = msgspec.json.decode(line, type=Start)
+        try:
+            os.chdir(directory)  # it may have been replaced
+            response = _prepare(request, records, runtime)
+            if records.running() and records.needs_start(renews=request.renews):
+                processes.end(records.lock, signal.SIGTERM)
+            if not records.running() and (problem := _fork_supervisor(records, runtime)):
+                response = Started(problem)
+        except (TesseraError, GitError, OSError) as error:
+            advice = error.extra.get("next", "") if isinstance(error, TesseraError) else ""
+            response = Started(_described(error), advice=str(advice))
+        os.write(sys.stdout.fileno(), b"\n")  # ends any warning on the same stream
+        sys.stdout.buffer.write(msgspec.json.encode(response) + b"\n")
+        sys.stdout.flush()
+        while not select.select([sys.stdin], [], [], EXIT_POLL_SECONDS)[0]:
+            if not records.running():
+                return
+
+
+def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
+    consent, swarm, notice = consents.approved(records)
+    root = Path(consent.root)
+    if not records.running():
+        _require_permission(records, root)
+    if request.worktree is None:
+        return Started()
+    directory = Path.cwd()
+    checkout = Checkout(directory)
+    settings = Workspace(include=()) if request.worktree == "read" else swarm.workspace  # a copy gets none
+    ignored = named_files.lacking(checkout, directory, request.text, settings)
+    if request.worktree == "read":
+        return Started(call=_snapshot(records, consent, swarm, ignored, runtime), notice=notice)
+    change = changes.describe(checkout, directory, swarm.landing, request.text, request.place, ignored)
+    if change.is_uncommitted and (snapshot := _snapshot(records, consent, swarm, (), runtime).snapshot):
+        omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
+        change = msgspec.structs.replace(change, missing=omitted)
+    owner = checkout if checkout.root == root else Checkout(root)
+    baseline = briefing.for_change(records, owner, swarm, change.base or change.target)
+    return Started(call=Call(change=change), notice=notice, baseline=baseline)
+
+
+def _snapshot(
+    records: Records, consent: Consent, swarm: Swarm, ignored: Sequence[str], runtime: Runtime
+) -> Call:
+    repository = Repository(Path(consent.root), runtime, swarm.landing, forge=swarm.forge)
+    secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
+    return snapshots.take(repository, Path.cwd(), redaction.Redactor(secrets), consent.created, ignored)
+
+
+def _require_permission(records: Records, root: Path) -> None:
+    if refusal := records.refusal():
+        raise InvalidRequest(refusal)
+    if processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK):
+        raise InvalidRequest(_OTHER_SWARM)
+
+
+def _fork_supervisor(records: Records, runtime: Runtime) -> str:
+    """Start the supervisor, and wait until its report exists. Return why it cannot run, or ""."""
+    reading, writing = os.pipe()
+    if child := os.fork():
+        os.close(writing)
+        os.waitpid(child, 0)
+        with open(reading, errors="replace") as output:
+            return output.read().strip()
+    os.setsid()
+    if os.fork():  # the lead trusts its descendants' messages
+        os._exit(0)
+    with open(os.devnull) as nothing:
+        os.dup2(nothing.fileno(), sys.stdin.fileno())
+    os.close(reading)
+    _print_to(writing)
+    with ExitStack() as stack:
+        try:
+            os.chdir(records.repository.state)  # the lead's directory may be deleted
+            signals = _take_over(records, stack, runtime)
+        except (TesseraError, OSError) as error:
+            sys.exit(_described(error))
+        if signals:
+            _log_to(records.log)
+            _supervise(records, signals, runtime)
+    sys.exit()
+
+
+def _take_over(records: Records, stack: ExitStack, runtime: Runtime) -> processes.Signals | None:
+    """Become the supervisor for as long as `stack` is open. Return None if another process has."""
+    signals = stack.enter_context(processes.Signals())
+    until_us = runtime.elapsed_us() + LOCK_SECONDS_MAX * SECOND_US
+    while not records.running():
+        try:
+            stack.enter_context(processes.only_one(records.lock))
+        except InvalidRequest:  # its holder is starting, or exiting
+            if runtime.elapsed_us() >= until_us:
+                raise
+            runtime.sleep(LOCK_POLL_SECONDS)
+        else:
+            records.save(Supervisor(this_process(), is_on_demand=True))
+            return signals
+    return None
+
+
+def _log_to(log: Path) -> None:
+    try:
+        is_long = log.exists() and log.stat().st_size > LOG_BYTES_MAX
+        descriptor = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | (os.O_TRUNC * is_long), 0o600)
+    except OSError:
+        descriptor = os.open(os.devnull, os.O_WRONLY)
+    _print_to(descriptor)
+
+
+def _print_to(descriptor: int) -> None:
+    os.dup2(descriptor, sys.stdout.fileno())
+    os.dup2(descriptor, sys.stderr.fileno())
+    os.close(descriptor)
+
+
+def _supervise(records: Records, signals: processes.Signals, runtime: Runtime) -> None:
+    """Run the agents until all tasks are finished. A failure stays in the report."""
+
+    def say(text: str) -> None:
+        progress.say(f"{rfc3339(runtime.now_us())[:19]}Z {redaction.redact(text)}")
+
+    try:
+        while _run(records, signals, say, runtime):
+            records.save(Supervisor(this_process(), is_on_demand=True))
+    except Exception as error:
+        if refusal := records.refusal():  # a reason that ends with its cause needs no report
+            say(refusal)
+            return
+        say(_described(error) if isinstance(error, TesseraError) else traceback.format_exc())
+        problem = f"The supervisor has stopped: {_described(error).rstrip('.')}. Its log is {records.log}"
+        with suppress(OSError):
+            records.save(Supervisor(this_process(), is_on_demand=True, problem=problem))
+
+
+def _run(
+    records: Records, signals: processes.Signals, say: Callable[[str], object], runtime: Runtime
+) -> bool:
+    """Run the agents until they are idle, or the settings change. Return True if another run is needed."""
+    from tessera.team.on_demand.supervisor import POLL_SECONDS, OnDemand
+    from tessera.worker.command_handler import store_environment
+
+    consent = consents.approved(records).consent
+    root = Path(consent.root)
+    _require_permission(records, root)
+    url = repository_store.default_location(records.repository)
+    key = key_files.read(consent.key_file) if consent.key_file and store_urls.is_service(url) else None
+    env = {**os.environ, **store_environment(url, consent.key_file)}
+    with tessera.open(url, key=key, runtime=runtime) as store:
+        run = OnDemand(records, store, env, say, runtime)
+        try:
+            while not (run.is_idle or signals.stop.is_set()):
+                is_replaced = processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK)
+                if is_replaced or (signals.finish and run.has_finished):
+                    return False
+                if signals.finish:
+                    run.finish()
+                if not run.step():
+                    return not signals.finish
+                signals.stop.wait(POLL_SECONDS)
+        finally:
+            run.close()
+            if signals.any_arrived():
+                records.note_deliberate_exit()
+        records.forget_supervisor()  # first, so that a lead that adds a task from now on starts another
+        return not signals.any_arrived() and run.has_tasks()
+
+
+def _described(error: Exception) -> str:
+    return redaction.redact(error.detail if isinstance(error, TesseraError) else str(error) or repr(error))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,96 @@
+"""The program that lists the models of an `[[agents]]` block. It opens a session, but sends no prompt."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.failures.account_errors import ProgramError
+from tessera.core.locations import repository_store, worktree_owner
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.system.temporary_directories import TemporaryDirectory
+from tessera.repository.config import FILE, Agents
+from tessera.repository.git.checkout import Checkout
+from tessera.repository.git.command import GitError
+from tessera.repository.git.repository import Repository
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.permissions.rules import REFUSE, Request
+from tessera.repository.sandbox.policy import Access
+from tessera.repository.workspace.temporary import worktree_at
+from tessera.repository.workspace.workspaces import SCRATCH_PREFIX, SetupFailed, Workspaces
+from tessera.team.agents.acp_client.acp_process import AcpProcess, CannotStart
+from tessera.team.agents.acp_client.conversation import Conversation
+from tessera.team.agents.costs.turn_usage import TurnUsage
+from tessera.team.agents.launching.choices import choices_of
+from tessera.team.agents.launching.programs import program_for
+from tessera.team.started.models import Offer
+from tessera.team.started.records import Records
+from tessera.team.supervisor import consent as consents
+
+_NO_CHOICE: Final = f"it offers no choice of models, unless the user sets `model` in {FILE}"
+
+
+def main() -> None:
+    """Read the name of a block from stdin, and print its `Offer`."""
+    name = msgspec.json.decode(sys.stdin.buffer.read(), type=str)
+    repository = repository_store.repository_of(Path.cwd())
+    if repository is None or worktree_owner.is_agents_process():
+        sys.exit("only a lead in a git repository can start agents")
+    try:
+        offer = _offer(Records(repository), name, real_runtime())
+    except (TesseraError, CannotStart, ProgramError, SetupFailed, GitError, OSError) as error:
+        cause = error.detail if isinstance(error, TesseraError) else str(error)
+        offer = Offer(f"its models could not be listed: {redact(cause)}")
+    sys.stdout.buffer.write(msgspec.json.encode(offer))
+
+
+def _offer(records: Records, name: str, runtime: Runtime) -> Offer:
+    consent, swarm, _ = consents.approved(records)
+    if refusal := records.refusal():
+        raise InvalidRequest(refusal)
+    block = swarm.named_blocks[name]
+    if block.program is None:
+        return Offer("it is a command, which has no models")
+    if any(word.partition("=")[0] == "--model" for word in block.program.split()):
+        return Offer(f"the user's {FILE} sets its model in `program`, which cannot be overridden")
+    repository = Repository(Path(consent.root), runtime, swarm.landing, forge=swarm.forge)
+    workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, lambda _: None)
+    head = Checkout(Path.cwd()).commit_of("HEAD")  # the project's settings can add or restrict models
+    with (
+        worktree_at(workspaces, head, "models.", is_disposable=True) as worktree,
+        TemporaryDirectory(SCRATCH_PREFIX) as scratch,
+    ):
+        workspaces.prepare(worktree)
+        models = asyncio.run(_models(block, workspaces, worktree, scratch))
+    names = {model: name for model, (name, _) in models.items()}
+    descriptions = {model: text for model, (_, text) in models.items() if text}
+    return Offer(models=names, descriptions=descriptions) if models else Offer(_NO_CHOICE)
+
+
+async def _models(
+    block: Agents, workspaces: Workspaces, worktree: Worktree, scratch: Path
+) -> dict[str, tuple[str, str]]:
+    program = program_for(choices_of(block)[0], workspaces, lambda _: None)
+    process = AcpProcess(program, workspaces, worktree, {}, scratch / "stderr", Access(read=(scratch,)))
+    usage = TurnUsage(program, lambda _: None)
+    conversation = Conversation(program, process, _refuse, lambda *_: None, usage)
+    try:
+        await conversation.start()
+        await conversation.open(worktree.path, (), None, 0, usd_max=None)
+        return conversation.models
+    finally:
+        await conversation.close()
+
+
+async def _refuse(_: Request) -> str:
+    return REFUSE
+
+
+if __name__ == "__main__":
+    main()

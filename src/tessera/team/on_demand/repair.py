@@ -1,0 +1,118 @@
+"""The program that carries out a lead's `propose_settings`. It responds to a `Repair` on stdin."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.api.briefing.untrusted import quote
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.limits import SECOND_US
+from tessera.core.locations import repository_store, worktree_owner
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.text.safe_text import last_lines
+from tessera.repository.config import FILE, Swarm
+from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
+from tessera.repository.git.clone import content_of
+from tessera.repository.git.command import GitError
+from tessera.team.on_demand import background, proposals
+from tessera.team.started.proposal import NAMES, Proposal, Repair, Repaired
+from tessera.team.started.records import Records
+from tessera.team.started.verification import Verification
+from tessera.team.supervisor import consent as consents
+from tessera.team.supervisor import processes
+from tessera.team.verification.settings_digest import digest_of
+
+WAIT_SECONDS: Final = 35  # Codex abandons a call after 60 seconds
+POLL_SECONDS: Final = 0.1
+LOG_CHARS_MAX: Final = 600
+_RUNNING: Final = "It is still running."
+_NEXT: Final = (
+    "Propose other settings, or call again with these and ask_user, so that the user can accept them."
+)
+
+
+def main() -> None:
+    """Print the response to the request."""
+    request = msgspec.json.decode(sys.stdin.buffer.read(), type=Repair)
+    repository = repository_store.repository_of(Path.cwd())
+    if repository is None or worktree_owner.is_agents_process():
+        sys.exit("only a lead in a git repository can propose settings")
+    try:
+        response = Repaired(text=_Repair(Records(repository), real_runtime()).run(request))
+    except (TesseraError, GitError, OSError) as error:
+        response = Repaired(problem=redact(error.detail if isinstance(error, TesseraError) else str(error)))
+    sys.stdout.buffer.write(msgspec.json.encode(response))
+
+
+class _Repair:
+    def __init__(self, records: Records, runtime: Runtime) -> None:
+        if refusal := records.refusal():
+            raise InvalidRequest(refusal)
+        self._records = records
+        self._runtime = runtime
+        self._consent, self._swarm, _ = consents.approved(records)
+        self._root = Path(self._consent.root)
+        self._target = self._swarm.landing.into or Checkout(Path.cwd()).current_branch()
+
+    def run(self, request: Repair) -> str:
+        proposal = request.proposal
+        if request.step == "accept":
+            proposals.accept(self._records, self._consent, proposal)
+            is_up = processes.is_held(self._root / CONTROL_DIRECTORY / processes.LOCK)
+            restart = " They must restart `tessera up`, which has the earlier ones." if is_up else ""
+            return f"The user has accepted the settings.{restart}\n{self._of_agreed()}"
+        if not proposal.settings:
+            return f"{self._of_agreed()}\nRead {self._root / FILE}. You can propose: {', '.join(NAMES)}."
+        if proposals.applied(self._swarm, proposal) == self._swarm:
+            if request.step == "store":
+                raise InvalidRequest("these settings are in effect already")
+            return f"These settings are in effect already.\n{self._of_agreed()}"
+        self._records.save(proposal)
+        return self._try(proposal) if request.step == "try" else ""
+
+    def _of_agreed(self) -> str:
+        swarm = consents.approved(self._records).swarm
+        return self._outcome(swarm, self._records.verification, "Call again without settings")
+
+    def _try(self, proposal: Proposal) -> str:
+        tried = proposals.for_trial(self._swarm, proposal)
+        if tried == self._swarm:
+            return (
+                "Nothing was tried: before the user accepts, only the commands can be, and only in a"
+                f" sandbox. {_NEXT}"
+            )
+        outcome = self._outcome(tried, self._records.trial, "Call again with the same settings")
+        untried = ", ".join(name for name in proposal.settings if name not in proposals.TRIED)
+        without = f", without {untried}, which the user must accept first" if untried else ""
+        ending = "" if outcome.startswith(_RUNNING) else f"\n{_NEXT}"
+        return f"A trial in the sandbox{without}. No setting has changed.\n{outcome}{ending}"
+
+    def _outcome(self, swarm: Swarm, read: Callable[[], Verification | None], again: str) -> str:
+        """Describe the verification of the target's last commit with `swarm`. Start it if necessary."""
+        wanted = digest_of(swarm), Checkout(self._root).git.resolve(HEADS + self._target)
+        earlier = found = read()
+        if not (found and (found.settings, found.commit) == wanted):
+            has_ended = self._wait(background.start(self._records, self._root, self._target, wanted[0]))
+            found = read()
+            if not found or found == earlier:
+                log = content_of(self._records.verification_log).decode(errors="replace").strip()
+                state = "It has not finished." if has_ended else f"{_RUNNING} {again} to wait."
+                return f"{state}\n{quote(redact(last_lines(log, LOG_CHARS_MAX)))}"
+        output = found.output and f"\nThe check's output ends with:\n{found.output}"
+        return quote(redact(found.describe() + output or "The setup and the hooks work."))
+
+    def _wait(self, is_running: Callable[[], bool]) -> bool:
+        until_us = self._runtime.elapsed_us() + WAIT_SECONDS * SECOND_US
+        while is_running() and self._runtime.elapsed_us() < until_us:
+            self._runtime.sleep(POLL_SECONDS)
+        return not is_running()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,85 @@
+"""The program that verifies the agreed settings, or tries proposed ones. It may outlast its caller."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from tessera.core.errors import InvalidRequest, TesseraError
+from tessera.core.locations.repository_store import repository_of
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.repository.blockers import Blocked
+from tessera.repository.checks.checker import Checker
+from tessera.repository.git.command import GitError
+from tessera.repository.git.repository import Repository
+from tessera.repository.processes import known_secrets
+from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.on_demand import proposals
+from tessera.team.started.records import Records
+from tessera.team.started.verification import Verification
+from tessera.team.supervisor import consent as consents
+from tessera.team.supervisor import parts, processes, progress, team_service
+from tessera.team.verification import gate
+from tessera.team.verification.settings_digest import digest_of
+from tessera.team.verification.verifier import Verifier
+from tessera.worker import Stopped
+
+
+def main() -> None:
+    """Verify a branch with the settings of a digest, print the progress, and store the outcome."""
+    repository = repository_of(Path.cwd())
+    assert repository is not None
+    records = Records(repository)
+    try:
+        with suppress(Stopped), processes.Signals() as signals, processes.only_one(records.verifier):
+            _verify(records, sys.argv[1], sys.argv[2], signals, real_runtime())
+    except (TesseraError, Blocked, GitError, OSError) as error:
+        sys.exit(f"warning: nothing was verified: {error}")
+
+
+def _verify(records: Records, target: str, digest: str, signals: processes.Signals, runtime: Runtime) -> None:
+    consent, swarm, _ = consents.approved(records)
+    root = Path(consent.root)
+    proposal = records.proposal()
+    is_trial = digest != digest_of(swarm)
+    if is_trial and proposal:
+        swarm = proposals.for_trial(swarm, proposal)
+    if digest != digest_of(swarm):
+        raise InvalidRequest("the settings have changed meanwhile")
+    landing = replace(team_service.only_for_team(swarm).landing, into=target)
+    repository = Repository(root, runtime, landing, progress.say, swarm.forge)
+    workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, lambda _: None)
+    secrets = known_secrets.of_worker(parts.lander_spec(swarm, root), runtime)
+    verifier = Verifier(workspaces, digest, secrets, progress.say, signals.any_arrived, is_trial=is_trial)
+    earlier = records.verification()
+    with gate.turn(records, runtime, signals.any_arrived):
+        commit = repository.local_target()
+        current = records.verification()
+        if is_trial:
+            records.save_trial(verifier.run(commit, lambda _: False))
+        elif not current or current.settings != digest:
+            records.save(_from_trial(records, verifier, commit) or verifier.run(commit, lambda _: False))
+        elif current == earlier:  # otherwise a worker was first
+            records.save(verifier.run(commit, lambda _: False))
+
+
+def _from_trial(records: Records, verifier: Verifier, commit: str) -> Verification | None:
+    """Return the successful trial of settings that the user has since accepted, and make it the baseline."""
+    trial = records.trial()
+    checker = Checker(verifier.workspaces.repository, verifier.workspaces)
+    stored = checker.stored(commit)
+    if not (trial and stored) or (trial.settings, trial.commit, trial.obstacle) != (
+        verifier.settings,
+        commit,
+        "",
+    ):
+        return None
+    checker.note_target(stored)
+    return trial
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,231 @@
+"""Write the text of a new `swarm.toml`, with comments on the settings that people change most."""
+
+from __future__ import annotations
+
+import json
+import re
+import textwrap
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, Forge, Landing
+from tessera.team.setup.detection import Detected
+from tessera.team.setup.forge import is_unencrypted
+from tessera.team.setup.sandbox import SandboxPlan
+
+_WIDTH: Final = 100
+_COMMENT_COLUMN: Final = 28
+_HEADER: Final = """\
+# The agents that work on this repository, and how their work lands.
+# program: claude, codex, opencode, gemini, or any command that speaks the Agent Client Protocol.
+# Other settings for agents: model, prompt, task_usd, timeout_seconds, live, queues, fallback.
+"""
+_ALLOW: Final = "# Needs no approval, in addition to reading and editing the worktree."
+_COMMITS: Final = ("git add", "git commit")
+_CACHE: Final = "downloads"
+_NO_CHECK: Final = '# Without one, you approve each change. If there are no tests, write: check = "true"'
+_REVIEW: Final = """\
+# [review]                  # who must approve a branch before it lands
+# person = true
+# program = "codex"         # a reviewer agent for every branch
+# by_default = false        # do not review a lead's change unless a reviewer is named
+"""
+_PROVENANCE: Final = """\
+[provenance]
+publish = true              # share each landing's signed statement on the branch tessera-provenance
+"""
+_BUDGET: Final = f"""\
+[budget]                    # for all agents and reviewers; beyond it, you are asked
+# day_usd = {DEFAULT_DAY_USD}            # by default, a subscription is limited only by tokens
+# day_tokens = {DEFAULT_DAY_TOKENS:_}
+"""
+
+
+class Choices(Struct, frozen=True):
+    """The options of `tessera init`. They take precedence over detected settings."""
+
+    programs: Mapping[str, str | None]  # the model of each program
+    count: int = 2
+    live: bool = False
+    setup: str | None = None  # an empty string means no setup
+    check: str | None = None
+    into: str | None = None
+    push: str | None = None
+    pull_requests: bool = False
+    issues: str | None = None  # a label
+    command: str | None = None  # a shell command that works as an agent
+
+
+def render(choices: Choices, detected: Detected, sandbox: SandboxPlan, forge: Forge | None = None) -> str:
+    """Return the contents of `swarm.toml`."""
+    allow = None if sandbox.backend else _allow_rules(choices, detected)
+    agents = [
+        _section(
+            "[[agents]]",
+            _setting("program", program),
+            _setting("model", model),
+            _setting("count", choices.count),
+            _setting("live", choices.live or None),
+            _ALLOW if allow else None,
+            _setting("allow", allow),
+        )
+        for program, model in choices.programs.items()
+    ]
+    if choices.command is not None:
+        agents.append(
+            _section("[[agents]]", _setting("command", choices.command), _setting("count", choices.count))
+        )
+    workspace = _workspace(choices, detected) + (_download_caches(detected) if sandbox.is_wanted else "")
+    landing = [_landing(choices, detected), _REVIEW, *([_forge(choices, forge)] if forge else [])]
+    return "\n".join(
+        [_HEADER, *agents, _sandbox(sandbox, detected.read), workspace, *landing, _PROVENANCE, _BUDGET]
+    )
+
+
+def _sandbox(plan: SandboxPlan, needed: Sequence[str]) -> str:
+    if not plan.is_wanted:
+        return _section(
+            "[sandbox]",
+            "# Confines agents, setup, hooks and the check to their worktree.",
+            _setting("enabled", False, "agents ask instead"),
+        )
+    read = "your registry settings, with any credentials" if plan.registry_files else "more paths to read"
+    return _section(
+        "[sandbox]",
+        "# Confines agents, setup, hooks and the check to their worktree, so agents need no approvals.",
+        _setting("enabled", True),
+        _setting("hosts", None, "besides the model and your package hosts", example=["localhost:5432"]),
+        _setting("read", needed, "what the project needs outside the repository")
+        if needed
+        else _setting("read", None, read, example=plan.registry_files or ["~/data"]),
+        _setting("write", None, "more paths to write", example=["~/output"]),
+        _setting("env", None, "more variables to pass in", example=["DATABASE_URL"]),
+    )
+
+
+def _download_caches(detected: Detected) -> str:
+    """Return the `[workspace]` settings that let all sandboxes share one package download cache."""
+    names = {name: path for toolchain in detected.toolchains for name, path in toolchain.downloads.items()}
+    if not names:
+        return ""
+    return _section(
+        "# Each sandbox has its own home directory, so downloads are shared here.",
+        _setting(f"caches.{_CACHE}", ""),
+        *(_setting(f"env.{name}", f"${{TESSERA_CACHE_{_CACHE.upper()}}}/{names[name]}") for name in names),
+        # uv warns if it cannot create hard links to its cache, which is another mount in a sandbox.
+        _setting("env.UV_LINK_MODE", "copy" if "UV_CACHE_DIR" in names else None),
+    )
+
+
+def _workspace(choices: Choices, detected: Detected) -> str:
+    setup = detected.setup if choices.setup is None else choices.setup.strip() or None
+    install = detected.install if choices.setup is None else None
+    return _section(
+        "[workspace]",
+        "# Installs dependencies. Its result is reused until a manifest or lock file changes."
+        if install
+        else None,
+        _setting("install", install),
+        "# Prepares each new worktree, for an agent or for the check.",
+        _setting("setup", setup, example="make generate" if install else "make install"),
+        _setting("copy", None, "ignored files to copy, which agents can then read", example=[".env"]),
+        *(_setting(f"env.{name}", value) for name, value in detected.env.items()),
+    )
+
+
+def _landing(choices: Choices, detected: Detected) -> str:
+    is_detected = detected.check and not choices.check
+    return _section(
+        "[landing]",
+        "# Must pass on the merged result before a branch lands.",
+        None if choices.check or detected.check else _NO_CHECK,
+        *_check(choices.check or detected.check),
+        *(f"# Not covered: {gap}" for gap in detected.not_covered(choices.check or detected.tests)),
+        _setting("preflight", "require" if is_detected else None, "start no agent if the check cannot run"),
+        _setting("timeout_seconds", 1_800, "for one run of the check"),
+        _setting("into", choices.into, "the branch that work lands in"),
+        _setting("branch_per_change", False, "true: commit each of a lead's changes to a new branch"),
+        _setting("strategy", "squash", 'one commit per task; or "merge" or "rebase"'),
+        _setting("sign", detected.signs or None, "sign the commits that land"),
+        _setting("max_file_mb", 10, "reject larger files"),
+        _setting("push", choices.push, "follow this remote and push each landing", example=detected.remote),
+    )
+
+
+def _check(check: str | Mapping[str, str] | None) -> list[str | None]:
+    if not isinstance(check, Mapping):
+        return [_setting("check", check, example="make test")]
+    parts = (_setting(f"check.{_toml(directory)}", command) for directory, command in check.items())
+    return ["# Each command runs in its project's directory.", *parts]
+
+
+def _forge(choices: Choices, forge: Forge) -> str:
+    connection = _section(
+        _with_comment("[forge]", "the token would be sent unencrypted" if is_unencrypted(forge) else ""),
+        _setting("kind", forge.kind),
+        _setting("url", forge.url),
+        _setting("token_env", None, "default: the usual variables and logins", example="FORGE_TOKEN"),
+    )
+    pull_requests = _section(
+        _with_comment("[forge.pull_requests]", "land through pull requests; needs `push` above"),
+        _setting("merge", False, "true merges as soon as the branch's rules allow it"),
+    )
+    issues = _section(
+        _with_comment("[forge.issues]", "open issues with this label become tasks"),
+        _setting("label", choices.issues or "tessera"),
+    )
+    sections = (
+        (connection, not is_unencrypted(forge)),
+        (pull_requests, choices.pull_requests),
+        (issues, choices.issues is not None),
+    )
+    return "\n".join(text if is_enabled else textwrap.indent(text, "# ") for text, is_enabled in sections)
+
+
+def _allow_rules(choices: Choices, detected: Detected) -> list[str]:
+    """Return `allow` rules that let agents run tests and commit without asking.
+
+    The rules cover the check, each `&&` part of it, other ways to run tests, `git add` and `git commit`.
+    """
+    landing = Landing(choices.check or detected.check)
+    parts = [step.strip() for part in landing.listed_parts for step in part.command.split(" && ")]
+    if any(re.search(r"""[;&|<>`$'"()\n]""", part) for part in parts):
+        parts = []  # splitting at `&&` is only safe for plain commands
+    commands = list(dict.fromkeys(filter(None, [*parts, *detected.test_commands, *_COMMITS])))
+    needed = [name for name in commands if not any(name.startswith(f"{other} ") for other in commands)]
+    patterns = [re.sub(r"[*?[]", r"[\g<0>]", name) + " *" for name in needed]
+    whole = [landing.tests] if landing.tests and [landing.tests] != parts else []
+    return [f"execute {pattern}" for pattern in [*whole, *patterns]]
+
+
+def _section(*lines: str | None) -> str:
+    return "".join(f"{line}\n" for line in lines if line)
+
+
+def _setting(name: str, value: object, comment: str = "", *, example: object = None) -> str | None:
+    """Format a `name = value` line for `swarm.toml`.
+
+    If `value` is None, return a commented-out line that shows `example`, or None if there is no example.
+    """
+    if value is None:
+        return None if example is None else _with_comment(f"# {name} = {_toml(example)}", comment)
+    line = f"{name} = {_toml(value)}"
+    if len(line) > _WIDTH and isinstance(value, list | tuple):
+        rows = [""]
+        for item in map(_toml, value):
+            if rows[-1] and len(rows[-1]) + len(item) + 3 > _WIDTH:
+                rows.append("")
+            rows[-1] += f" {item},"
+        line = "\n ".join([f"{name} = [", *rows]) + "\n]"
+    return _with_comment(line, comment)
+
+
+def _with_comment(line: str, comment: str) -> str:
+    return f"{line + '  ':{_COMMENT_COLUMN}}# {comment}" if comment else line
+
+
+def _toml(value: object) -> str:
+    """Format a string, number, boolean or list as a TOML value."""
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

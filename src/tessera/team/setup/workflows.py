@@ -1,0 +1,203 @@
+"""Read the shell commands of a project's CI: GitHub, Gitea and Forgejo Actions, GitLab CI, and tox."""
+
+from __future__ import annotations
+
+import configparser
+import posixpath
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+import yaml
+
+from tessera.team.setup.toolchain import MAKEFILES, Directory, strings, table
+
+DELIVERY: Final = re.compile(r"deploy|publish|\bsudo\b|upload|\bpush\b|(?<![-=])\brelease\b|secrets\.", re.I)
+_GITLAB: Final = ".gitlab-ci.yml"
+_WORKFLOW: Final = re.compile(r"\.(github|gitea|forgejo)/workflows/[^/]+\.ya?ml|\.gitlab-ci\.yml")
+_EVENTS: Final = frozenset(("push", "pull_request", "merge_group", "workflow_call"))
+_OTHER_SYSTEM: Final = re.compile(r"windows|macos", re.I)
+_CACHE_MISS: Final = re.compile(r"[${ ]*steps\.[\w-]+\.outputs\.cache-hit *!= *'true'[ }]*")
+_CONTEXT: Final = re.compile(r"(^|&&|;)\s*(if|for|while|until|case|cd|pushd)\b|<<|\{$", re.M)
+_LITERAL: Final = re.compile(r"""([\w ./=:,@+\[\]-]|'[\w ./=:,<>!~\[\]-]*'|"[\w ./=:,<>!~\[\]-]*")+""")
+_VARIABLES: Final = ("DJANGO_SETTINGS_MODULE", "PYTHONPATH")  # others may describe only the CI machine
+_RUNS_TOX: Final = re.compile(r"(python3? -I?m |uvx .*|(uv|poetry|pipx) run .*)?\btox( |$)")
+_RUNS_RECIPE: Final = re.compile(r"^(?P<program>just|make) (\w+=.* )?(?P<name>\w[\w-]*)$", re.M)
+_RECIPE_FILES: Final = {"just": ("justfile", "Justfile", ".justfile"), "make": MAKEFILES}
+# A job's matrix usually selects uv's interpreter, which leaves the rest of the command usable.
+_UV_INTERPRETER: Final = re.compile(
+    r"(\buv (?:run|sync)(?: --[\w=-]+)*?) "
+    r"(?:(?:-p|--python)[ =](?:\$?\{\{.*?\}\}|\S)+|\{\{[^}]*python.*?\}\})"
+)
+_RUNS_TESTS: Final = re.compile(
+    r"(\b|_)(py|c|run|unit)?test(s|ing)?(\b|_)|\b[tn]ox\b"
+    r"|(\b(make|just|task|poe|invoke)( -\S+)* |/)(all|check|ci|cov|coverage|verify)\b"
+)
+HOUSEKEEPING: Final = re.compile(
+    r"\b(install|sync|latest)\b|^(echo|export|cd|git|mkdir|cp|mv|rm|cat|(el)?if|for|curl|wget)\b|^\w+=\S*$"
+)
+
+
+class JobCommand(NamedTuple):
+    """One shell command of a CI job."""
+
+    command: str
+    is_portable: bool  # it always runs, in the project's directory, and needs no expansion by CI or a shell
+    variables: str = ""  # assignments to put before the command
+
+
+class Job(NamedTuple):
+    """A CI job that verifies changes."""
+
+    file: str
+    name: str
+    steps: list[JobCommand]
+    services: list[str]  # containers, such as a database
+    calls: list[str]  # reusable workflows
+
+
+def read(root: Directory, project: Directory | None = None) -> Iterator[Job]:
+    """Yield the jobs that run for a change, except those that deliver it. Invalid files are skipped.
+
+    Only the commands that run in the directory of `project` are portable. Default: the root.
+    """
+    project = project or root
+    for file in sorted(filter(_WORKFLOW.fullmatch, root.files)):
+        with suppress(yaml.YAMLError, RecursionError):
+            # This loader builds only strings, lists and dicts. Others read the key `on` as True.
+            workflow = table(yaml.load(root.text(file), yaml.BaseLoader))  # noqa: S506
+            for name, job in _jobs(file, workflow).items():
+                if table(job) and "environment" not in job and not DELIVERY.search(name):
+                    steps = list(_steps(project, workflow, job))
+                    uses_tox = any(_RUNS_TOX.match(step.command) for step in steps)
+                    yield Job(
+                        file,
+                        name,
+                        [*steps, *(_tox(project) if uses_tox else ())],
+                        strings(job.get("services")),
+                        strings(job.get("uses")),
+                    )
+
+
+def in_directory(root: Directory, project: Directory) -> list[Job]:
+    """Return the jobs with commands for a project below the root, reduced to those commands."""
+    return [
+        job._replace(steps=steps)
+        for job in read(root, project)
+        if (steps := [step for step in job.steps if step.is_portable])
+    ]
+
+
+def testing(jobs: Sequence[Job]) -> list[Job]:
+    """Return the jobs whose name or commands show that they run tests, or else the only job."""
+    return [
+        job
+        for job in jobs
+        if len(jobs) == 1
+        or _RUNS_TESTS.search(job.name)
+        or any(
+            _RUNS_TESTS.search(step.command) and not HOUSEKEEPING.search(step.command) for step in job.steps
+        )
+    ]
+
+
+def definitions(jobs: Sequence[Job], configures: str) -> dict[str, str]:
+    """Return the literal `-DNAME=VALUE` options that all of CI's test builds share.
+
+    `configures` is a regular expression for the commands that configure a build.
+    """
+    builds = [
+        dict(re.findall(r""" ["']?-D ?([\w-]+)(?::\w+)?=["']?([\w+-]+)["']?(?= |$)""", step.command))
+        for job in testing(jobs) or jobs
+        for step in job.steps
+        if re.search(configures, step.command)
+    ]
+    return {
+        name: value
+        for build in builds
+        for name, value in build.items()
+        if all(other.get(name) == value for other in builds)
+    }
+
+
+def _jobs(file: str, workflow: dict[str, Any]) -> dict[str, Any]:
+    if file == _GITLAB:
+        return {name: job for name, job in workflow.items() if not name.startswith(".")}
+    events = _EVENTS.intersection(strings(workflow.get("on")))
+    is_delivery = DELIVERY.search(file.replace("push", "")) or list(table(workflow, "on", "push")) == ["tags"]
+    return table(workflow, "jobs") if events - ({"push", "workflow_call"} if is_delivery else set()) else {}
+
+
+def _steps(root: Directory, workflow: dict[str, Any], job: dict[str, Any]) -> Iterator[JobCommand]:
+    before = (workflow | table(workflow, "default") | job).get("before_script")
+    listed = (
+        job["steps"]
+        if isinstance(job.get("steps"), list)
+        else [{"run": strings(before) + strings(job.get("script"))}]
+    )
+    for step in map(table, listed):
+        settings = table(workflow, "defaults", "run") | table(job, "defaults", "run") | step
+        is_portable = (
+            "continue-on-error" not in step
+            and ("if" not in step or bool(_CACHE_MISS.fullmatch(str(step["if"]))))
+            and posixpath.normpath(str(settings.get("working-directory", "."))) == root.name
+            and not any(map(_OTHER_SYSTEM.match, strings(job.get("runs-on"))))
+            and not any(map(DELIVERY.search, strings(step.get("name"))))
+        )
+        env = table(workflow, "env") | table(job, "variables") | table(job, "env") | table(step, "env")
+        script = "\n".join(strings(step.get("run")))
+        script = _RUNS_RECIPE.sub(lambda call: _with_recipe(root, call), script)
+        yield from _commands(_UV_INTERPRETER.sub(r"\1", script), env, is_portable=is_portable)
+
+
+def _with_recipe(root: Directory, call: re.Match[str]) -> str:
+    """Put a recipe's commands before its call. Make can be the check itself, so it adds only installs."""
+    file = root.first(*_RECIPE_FILES[call["program"]]) or ""
+    recipe = re.search(rf"(?m)^@?{call['name']}( .*)?:(?!=).*((?:\n[ \t].*)+)", root.text(file))
+    if recipe is None:
+        return call[0]
+    body = re.sub(r"(?m)^\s+@?", "", recipe[2].replace("\\\n", " "))
+    for name, default in re.findall(r"""(\w+)=["']([^"']*)""", recipe[1] or ""):
+        body = default.join(re.split(rf"\{{\{{ *{name} *\}}\}}", body))
+    if _CONTEXT.search(body):
+        return call[0]
+    added = [body] if call["program"] == "just" else re.findall(r".*\b(?:install|sync)\b.*", body)
+    return "\n".join([*added, call[0]])
+
+
+def _tox(root: Directory) -> Iterator[JobCommand]:
+    """Yield what tox does in all of its environments, as shell commands."""
+    parser = configparser.ConfigParser(interpolation=None, inline_comment_prefixes=("#",))
+    with suppress(configparser.Error, KeyError):
+        parser.read_string(
+            re.sub(
+                r"\{posargs:?([^{}]*)\}",
+                r"\1",
+                root.text("tox.ini").replace("{toxinidir}", ".").replace("{envpython}", "python"),
+            )
+        )
+        section = parser["testenv"]
+        needed = [
+            *section.get("deps", "").split("\n"),
+            *(f".[{name}]" for name in section.get("extras", "").split("\n") if name),
+        ]
+        installs = [
+            f"pip install {line if line[0] == '-' else repr(line.replace(' ', ''))}"
+            for line in needed
+            if line and ":" not in line
+        ]
+        env = dict(re.findall(r"^(\w+) *= *(.*)", section.get("setenv", section.get("set_env", "")), re.M))
+        script = "\n".join([*installs, section.get("commands", "")])
+        yield from _commands(script, env, is_portable=not {"changedir", "change_dir"} & set(section))
+
+
+def _commands(script: str, env: dict[str, Any], *, is_portable: bool) -> Iterator[JobCommand]:
+    values = ((name, value) for name in _VARIABLES for value in strings(env.get(name)))
+    variables = "".join(f"{name}={value} " for name, value in values if re.fullmatch(r"[\w./:]+", value))
+    is_portable = is_portable and not _CONTEXT.search(script)
+    for line in re.split(r"\n|&&", re.sub(r"(?m)(^|\s)#.*|\\\n", " ", script)):
+        command = " ".join(line.split())
+        if command and command.isprintable():
+            is_safe = bool(_LITERAL.fullmatch(command)) and not DELIVERY.search(command)
+            yield JobCommand(command, is_portable and is_safe, variables)

@@ -1,0 +1,189 @@
+"""Keep the settings that the user has agreed to. Started agents run with these, whatever `swarm.toml` says.
+
+`swarm.toml` names commands. Without this, a `git pull`, or an agent that may only edit files, could run any.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from math import inf
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from tessera.changes.names import TEAM_QUEUE
+from tessera.core.documents import lenient
+from tessera.core.errors import InvalidRequest
+from tessera.core.grouping import group_by
+from tessera.core.locations.repository_store import repository_of
+from tessera.core.system.atomic_write import write_atomically
+from tessera.repository import config
+from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, Swarm
+from tessera.repository.processes import included_files
+from tessera.team.agents.costs.allowance import is_subscription
+from tessera.team.started.records import Consent, Records, Startable, team_id
+
+NAMES_SHOWN_MAX: Final = 5
+# Lowering one of these needs no new consent. None means that there is no limit.
+_LIMITS: Final = ("count", "task_usd", "task_tokens", "timeout_seconds", *Budget.__struct_fields__)
+# Without one of these, the default daily budget applies, so setting a higher one raises it.
+_DEFAULTS: Final = {"day_usd": DEFAULT_DAY_USD, "day_tokens": DEFAULT_DAY_TOKENS}
+_OTHER_VERSION: Final = "The consent was stored by another version. To renew it, run `tessera team`."
+
+
+class Approved(NamedTuple):
+    """What started agents run with. `notice` names the edits of `swarm.toml` that are not in effect."""
+
+    consent: Consent
+    swarm: Swarm
+    notice: str
+
+
+def read(root: Path) -> Swarm:
+    """Read a checkout's settings, as they apply to the agents that a lead starts."""
+    return for_team(config.read(root / FILE), root)
+
+
+def for_team(swarm: Swarm, root: Path) -> Swarm:
+    """Return the settings of the checkout `root` in the form in which the user agrees to them."""
+    return _with_included(with_budget(swarm), root)
+
+
+def _with_included(swarm: Swarm, root: Path) -> Swarm:
+    """Make `.worktreeinclude` part of the settings, so that a later pattern needs consent too."""
+    if swarm.workspace.include is not None:
+        return swarm
+    return replace(swarm, workspace=replace(swarm.workspace, include=included_files.in_file(root)))
+
+
+def with_budget(swarm: Swarm) -> Swarm:
+    """Return the settings with only the team's queue under `budgets`, by default like the first queue."""
+    own = swarm.budgets.get(TEAM_QUEUE) or swarm.budgets.get(swarm.queues[0]) or Budget()
+    return replace(swarm, budgets={TEAM_QUEUE: own}, port=None)
+
+
+def startable(swarm: Swarm) -> list[Startable]:
+    """Return the `[[agents]]` blocks whose agents a lead may start."""
+    return [
+        Startable(name, block.executable, block.model, is_subscription(block.executable, block.model))
+        for name, block in swarm.named_blocks.items()
+        if block.is_startable
+    ]
+
+
+def renewed(earlier: Consent | None, root: Path, swarm: Swarm) -> Consent:
+    """Return a consent to `swarm`, the settings of the checkout `root`."""
+    known = earlier or Consent(str(root), team_id(root), {}, [])
+    team = team_id(root) if original_of(known, root) else known.team  # a moved repository keeps its tasks
+    return replace(
+        known,
+        root=str(root),
+        team=team,
+        settings=msgspec.to_builtins(swarm),
+        agents=startable(swarm),
+        is_confirmed=True,
+        reviewer=swarm.review.agent.executable if swarm.review.agent else "",
+    )
+
+
+def original_of(consent: Consent, root: Path) -> Records | None:
+    """Return the records of the repository from which `root` and its consent were copied, if it was."""
+    here = repository_of(root)
+    there = repository_of(Path(consent.root)) if Path(consent.root).exists() else None
+    if there is None or (here and here.state == there.state):
+        return None
+    records = Records(there)
+    return records if (other := records.consent()) and other.team == consent.team else None
+
+
+def agreed(consent: Consent) -> Swarm:
+    """Return the settings of a consent, with the defaults of any that a later version has added."""
+    try:
+        swarm = _with_included(msgspec.convert(_without_nulls(consent.settings), Swarm), Path(consent.root))
+    except msgspec.ValidationError:
+        raise InvalidRequest(_OTHER_VERSION) from None
+    if "budget" in consent.settings:
+        return swarm
+    own = swarm.budgets.get(TEAM_QUEUE, Budget())  # 0.8 stored the defaults as limits of the team's queue
+    defaults = {name: None for name in ("day_usd", "day_tokens") if getattr(own, name) == _DEFAULTS[name]}
+    return replace(swarm, budgets={TEAM_QUEUE: replace(own, **defaults)})
+
+
+def changes(consent: Consent, swarm: Swarm) -> list[str]:
+    """Return the names of the settings in `swarm` that the consent does not cover."""
+    try:
+        return list(_differences(msgspec.to_builtins(_tightened(consent, swarm)), msgspec.to_builtins(swarm)))
+    except InvalidRequest:
+        return ["settings of another version"]
+
+
+def approved(records: Records) -> Approved:
+    """Return the agreed settings, with any lower limits of `swarm.toml`. Raise `InvalidRequest` if none."""
+    consent = records.consent()
+    if (problem := records.missing_consent()) or consent is None:
+        raise InvalidRequest(problem)
+    root = Path(consent.root)
+    last = lenient.read(records.limits, Swarm) or agreed(consent)
+    try:
+        current = read(root) if (root / FILE).exists() else None
+    except (InvalidRequest, OSError):
+        return Approved(consent, _tightened(consent, last), _notice("cannot be read", "see why"))
+    if current is None:
+        return Approved(consent, _tightened(consent, last), "")
+    if current != last:  # so that a stash or a typo does not raise a limit again
+        with suppress(OSError):
+            write_atomically(records.limits, msgspec.json.encode(current))
+    names = ", ".join(changes(consent, current)[:NAMES_SHOWN_MAX])
+    notice = names and _notice(f"has changed ({names})", "apply the change")
+    return Approved(consent, _tightened(consent, current), notice)
+
+
+def _without_nulls(settings: Any) -> Any:
+    """A setting that was absent is stored as null, even if it has since been given a default."""
+    if not isinstance(settings, dict):
+        return settings
+    return {name: _without_nulls(value) for name, value in settings.items() if value is not None}
+
+
+def _notice(what: str, purpose: str) -> str:
+    return f"{FILE} {what}. Agents keep the settings that were agreed to. To {purpose}, run `tessera team`."
+
+
+def _tightened(consent: Consent, current: Swarm) -> Swarm:
+    limited = _with_lower_limits(msgspec.to_builtins(agreed(consent)), msgspec.to_builtins(current))
+    try:
+        return msgspec.convert(limited, Swarm)
+    except msgspec.ValidationError:  # a limit does not suit the agreed program
+        return agreed(consent)
+
+
+def _with_lower_limits(agreed: Any, current: Any, name: str = "") -> Any:
+    if isinstance(agreed, dict) and isinstance(current, dict):
+        return {key: _with_lower_limits(value, current.get(key), key) for key, value in agreed.items()}
+    if name == "agents" and isinstance(agreed, list | tuple):
+        edited = {key: iter(blocks) for key, blocks in group_by(current, _identity).items()}
+        return [
+            _with_lower_limits(each, next(edited.get(_identity(each), iter(())), each)) for each in agreed
+        ]
+    highest = _DEFAULTS.get(name, inf) if agreed is None else agreed
+    is_lower = name in _LIMITS and isinstance(current, int | float) and current <= highest
+    return current if is_lower else agreed
+
+
+def _identity(block: dict[str, Any]) -> tuple[str | None, ...]:
+    """Return what distinguishes an `[[agents]]` block from the others, even if they are reordered."""
+    return tuple(map(block.get, ("name", "program", "command", "model")))
+
+
+def _differences(agreed: Any, current: Any, path: tuple[str, ...] = ()) -> Iterator[str]:
+    if isinstance(agreed, dict) and isinstance(current, dict):
+        for name in agreed | current:
+            yield from _differences(agreed.get(name), current.get(name), (*path, name))
+    elif path == ("agents",) and len(agreed) == len(current):
+        for before, after in zip(agreed, current, strict=True):
+            yield from _differences(before, after, path)
+    elif agreed != current:
+        yield included_files.FILE if path == ("workspace", "include") else ".".join(path)

@@ -1,0 +1,176 @@
+"""Decide when `tessera up --drain` and `tessera down --finish` have nothing left to wait for.
+
+Everything is read from the store, so machines that share the queues come to the same conclusion.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache, partial
+from typing import Final
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.landing.dependencies.blocked import Monitor
+from tessera.landing.lifecycle import pull_request_state as pull_requests
+from tessera.landing.lifecycle import resolution
+from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.lifecycle.listing import find_all, tasks_in
+from tessera.library import Tessera
+from tessera.repository import blockers
+
+BLOCKED_SECONDS: Final = 20  # in which the user can fix a problem before `--drain` gives up
+BLOCKED_POLL_SECONDS: Final = 2
+
+
+class Drain:
+    """Checks whether a swarm's task queues and their merge queues still have work to do."""
+
+    def __init__(
+        self, store: Tessera, queues: Sequence[str], runtime: Runtime, others: Sequence[str] = ()
+    ) -> None:
+        """Watch a swarm's `queues`. `others` are the queues of workflows, which may start further tasks."""
+        self._others = others
+        self._store = store
+        self._runtime = runtime
+        self._landings = [landing_tasks.queue_for(queue) for queue in queues]
+        self._queues = [*queues, *self._landings]
+        self._monitor = Monitor(store, self._queues)
+        self.started_at = store.counts().as_of  # by the store's clock
+        self._poll_at_us = 0
+        self._blocked_since_us: int | None = None
+        self._still_blocked: set[str] = set()  # tasks that were seen between two retries since then
+
+    def is_empty(self) -> bool:
+        """Return True if no task is ready, running or waiting, including merge tasks.
+
+        Tasks that wait for a recipient do not count, because the swarm never gets them.
+        """
+        before = self._store.counts().queues
+        counts = {name: before[name] for name in (*self._queues, *self._others)}
+        if any(each.leased for each in counts.values()):
+            return False
+        remaining = [name for name, each in counts.items() if each.ready or each.waiting]
+        if not remaining:
+            return True
+        if not all(map(self._is_all_addressed, remaining)):
+            return False
+        return counts.items() <= self._store.counts().queues.items()  # no work has moved meanwhile
+
+    def _is_all_addressed(self, queue: str) -> bool:
+        return bool(self._store.backlog(queue, by_recipient=True).only_addressed)
+
+    def is_landing(self) -> bool:
+        """Return True if a branch is being merged, or is ready to merge without a person's help."""
+        for queue in self._landings:
+            blocked = {question.task_id for question in blockers.open_questions(self._store, queue)}
+            now = self._store.counts().as_of
+            waiting = pull_requests.waiting(self._store, queue)
+            blocked |= {task.task_id for task, _ in waiting if (task.not_before or now) > now}
+            ready = {task.task_id for task in find_all(self._store, queue, state="ready")}
+            # The counts are one snapshot, so they include a task that was leased during the listing.
+            counts = self._store.counts().queues[queue]
+            if ready - blocked or counts.leased or counts.ready > len(ready):
+                return True
+        return False
+
+    @property
+    def is_giving_up(self) -> bool:
+        """True while `is_stuck` leaves the user time to fix a problem."""
+        return self._blocked_since_us is not None
+
+    def is_stuck(self) -> bool:
+        """Return True if every remaining task is blocked or depends on a blocked task.
+
+        A cause such as a failing setup command may be temporary. So this returns True only once the tasks
+        have been stuck for 20 seconds and each blocked task has been retried in this run. If failed
+        dependencies or missing acceptances are the only cause, it returns True immediately.
+        """
+        now_us = self._runtime.elapsed_us()
+        if now_us < self._poll_at_us:
+            return False
+        self._poll_at_us = now_us + BLOCKED_POLL_SECONDS * SECOND_US
+        if self._monitor.blocks_everything(self._queues):
+            return True
+        before = self._store.counts().queues
+        blocked = self._only_blocked()
+        if blocked == set():  # only acceptances are missing, unless a task has moved between the reads
+            after = self._store.counts().queues
+            is_idle = all(before[name] == after[name] and not after[name].leased for name in self._queues)
+            return is_idle and not self._waits_for_other_queues()
+        if blocked is None:
+            self._blocked_since_us = None
+            self._still_blocked.clear()
+            return False
+        if self._blocked_since_us is None:
+            self._blocked_since_us = now_us
+        if now_us - self._blocked_since_us < BLOCKED_SECONDS * SECOND_US:
+            return False
+        self._still_blocked.update(
+            task.task_id
+            for queue in self._queues
+            for task in find_all(self._store, queue, state="ready", since=self.started_at)
+        )
+        return blocked <= self._still_blocked and not self._waits_for_other_queues()
+
+    def _only_blocked(self) -> set[str] | None:
+        """Return the ids of the blocked tasks, or None if other tasks can still make progress.
+
+        "Blocked" means held up by a problem such as a failing setup command. A task that needs acceptance
+        makes no progress either, but one that waits for the answer to an ordinary question does.
+        """
+        blocked = {
+            question.task_id
+            for queue in self._queues
+            for question in blockers.open_questions(self._store, queue)
+        }
+        unaccepted = {
+            question.task_id
+            for queue in self._landings
+            for question in blockers.all_open_questions(self._store, queue)
+            if question.purpose == "acceptance"
+        }
+        held = blocked | unaccepted
+        if not held:
+            return None
+        resolve = cache(partial(resolution.resolve, self._store))
+        runnable = set()
+        for queue in self._queues:
+            for state in ("leased", "ready"):
+                for task in tasks_in(self._store, queue, state):
+                    # With pull requests, a parent is postponed until its subtasks have landed.
+                    is_postponed = state == "ready" and task.not_before and not task.failures
+                    needs = (*task.depends_on, *(task.children if is_postponed else ()))
+                    awaited = (each.deciding for each in map(resolve, needs) if each)
+                    if task.task_id in blocked:
+                        runnable.add(task.task_id)
+                    elif task.task_id in held or not any(each and each.task_id in held for each in awaited):
+                        return None
+        return runnable if (runnable or unaccepted) and not self._awaits_answer(unaccepted) else None
+
+    def _awaits_answer(self, unaccepted: set[str]) -> bool:
+        """Return True if a task is waiting for a person's answer.
+
+        Tessera's own questions about failed dependencies, and those of `unaccepted`, do not count.
+        """
+        queues = [queue for queue in self._queues if self._store.backlog(queue).parked]
+        found = self._monitor.read() if queues else []
+        blocked = unaccepted | {task_id for each in found for task_id in (*each.task_ids, *each.join_ids)}
+        return any(
+            task.wait_reason == "input" and task.task_id not in blocked
+            for queue in queues
+            for task in find_all(self._store, queue, state="waiting")
+        )
+
+    def _waits_for_other_queues(self) -> bool:
+        """Return True if any of this swarm's tasks is waiting for unfinished work in an outside queue."""
+        waiting: set[str] = set()
+        awaited: set[str] = set()
+        for queue in self._queues:
+            for task in tasks_in(self._store, queue, "waiting"):
+                waiting.add(task.task_id)
+                awaited.update(task.depends_on, task.children)
+        others = (self._store.task(task_id) for task_id in awaited - waiting - self._still_blocked)
+        return any(
+            task.queue not in self._queues and task.state in ("ready", "leased", "waiting") for task in others
+        )

@@ -1,0 +1,204 @@
+"""Build the merge worker (lander), which merges finished branches into the target branch."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from tessera.changes.calls import CHECK_KIND, Change, call_in
+from tessera.core.errors import TesseraError
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime
+from tessera.landing.lifecycle import sharing, tasks, workflow_budget
+from tessera.landing.lifecycle.outcomes import Outcome
+from tessera.landing.merging import called_checks, destinations, substance
+from tessera.landing.merging.candidate import Candidate
+from tessera.landing.merging.merge_queue import MergeQueue
+from tessera.landing.merging.pipeline import Hold, MergeTarget, Pipeline, Stage
+from tessera.landing.merging.repair_order import Repairs
+from tessera.landing.merging.stages import FetchWork
+from tessera.landing.merging.turns import POLL_SECONDS, Turns
+from tessera.landing.provenance.attester import Attester
+from tessera.landing.review import unchecked
+from tessera.library import Tessera
+from tessera.queue.models import Lease
+from tessera.repository.checks.checker import Checker
+from tessera.repository.forges.model import Forge
+from tessera.repository.git.command import GitError, GitKilled
+from tessera.repository.git.repository import Repository
+from tessera.repository.processes import known_secrets
+from tessera.repository.spec import WorkerSpec
+from tessera.repository.transcript import recording
+from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.agents.reviewing.loader import review_stage
+from tessera.worker import Context, Listener, Worker
+from tessera.worker.worker import survive_pauses, wake_on_arrival
+
+RECONCILE_US: Final = 30 * SECOND_US
+
+
+class _Lane(NamedTuple):
+    """The parts that land branches in one target branch."""
+
+    pipeline: Pipeline
+    checker: Checker
+    repairs: Repairs
+
+
+@contextmanager
+def polling(
+    spec: WorkerSpec, store: Tessera, say: Callable[[str], object], runtime: Runtime
+) -> Iterator[Forge | None]:
+    """Context manager that polls the forge for issues and pull request updates in the background.
+
+    Yield the forge client, or None if `spec` uses neither issues nor pull requests.
+    """
+    if spec.forge is None or not spec.forge.is_polled:
+        yield None
+        return
+    from tessera.landing import poller
+    from tessera.repository.forges.connect import open_forge
+
+    with (
+        closing(open_forge(spec.forge, os.environ, runtime)) as forge,
+        poller.running(forge, store, spec, say, runtime),
+    ):
+        yield forge
+
+
+def create_worker(
+    spec: WorkerSpec,
+    store: Tessera,
+    say: Callable[[str], object],
+    runtime: Runtime,
+    listener: Listener | None = None,
+    once: bool = False,
+    *,
+    quiet: bool = False,
+    forge: Forge | None = None,
+) -> Worker:
+    """Create the worker that merges the finished branches of all queues in `spec`.
+
+    Set `once` if the worker will merge only one branch, so that it does not wait for a batch to fill. `forge`
+    is required if `spec` uses issues or pull requests.
+    """
+    repository = Repository(Path(spec.repository), runtime, spec.landing, say, spec.forge)
+    if not spec.is_supervised:  # `tessera up` has created it, so it can only be missing on purpose
+        repository.create_target()
+    batch_size = 1 if once else spec.landing.batch
+    turns = Turns(spec, store, runtime, batch_size)
+    attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
+    lanes: dict[str | None, _Lane] = {}  # by the target of leads' changes; None is the swarm's own
+    opening = threading.Lock()
+
+    def lane_of(change: Change | None) -> _Lane:
+        own = repository.toward(change)
+        target = own.target if change else None
+        with opening:
+            if target not in lanes:
+                lanes[target] = _lane(spec, store, own, turns, attester, say, runtime, forge, quiet=quiet)
+            return lanes[target]
+
+    if not spec.addresses:
+        lane_of(None)
+    if not (spec.addresses or unchecked.is_missing(spec.landing, spec.forge)):
+        for queue in spec.queues:
+            unchecked.release(store, tasks.queue_for(queue))
+    worker = Worker(
+        [tasks.define_queue_for(store, queue) for queue in spec.queues],
+        store,
+        name=spec.name,
+        parallel=batch_size,
+        addresses=spec.addresses,
+        listener=listener,
+        wait_seconds=0,  # a waiting claim could succeed while another lander is at work
+        poll_seconds=POLL_SECONDS,
+        runtime=runtime,
+    )
+
+    @worker.handles()
+    def land(lease: Lease, context: Context) -> Any:
+        turns.skip_delay()
+        with recording.attempt(context, known_secrets.of_worker(spec, runtime)):
+            if lease.kind == CHECK_KIND:
+                return called_checks.run(repository, lane_of(None).checker, context, say)
+            change = call_in(store.task(lease.brief["task"]).brief).change if spec.addresses else None
+            has_reviewer = spec.review.program or spec.review.command
+            return (has_reviewer and workflow_budget.pause(context)) or lane_of(change).pipeline(
+                lease, context
+            )
+
+    reconcile_at_us = 0
+
+    async def may_claim() -> float:
+        nonlocal reconcile_at_us
+        if runtime.elapsed_us() >= reconcile_at_us:
+            reconcile_at_us = runtime.elapsed_us() + RECONCILE_US
+            with suppress(GitError, GitKilled, OSError, TesseraError):  # landings report such problems
+                await asyncio.to_thread(sharing.reconcile, store, repository, spec.queues)
+        if attester.is_due:
+            await asyncio.to_thread(attester.retry)
+        for lane in lanes.copy().values():
+            if lane.repairs.is_due:
+                await asyncio.to_thread(lane.repairs.recall)
+        return await turns.may_claim()
+
+    survive_pauses(worker)
+    wake_on_arrival(worker, turns.skip_delay)
+    worker.ask_before_claims(may_claim)
+    return worker
+
+
+def _lane(
+    spec: WorkerSpec,
+    store: Tessera,
+    repository: Repository,
+    turns: Turns,
+    attester: Attester,
+    say: Callable[[str], object],
+    runtime: Runtime,
+    forge: Forge | None,
+    *,
+    quiet: bool,
+) -> _Lane:
+    workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
+    checker = Checker(repository, workspaces, None if quiet else say)
+    destination = destinations.for_repository(repository, say)
+
+    def fails_early(candidate: Candidate, *conditions: Callable[[], bool]) -> bool:
+        return isinstance(target, MergeQueue) and target.fails_early(candidate, *conditions)
+
+    review = review_stage(spec, store, workspaces, destination, say, runtime, fails_early)
+    stages: list[Stage] = [FetchWork(repository, destination)]
+    repairs = Repairs(store, runtime, say, has_agents=spec.is_supervised)
+    # A pull request can stay open for days, so no other waits for it.
+    hold: Hold = (lambda *_: None) if repository.uses_pull_requests else repairs.hold
+    comments = None
+    if forge is not None and spec.forge is not None:
+        from tessera.landing.issues.unread import UnreadComments
+
+        comments = UnreadComments(forge, spec.forge, say, waits_for_forge=spec.is_supervised)
+    if repository.uses_pull_requests:
+        from tessera.landing.pull_requests.target import PullRequestTarget
+
+        assert forge is not None
+        assert comments is not None
+        target: MergeTarget = PullRequestTarget(
+            spec, forge, repository, checker, destination, review, comments, say, runtime
+        )
+    else:
+
+        def last_stage(candidate: Candidate) -> Outcome | None:
+            unread = comments.hold(candidate) if comments else None
+            return unread or (review(candidate) if candidate.awaits_approval() else None)
+
+        stages += [partial(substance.hold, repository), *([comments.hold_early] if comments else []), review]
+        target = MergeQueue(repository, checker, destination, turns, hold, say, runtime, last_stage)
+    pipeline = Pipeline(repository, stages, target, say, attester.record, hold, quiet=quiet)
+    return _Lane(pipeline, checker, repairs)

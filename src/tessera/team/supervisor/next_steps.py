@@ -1,0 +1,113 @@
+"""Explain why a task has not landed, and choose the commands with which the user can continue it."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import Final
+
+from msgspec import Struct
+
+from tessera.changes import acceptance
+from tessera.changes.calls import CALL_KIND
+from tessera.changes.names import TEAM_QUEUES
+from tessera.changes.reviews import questions as review_questions
+from tessera.changes.stored import Awaited
+from tessera.landing.dependencies import blocked
+from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTask
+from tessera.library import Tessera
+from tessera.queue.models import Question
+from tessera.repository import blockers
+from tessera.repository.permissions.rules import ALLOW
+from tessera.team.supervisor.advice import Advice
+
+RESTART: Final = "No work is lost. Once this is fixed"
+
+
+class NextStep(Struct, frozen=True):
+    """What holds a task up, and the commands that deal with it, by purpose."""
+
+    detail: str = ""
+    commands: dict[str, str] = {}
+    needs_you: bool = False
+
+
+class NextSteps:
+    """Works out the `NextStep` of many tasks, without a request for each."""
+
+    def __init__(self, store: Tessera, advice: Advice) -> None:
+        self._store = store
+        self._command = advice.command
+        self._blockages: dict[str, NextStep] = {}  # by question
+
+    def of(self, task: UserTask) -> NextStep:
+        """Return a task's next step, which is empty if nothing holds the task up."""
+        step = NextStep()
+        if task.status is Status.FAILED:
+            step = self._failure(task)
+        elif task.blockage:
+            step = self._blockage(task.blockage)
+        elif task.status is Status.BLOCKED:
+            first_line, _, details = task.reason.partition("\n")  # the first line names the task
+            is_retried = task.last.queue in TEAM_QUEUES  # by the supervisor, which stays
+            commands = {} if is_retried else {RESTART: self._command("up", "--drain")}
+            step = NextStep(details.rpartition("\n")[0] or first_line, commands, needs_you=True)
+        elif task.status in UNFINISHED and (asked := self._questions.get(task.last.task_id)):
+            step = self._question(asked)
+        if link := task.pull_request:
+            needs_you = step.needs_you or link.waiting_for in (Awaited.REVIEW, Awaited.MERGE)
+            return NextStep(f"{step.detail}\n{link}".lstrip(), step.commands, needs_you)
+        return step
+
+    def redo(self, task: UserTask) -> str:
+        """Return the command that runs a finished task again. A call is repeated with its workflow."""
+        if task.first.kind == CALL_KIND and (workflow := self._store.task(task.task_ids[0]).parent_id):
+            return self._command("retry", workflow, "--copy")
+        return self._command("retry", task.task_ids[0], "-m", "Do it again.")
+
+    def _failure(self, task: UserTask) -> NextStep:
+        last_id = task.last.task_id
+        detail = task.reason if last_id in task.task_ids else f"could not land: {task.reason}"
+        if task.last.state == "done":  # a person has refused it
+            redo = self._command("retry", task.task_ids[0], "-m", "COMMENT")
+            return NextStep(detail, {} if task.first.kind == CALL_KIND else {"To send it back": redo})
+        logs = self._command("logs", last_id)
+        retry = self._command("retry", last_id)
+        return NextStep(detail, {"To see why": logs, "To try again": retry})
+
+    def _blockage(self, blockage: blocked.Blockage) -> NextStep:
+        asked = blockage.question
+        if asked.question_id not in self._blockages:
+            commands = {"To unblock": self._command(*blockage.fix)} if blockage.dependency.retry_id else {}
+            which = "the first" if len(blockage.task_ids) > 1 else "it"
+            drop = self._command("tasks", "cancel", asked.task_id, "--reason", "dropped")
+            commands[f"To start {which} anyway"] = self._command("answer", asked.task_id, blocked.RUN)
+            commands[f"To drop {which}"] = drop
+            detail = blocked.describe(self._store, blockage.dependency)
+            self._blockages[asked.question_id] = NextStep(detail, commands, needs_you=True)
+        return self._blockages[asked.question_id]
+
+    def _question(self, asked: Question) -> NextStep:
+        if task_id := review_questions.task_of(asked.purpose, asked.subject):
+            detail = "needs review"
+            commands = {"To review it": self._command("answer", task_id)}
+        elif task_id := acceptance.task_of(asked.purpose, asked.subject):
+            detail = (
+                f"needs acceptance: {asked.question}\n"
+                "Tasks that you add with `report=true` at the end of their line need no acceptance."
+            )
+            commands = {
+                "To accept it (or answer refuse)": self._command("answer", task_id, acceptance.ACCEPT),
+                "To send it back": self._command("retry", task_id, "-m", "COMMENT"),
+            }
+        elif asked.purpose in ("budget", "landing", "permission"):
+            detail = asked.question
+            commands = {"To allow it (or answer refuse)": self._command("answer", asked.task_id, ALLOW)}
+        else:
+            detail = asked.question
+            commands = {"To answer": self._command("answer", asked.task_id, "ANSWER")}
+        return NextStep(detail, commands, needs_you=True)
+
+    @cached_property
+    def _questions(self) -> dict[str, Question]:
+        found = blockers.all_open_questions(self._store, None)
+        return {asked.task_id: asked for asked in found if blockers.kind_of(asked) is None}

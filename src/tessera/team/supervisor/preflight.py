@@ -1,0 +1,243 @@
+"""Test the repository before any agent starts.
+
+Fetch the target branch, try signing a commit, and verify the setup, the check and the hooks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.limits import SECOND_US
+from tessera.repository.blockers import Blocked
+from tessera.repository.checks import known_failures
+from tessera.repository.checks.checker import Checker
+from tessera.repository.checks.results import Status
+from tessera.repository.config import FILE
+from tessera.repository.git.command import GitError
+from tessera.repository.git.state_directory import visible_part
+from tessera.repository.git.worktree import SIGNING_SECONDS
+from tessera.repository.levels import Detail, step
+from tessera.repository.processes import known_secrets
+from tessera.repository.spec import WorkerSpec
+from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.started.verification import AGREEMENT, Verification
+from tessera.team.supervisor.processes import Signals
+from tessera.team.verification.verifier import Verifier, obstacle_in
+from tessera.worker import Stopped
+
+SILENT_SECONDS_MAX: Final = 2  # before a terminal shows why no agent has started yet
+
+
+class Agreement(NamedTuple):
+    """How the user agrees to tests that already fail: with a flag, or else by answering a question."""
+
+    is_given: bool = False
+    ask: Callable[[str], bool] = lambda _: False
+
+
+class Preflight:
+    """The checks that `tessera up` runs once, before it starts any process."""
+
+    def __init__(
+        self, spec: WorkerSpec, workspaces: Workspaces, agreement: Agreement, say: Callable[[str], object]
+    ) -> None:
+        self._spec = spec
+        self._repository = workspaces.repository
+        self._workspaces = workspaces
+        self._accepts_failures, self._ask = agreement
+        self._say = say
+        self._runtime = workspaces.repository.runtime
+
+    def run(self, signals: Signals) -> bool:
+        """Run the checks. Return True if agents may start, or False if a signal interrupted the checks.
+
+        Raise `InvalidRequest`, with the cause and the fix, for a problem that would prevent every merge.
+        """
+        try:
+            with signals.interrupting():
+                commit = self._fetch()
+                self._describe_landing(commit)
+            if self._repository.landing.preflight != "skip":
+                self._check(commit, signals)
+        except (KeyboardInterrupt, Stopped):
+            return False
+        except Blocked as error:
+            raise InvalidRequest(f"no agent was started: {error}") from None
+        except GitError as error:
+            raise InvalidRequest(f"no agent was started, because git failed: {error}") from None
+        return not signals.any_arrived()
+
+    def _fetch(self) -> str:
+        """Fetch the target branch, and return the commit on which new tasks will be based.
+
+        The branch is created if it does not exist. Without a remote, nothing is fetched.
+        """
+        repository = self._repository
+        target = self._repository.target
+        remote = self._repository.remote
+        tip = None
+        if remote is not None:
+            try:
+                with step(self._say, f"fetching {target} from {remote.label}", seconds=SILENT_SECONDS_MAX):
+                    tip = remote.fetch(target)
+            except GitError as error:
+                raise InvalidRequest(
+                    f"cannot fetch {target} from {remote.label}, so no agent was started:\n{error}\n"
+                    f"Check the network and your credentials. To work without a remote, remove `push` from"
+                    f" {FILE}"
+                ) from None
+        if repository.create_target():
+            self._say(f"created the branch {target}")
+        local = repository.local_target()
+        if remote is None:
+            return local
+        if difference := self._compare(local, tip):
+            self._say(difference)
+        return tip if tip and repository.clone.git.is_ancestor(local, tip) else repository.starting_point()
+
+    def _compare(self, local: str, tip: str | None) -> str | None:
+        """Compare the `local` target branch with the remote's `tip`. Return a notice for the user, if any."""
+        repository = self._repository
+        target = self._repository.target
+        remote = self._repository.remote
+        assert remote is not None
+        if tip is None and repository.uses_pull_requests:
+            raise InvalidRequest(
+                f"{remote.label} has no branch {target} for pull requests, so no agent was started."
+                f" Run: git push {remote.argument} {target}"
+            )
+        if tip is None:
+            return f"{remote.label} has no branch {target} yet: the first landing creates it"
+        counts = repository.clone.git.text("rev-list", "--left-right", "--count", f"{local}...{tip}", "--")
+        ahead, behind = map(int, counts.split())
+        if ahead and repository.uses_pull_requests:
+            return f"tasks start from {target} on {remote.label}, without your unpushed commits ({ahead})"
+        if repository.replaces_remote(local, tip):
+            return (
+                f"you have rewritten {target}: with `force`, the next landing replaces it on {remote.label}"
+            )
+        if not ahead:
+            return None
+        if dropped := remote.last_dropped_commit(target, local, tip):
+            return f"warning: your {target} is not used: {remote.explain_dropped_commit(target, dropped)}"
+        if not behind:
+            return (
+                f"your {target} is ahead of {remote.label} (commits: {ahead}): tasks start from your commits,"
+                f" {remote.fate_of_own_commits()}"
+            )
+        return (
+            f"your {target} has diverged from {remote.label} ({ahead} ahead, {behind} behind): tasks start"
+            f" from {remote.label}, without your commits, {remote.fate_of_own_commits()}"
+        )
+
+    def _describe_landing(self, commit: str) -> None:
+        repository = self._repository
+        landing = self._repository.landing
+        where = (
+            f"{repository.target} on {repository.remote.label}" if repository.remote else repository.target
+        )
+        self._say(f"branches land in {where}, after: {landing.tests or 'no check'}")
+        area = repository.clone.areas[0]
+        if visible_part(area) != area:
+            self._say(
+                f"warning: the worktrees in {area} are below a hidden directory, which breaks some tools."
+                " To avoid that, set XDG_STATE_HOME to a path in which no name starts with a dot"
+            )
+        if not repository.signs:
+            self._say(Detail("commits are not signed"))
+            return
+        try:
+            args = ("commit-tree", "--gpg-sign", "-m", "Test the signer", f"{commit}^{{tree}}")
+            repository.clone.git.run(*args, timeout=SIGNING_SECONDS)
+        except GitError as error:
+            if landing.sign:
+                raise InvalidRequest(
+                    f"git cannot sign commits, so no agent was started:\n{error}\nUnlock your key or fix"
+                    f" user.signingKey, or set sign = false under [landing] in {FILE}"
+                ) from None
+            self._say(
+                f"warning: commit.gpgsign is set, but git cannot sign, so commits are not signed:\n{error}\n"
+                f"To require signatures, set sign = true under [landing] in {FILE}"
+            )
+        else:
+            self._say(Detail("commits are signed"))
+
+    def _check(self, commit: str, signals: Signals) -> None:
+        """Verify `commit`, unless its files have a result with which agents may start."""
+        repository = self._repository
+        landing = repository.landing
+        target = repository.target
+        stored = Checker(repository, self._workspaces).stored(commit)
+        agreed = known_failures.read(repository.clone.state).agreed
+        if stored and stored.parts and not stored.failure:
+            self._say(Detail(f"preflight: skipped, because this commit of {target} has passed before"))
+            return
+        text = f"preflight: creating a fresh worktree of {target}"
+        short = f"preflight: checking {target} before any agent starts"
+        started_us = self._runtime.elapsed_us()
+        secrets = known_secrets.of_worker(self._spec, self._runtime)
+        verifier = Verifier(self._workspaces, "", secrets, self._say, signals.any_arrived, "preflight")
+        with step(self._say, text, short, SILENT_SECONDS_MAX):
+            found = verifier.run(
+                commit,
+                lambda earlier: (
+                    not obstacle_in(earlier)
+                    and (self._accepts_failures or agreed.issuperset(earlier.named(Status.FAILED)))
+                ),
+            )
+        if found.obstacle:
+            self._explain(found)
+        elif found.failing:
+            self._agree_to_failures(found, agreed, signals)
+        elif not landing.check:
+            self._say(
+                "warning: nothing was tested, so a person approves each change unless CI checks it: set"
+                f' `check` under [landing] in {FILE}, to "true" if there are no tests'
+            )
+        elif landing.tests:
+            seconds = (self._runtime.elapsed_us() - started_us) / SECOND_US
+            self._say(Detail(f"preflight: passed in {seconds:.0f} s"))
+            if not found.is_clean:
+                self._say(found.describe())
+
+    def _explain(self, found: Verification) -> None:
+        """Raise `InvalidRequest` if the setup fails, or a required check cannot run. Otherwise warn."""
+        is_required = self._repository.landing.preflight == "require"
+        if found.hosts and not is_required:
+            outlook = "Agents start anyway. The first task that needs these hosts asks you"
+        elif found.has_failed_setup:
+            raise InvalidRequest(
+                f"no agent was started: {found.describe()}\nFix that command under [workspace] in {FILE}."
+            )
+        elif found.has_failed_hook:
+            outlook = "Agents start anyway, but their work may then wait for this hook"
+        elif is_required:
+            raise InvalidRequest(
+                f"{found.describe()}\nNo agent was started. If the tests pass in your checkout, correct"
+                " `setup` under [workspace] or `check` under [landing]."
+                f' To start anyway, set preflight = "warn" under [landing] in {FILE}'
+            )
+        else:
+            outlook = (
+                "Agents start anyway, because a task may be meant to fix this."
+                " Only work that makes the check pass can land"
+            )
+        self._say(f"warning: {found.describe()}\n{outlook}")
+
+    def _agree_to_failures(self, found: Verification, agreed: frozenset[str], signals: Signals) -> None:
+        """Raise `InvalidRequest` if the preflight is required, and the user does not accept the failures."""
+        self._say(f"warning: {found.describe()}")
+        with signals.interrupting():
+            if agreed.issuperset(found.failing) or self._accepts_failures:
+                known_failures.agree(self._repository.clone.state, found.failing)
+            elif self._repository.landing.preflight != "require":
+                self._say("You are asked before a change lands while these tests fail")
+            elif self._ask(AGREEMENT):
+                known_failures.agree(self._repository.clone.state, found.failing)
+            else:
+                raise InvalidRequest(
+                    "no agent was started, because tests already fail. To let changes land if no other test"
+                    " fails, run again with --accept-failures"
+                )

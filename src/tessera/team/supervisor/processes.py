@@ -1,0 +1,156 @@
+"""Start, watch, restart and stop the processes of a swarm."""
+
+from __future__ import annotations
+
+import _thread
+import os
+import signal
+import sys
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core.errors import InvalidRequest
+from tessera.core.runtime import Runtime
+from tessera.core.system.file_lock import locked, try_lock
+from tessera.core.system.supervised_process import FINISH, SupervisedProcess
+from tessera.repository.spec import WorkerSpec
+from tessera.team.supervisor.lock_file import LOCK as LOCK
+from tessera.wake.system.processes import started
+
+STOP_SECONDS: Final = 30.0  # for a worker to release its tasks
+_WORKER: Final = (sys.executable, "-P", "-m", "tessera.team.supervisor.worker_process")
+
+
+def supervised_worker(
+    spec: WorkerSpec, state: Path, env: Mapping[str, str], runtime: Runtime
+) -> SupervisedProcess:
+    """Return a supervised process that runs the worker described by `spec`, and logs in `state`.
+
+    The worker reads `spec` from stdin. Its command-line argument (`work` or `land`) is only a label for
+    `ps`.
+    """
+    spec = msgspec.structs.replace(spec, state=str(state))
+    role = "land" if spec.agents is None else "work"
+    return SupervisedProcess(spec.name, (*_WORKER, role), env, runtime, msgspec.json.encode(spec))
+
+
+def stop_all(supervised: Sequence[SupervisedProcess]) -> None:
+    """Stop processes concurrently."""
+    for process in supervised:
+        process.finish(signal.SIGTERM)
+    for process in supervised:
+        process.wait(STOP_SECONDS)
+
+
+class Signals:
+    """Records the signals that arrive during a `with` block.
+
+    A second SIGTERM or Ctrl-C kills this process immediately, along with all processes that it supervises.
+    """
+
+    def __init__(self) -> None:
+        self.stop = threading.Event()
+        self.finish = False
+        self._interrupts = self._has_arrived = False
+
+    def __enter__(self) -> Signals:
+        from tessera.worker.shutdown import hang_up
+
+        numbers = [signal.SIGTERM, signal.SIGINT, FINISH, *hang_up()]
+        self._previous = {number: signal.signal(number, self._handle) for number in numbers}
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for number, handler in self._previous.items():
+            signal.signal(number, handler)
+
+    def any_arrived(self) -> bool:
+        """Return True if a signal has asked the swarm to stop, or to finish its running tasks and exit."""
+        return self._has_arrived or self.stop.is_set()
+
+    @contextmanager
+    def interrupting(self) -> Iterator[None]:
+        """Context manager that raises `KeyboardInterrupt` in the `with` block when a signal arrives.
+
+        Use it around blocking calls that cannot poll `any_arrived`.
+        """
+        self._interrupts = True
+        try:
+            if self.any_arrived():
+                raise KeyboardInterrupt
+            yield
+        finally:
+            self._interrupts = False
+
+    def _handle(self, number: int, _: object) -> None:
+        self._has_arrived = True
+        if number == FINISH:
+            self.finish = True
+        else:
+            _thread.start_new_thread(self.stop.set, ())  # the interrupted code may hold the event's lock
+            if number != signal.SIGHUP:  # closing a terminal may send two
+                signal.signal(number, signal.SIG_DFL)
+        if self._interrupts:
+            self._interrupts = False
+            raise KeyboardInterrupt
+
+
+@contextmanager
+def only_one(path: Path) -> Iterator[None]:
+    """Context manager that locks the file `path`, so that only one swarm runs in a checkout.
+
+    The file holds this process's id, for `tessera down`.
+
+    Raise `InvalidRequest` if another process holds the lock.
+    """
+    running = InvalidRequest(
+        "the agents of this repository are already running: stop them with `tessera down`,"
+        " or add --apply to give them a plan or a --rerun"
+    )
+    with locked(path, busy=running) as fd:
+        os.ftruncate(fd, 0)
+        os.write(fd, str(os.getpid()).encode())
+        try:
+            yield
+        finally:
+            os.ftruncate(fd, 0)
+
+
+def is_running(path: Path) -> bool:
+    """Return True if the process that the lock file `path` names is alive."""
+    with suppress(OSError, ValueError):
+        return started(int(path.read_text())) is not None
+    return False
+
+
+def is_held(path: Path) -> bool:
+    """Return True if the lock file `path` is locked. A reused process id does not count."""
+    if is_running(path):  # testing a free lock could make a concurrent `tessera up` fail
+        with suppress(OSError), path.open() as file:
+            return not try_lock(file.fileno(), shared=True)
+    return False
+
+
+def end(path: Path, number: signal.Signals) -> bool:
+    """Send a signal to the `tessera up` process that holds the lock file `path`, and wait for it to exit.
+
+    Return False if no process holds the lock.
+    """
+    try:
+        file = path.open("r")
+    except FileNotFoundError:
+        return False
+    with file:
+        if not try_lock(file.fileno()):
+            with suppress(ProcessLookupError, ValueError):  # it is already exiting
+                pid = int(file.read())
+                os.kill(pid, number)
+                os.kill(pid, signal.SIGCONT)  # it may be paused
+            with locked(path):
+                return True
+    return False

@@ -1,0 +1,212 @@
+"""The report of a run of `tessera up` as data: one row for each of the user's tasks, checked against git."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from msgspec import Struct, structs
+
+from tessera.changes.names import TEAM_QUEUE
+from tessera.changes.stored import Excerpt
+from tessera.core.credentials.redaction import redact
+from tessera.core.errors import NotFound
+from tessera.core.limits import PAGE_MAX
+from tessera.core.operations.paging import all_pages
+from tessera.landing.dependencies.task_status import UNFINISHED, Status, UserTask
+from tessera.landing.lifecycle.listing import with_id
+from tessera.landing.lifecycle.work import title_of
+from tessera.library import Tessera
+from tessera.team.agents.costs.task_costs import spent_on
+from tessera.team.supervisor import plan_record, reported
+from tessera.team.supervisor.advice import Advice
+from tessera.team.supervisor.next_steps import NextSteps
+from tessera.team.supervisor.target_check import Target, Verdict
+
+RUN_AGAIN: Final = "To run it again"
+_READ_SINGLY_MAX: Final = 50  # for more tasks, listing all jobs takes fewer requests
+
+
+class Row(Struct, frozen=True):
+    """What has become of one of the user's tasks.
+
+    Attributes:
+        task_id: The id of the original task.
+        last_id: The id of the round or landing that decides the status.
+        commit: The commit that has the task's work today, if it has landed.
+        cost_usd: The cost of all its rounds and reviews, without the `unpriced` ones.
+        detail: Its error, its question, or what git shows in place of its work.
+        commands: What the user can do next, by purpose.
+        branch: The branch in which a lead's change has landed. Other work lands in the report's target.
+    """
+
+    task_id: str
+    last_id: str
+    queue: str
+    title: str
+    status: Status
+    commit: str | None = None
+    cost_usd: float = 0
+    unpriced: int = 0
+    worth_reading: tuple[Excerpt, ...] = ()
+    needs_you: bool = False
+    detail: str = ""
+    commands: dict[str, str] = {}
+    branch: str = ""
+
+
+class Run(Struct, frozen=True):
+    """Selects the tasks of a report: those that are unfinished, or have ended since `started_at`.
+
+    Attributes:
+        started_at: By the store's clock. The default selects all tasks.
+        plan: The arguments of `tessera up` that select the run's plan.
+        listed: The tasks of that plan. They are also reported if they failed earlier.
+        missing: Tasks of earlier runs, which are reported while their work is not in the target.
+        unstored: The rows of the plan's unfinished items that have no task in the store.
+        superseded: The landings whose items run again.
+        is_incomplete: True if the plan has open items that this run cannot finish.
+    """
+
+    queues: tuple[str, ...] = ()
+    started_at: str = ""
+    plan: tuple[str, ...] = ()
+    listed: frozenset[str] = frozenset()
+    missing: frozenset[str] = frozenset()
+    unstored: tuple[Row, ...] = ()
+    superseded: frozenset[str] = frozenset()
+    is_incomplete: bool = False
+
+    def includes(self, task: UserTask) -> bool:
+        """Return True if a task belongs in this run's report, wherever its work is."""
+        if task.status is Status.REPLACED or task.last.task_id in self.superseded:
+            return False
+        has_failed = task.status is Status.FAILED and task.task_ids[0] in self.listed
+        return has_failed or task.status in UNFINISHED or task.last.updated_at >= self.started_at
+
+
+class Totals(Struct, frozen=True):
+    """The number of a queue's rows with each status, and what the queue has spent during the run."""
+
+    tasks: dict[Status, int]
+    cost_usd: float
+    unpriced: int
+    tokens: int
+    has_costs: bool  # False if no agent has ever reported any, as with scripts
+
+
+class Report(Struct, frozen=True, omit_defaults=True):
+    """A run's tasks, oldest first, and its totals by queue. `target` is None if git was not consulted."""
+
+    started_at: str | None
+    target: str | None
+    tasks: list[Row]
+    totals: dict[str, Totals]
+    plan_edits: list[plan_record.PlanEdit] = []
+
+
+def read(
+    store: Tessera,
+    run: Run,
+    target: Target | None,
+    advice: Advice | None = None,
+    tasks: Sequence[UserTask] | None = None,
+) -> Report:
+    """Build the report of `run`. Pass all `tasks` of its queues if they have already been read."""
+    advice = advice or Advice()
+    if tasks is None:
+        tasks = [task for queue in run.queues for task in reported.of_queue(store, queue)]
+    own = {task.task_ids[0] for task in tasks if run.includes(task)}
+    chosen = [task for task in tasks if task.task_ids[0] in own or task.task_ids[0] in run.missing]
+    rows = list(run.unstored)
+    for row in rows_of(store, chosen, target, advice):
+        is_missing = row.status in (Status.MISSING, Status.UNKNOWN)
+        if is_missing and run.plan and row.task_id in run.listed:
+            command = advice.command("up", *run.plan, "--rerun", row.task_id)
+            rows.append(structs.replace(row, commands={RUN_AGAIN: command}))
+        elif is_missing or row.task_id in own:
+            rows.append(row)
+    totals = {queue: _totals(store, queue, rows, run.started_at or None) for queue in run.queues}
+    edits = list(plan_record.read(target.checkout.root).edits.values()) if target else []
+    return Report(run.started_at or None, target.branch if target else None, rows, totals, edits)
+
+
+def verdicts_of(tasks: Iterable[UserTask], target: Target) -> dict[str, Verdict]:
+    """Look for the work of the landed `tasks`. Return the results by the original task's id.
+
+    A lead's change belongs in its own branch, and all other work in `target`.
+    """
+    landings = {tuple(task.task_ids): task for task in tasks if task.status is Status.LANDED}
+    changes = {ids: task.landed for ids, task in landings.items() if task.landed and _own_branch(task)}
+    verdicts = target.check({ids: task.landed for ids, task in landings.items() if ids not in changes})
+    verdicts |= target.check_own_branches(changes)
+    return {task_ids[0]: verdict for task_ids, verdict in verdicts.items()}
+
+
+def _own_branch(task: UserTask) -> str:
+    return task.landed.into if task.landed and task.first.queue == TEAM_QUEUE else ""
+
+
+def rows_of(store: Tessera, tasks: Sequence[UserTask], target: Target | None, advice: Advice) -> list[Row]:
+    """Return a row for each of `tasks`. Without a `target`, commits are those that the store has recorded."""
+    verdicts = verdicts_of(tasks, target) if target else {}
+    titles = titles_of(store, tasks)
+    costs = costs_of(store, tasks)
+    next_steps = NextSteps(store, advice)
+    rows = []
+    for task in tasks:
+        task_id = task.task_ids[0]
+        landed = task.landed
+        step = next_steps.of(task)
+        verdict = verdicts.get(task_id) or Verdict(landed.landed if landed else None)
+        row = Row(
+            task_id=task_id,
+            last_id=task.last.task_id,
+            queue=task.first.queue,
+            title=titles[task_id],
+            status=task.status,
+            commit=verdict.commit,
+            cost_usd=sum(filter(None, costs[task_id])),
+            unpriced=costs[task_id].count(None),
+            worth_reading=landed.worth_reading if landed and verdict.commit else (),
+            needs_you=step.needs_you,
+            detail=redact(verdict.detail or step.detail),
+            commands=step.commands,
+            branch=verdict.moved_to or _own_branch(task),
+        )
+        if verdict.detail:
+            row = structs.replace(row, status=verdict.status, commands={RUN_AGAIN: next_steps.redo(task)})
+        rows.append(row)
+    return rows
+
+
+def titles_of(store: Tessera, tasks: Sequence[UserTask]) -> dict[str, str]:
+    """Return the short title of each task, by the original task's id."""
+    titles = {task.task_ids[0]: task.first.title for task in tasks}
+    for queue in {task.first.queue for task in tasks}:
+        for page in all_pages(store.tasks, queue, limit=PAGE_MAX):
+            for task in (task for task in page.tasks if task.task_id in titles):
+                title = title_of(titles[task.task_id], task.brief) or task.task_id
+                titles[task.task_id] = with_id(title, task)
+    return titles
+
+
+def costs_of(store: Tessera, tasks: Sequence[UserTask]) -> dict[str, list[float | None]]:
+    """Return the cost of each agent run in all rounds of each task, by the original task's id."""
+    costs: dict[str, list[float | None]] = {task.task_ids[0]: [] for task in tasks}
+    owners = {task_id: task.task_ids[0] for task in tasks for task_id in task.started_ids}
+    for task_id in owners if len(owners) <= _READ_SINGLY_MAX else [None]:
+        with suppress(NotFound):  # retention has just removed it
+            for page in all_pages(store.jobs, task_id, limit=PAGE_MAX):
+                for job in (job for job in page.jobs if job.task_id in owners):
+                    costs[owners[job.task_id]].append(job.cost_usd)
+    return costs
+
+
+def _totals(store: Tessera, queue: str, rows: Sequence[Row], since: str | None) -> Totals:
+    counts = Counter(row.status for row in rows if row.queue == queue)
+    used = spent_on(store, queue, since)
+    has_costs = bool(used.usd or used.unpriced or store.costs(queue).looked)
+    return Totals(dict(counts), used.usd, used.unpriced, used.tokens, has_costs)

@@ -1,0 +1,120 @@
+"""Compare the store with git when `tessera up` starts, and print the run's report when it waits or ends."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from msgspec import structs
+
+from tessera.core.credentials.redaction import redact
+from tessera.landing.dependencies import task_status
+from tessera.landing.lifecycle.listing import read_title
+from tessera.library import Tessera
+from tessera.queue.models import Question
+from tessera.repository.git.repository import Repository
+from tessera.repository.permissions.rules import ALLOW
+from tessera.team.agents.agent_limits import approvals
+from tessera.team.supervisor import last_run, report, reported, summary
+from tessera.team.supervisor.advice import Advice
+from tessera.team.supervisor.next_steps import RESTART
+from tessera.team.supervisor.report import Report, Row, Run
+from tessera.team.supervisor.target_check import Target
+
+# The first and the last line of an interim report.
+WAITING: Final = "Nothing more can run without you. So far:"
+STILL_RUNNING: Final = "Still running: work continues as soon as you respond."
+
+
+class RunReporter:
+    """Reports one run, and records it for `tessera status`."""
+
+    def __init__(
+        self, store: Tessera, repository: Repository, advice: Advice, say: Callable[[str], object]
+    ) -> None:
+        self._store = store
+        self._state = repository.clone.state
+        self._advice = advice
+        self._say = say
+        self._target = Target(repository.checkout, repository.target, repository.landing.push)
+        self._previous = last_run.read(repository.checkout)
+        self._reported = self._previous.missing if self._previous else frozenset()
+
+    def begin(self, run: Run) -> Run:
+        """Record the start of `run`, and return it with the earlier tasks that its report must include.
+
+        These are the tasks of a run that was killed before its report, and those that have newly gone missing
+        from the target.
+        """
+        previous = self._previous
+        branch = self._target.branch
+        if previous and not previous.has_ended and previous.branch == branch:
+            run = structs.replace(run, started_at=previous.run.started_at)
+        self._reported |= run.superseded
+        earlier = [
+            task
+            for queue in run.queues
+            for task in task_status.of_queue(self._store, queue)
+            if task.landed and task.landed.into == branch
+            if task.last.task_id not in self._reported and task.task_ids[0] not in run.listed
+        ]
+        verdicts = report.verdicts_of(earlier, self._target)
+        if missing := {
+            task_id for task_id, verdict in verdicts.items() if verdict.status is task_status.Status.MISSING
+        }:
+            status = self._advice.command("status")
+            self._say(
+                f"warning: earlier tasks that are no longer in {branch}: {len(missing):,}. See: {status}"
+            )
+        run = structs.replace(run, missing=run.missing | missing)
+        last_run.write(self._state, last_run.Record(run, branch, missing=self._reported))
+        return run
+
+    def interim(self, run: Run, questions: Iterable[Question]) -> None:
+        """Print the report of a run that waits for people, with the `questions` that belong to no task."""
+        tasks = [task for queue in run.queues for task in reported.of_queue(self._store, queue)]
+        found = self._read(run, tasks, questions)
+        for row in found.tasks:
+            row.commands.pop(RESTART, None)
+        self._say("\n".join(["", WAITING, *self._lines(found), STILL_RUNNING]))
+
+    def end(
+        self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question] = ()
+    ) -> None:
+        """Print the report of `run`, given all `tasks` of its queues."""
+        found = self._read(run, tasks, questions)
+        self._say("\n".join(self._lines(found)))
+        missing = {row.last_id for row in found.tasks if row.status is task_status.Status.MISSING}
+        record = last_run.Record(run, self._target.branch, has_ended=True, missing=self._reported | missing)
+        last_run.write(self._state, record)
+
+    def _read(self, run: Run, tasks: Sequence[task_status.UserTask], questions: Iterable[Question]) -> Report:
+        advice = replace(self._advice, own_ids=reported.own_ids(tasks))
+        found = report.read(self._store, run, self._target, advice, tasks)
+        return structs.replace(found, tasks=[*found.tasks, *map(self._row_of, questions)])
+
+    def _row_of(self, asked: Question) -> Row:
+        if asked.queue == approvals.QUEUE:
+            title = "Agents have stopped taking tasks"
+            commands = {"To continue": self._advice.command("answer", asked.question_id, ALLOW)}
+        else:
+            title = read_title(self._store, asked.task_id)
+            commands = {"To answer": self._advice.command("answer", asked.question_id, "ANSWER")}
+        row = Row(
+            asked.task_id, asked.task_id, asked.queue, title, task_status.Status.WAITING, needs_you=True
+        )
+        return structs.replace(row, detail=redact(asked.question), commands=commands)
+
+    def _lines(self, found: Report) -> Iterator[str]:
+        has_styles = sys.stderr.isatty() and not os.environ.get("NO_COLOR")
+        for line in summary.lines(found, self._advice, summary.width_of(sys.stderr)):
+            yield _styled(line) if has_styles and line.style else line.text
+
+
+def _styled(line: summary.Line) -> str:
+    from rich.style import Style
+
+    return Style.parse(line.style).render(line.text)

@@ -1,0 +1,241 @@
+"""Serve the queue of the tasks for which leads start agents, and report why none starts.
+
+One process at a time does so: the supervisor that was started on demand, or the user's `tessera up`.
+"""
+
+from __future__ import annotations
+
+import signal
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.rounds import UNFINISHED
+from tessera.core.errors import TesseraError
+from tessera.core.grouping import group_by
+from tessera.core.locations import repository_store
+from tessera.core.runtime import Runtime
+from tessera.core.system.file_lock import locked
+from tessera.core.task_addresses import recipient_of, team_of
+from tessera.landing.lifecycle import listing, other_clones, resolution
+from tessera.landing.review import unchecked
+from tessera.library import Tessera
+from tessera.monitoring.triage.models import FoundTask
+from tessera.repository import blockers
+from tessera.repository.config import Agents, Provenance, Swarm
+from tessera.repository.git.clone import SNAPSHOT_REFS
+from tessera.repository.git.repository import Repository
+from tessera.repository.spec import WorkerSpec
+from tessera.team.agents.agent_limits.approvals import Approvals
+from tessera.team.agents.costs.allowance import Allowance, is_subscription
+from tessera.team.agents.costs.ledger import Ledger
+from tessera.team.started.records import ANY, Consent, Records, Supervisor
+from tessera.team.supervisor import consent as consents
+from tessera.team.supervisor import parts, processes
+from tessera.team.supervisor.queues import define_queues
+from tessera.team.supervisor.team_obstacles import Obstacles, Route
+from tessera.team.verification import gate
+from tessera.team.verification.settings_digest import digest_of
+from tessera.wake.reporting.presence import store_id, this_process
+
+RETRY_SECONDS: Final = 3  # after a first failure, such as a killed agent; a person is waiting for the result
+
+
+class TeamService:
+    """Gives workers the team's queue, and tells the leads about them."""
+
+    def __init__(self, records: Records, consent: Consent, runtime: Runtime, *, is_on_demand: bool) -> None:
+        self._records = records
+        self._consent = consent
+        self._runtime = runtime
+        self._report = Supervisor(this_process(), is_on_demand)
+        self._routes: list[Route] = []
+        self._settings = ""  # a digest
+
+    def join(self, store: Tessera, swarm: Swarm, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
+        """Return the settings of a swarm's agent workers, so that they also take the team's tasks."""
+        define_queue(store)
+        self._settings = digest_of(swarm)
+        if not unchecked.is_missing(swarm.landing):
+            unchecked.release(store, TEAM_LANDINGS)
+        budgets = consents.with_budget(swarm).budgets
+        root = Path(self._consent.root)
+        allowance = Allowance(Ledger(root, self._runtime), swarm.budget, False, 1, store, budgets)
+        # This withdraws the question about a budget that has been raised, for which no worker would start.
+        Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_start(allowance, TEAM_QUEUE)
+        block_names = {other_clones.worker_name(name, root): name for name in swarm.named_blocks}
+        joined = []
+        for spec in specs:
+            assert spec.agents is not None
+            names = (block_names.get(spec.name, ""), spec.agents.executable, ANY)
+            member = replace(
+                spec,
+                queues=tuple(dict.fromkeys((*spec.queues, TEAM_QUEUE))),
+                addresses=tuple(map(self._consent.address, names)),
+                budgets=spec.budgets | budgets,
+            )
+            joined.append(member if spec.agents.is_startable else spec)
+        self._routes += (self._route(to, spec, spec.agents) for spec in joined for to in spec.addresses)
+        return joined
+
+    def lander(self, swarm: Swarm) -> WorkerSpec:
+        """Return the settings of the worker that reviews and lands the changes, in their leads' branches."""
+        consent = self._consent
+        root = Path(consent.root)
+        team = only_for_team(consents.with_budget(swarm))
+        reviewers: dict[str, Agents] = {}
+        for name, block in team.named_blocks.items():
+            for each in (name, block.executable, ANY) if block.is_startable else ():
+                reviewers.setdefault(consent.lander(each), replace(block, fallback=()))
+        spec = replace(
+            parts.lander_spec(team, root),
+            name=other_clones.worker_name("team-landing", root),
+            forge=swarm.forge and replace(swarm.forge, pull_requests=None, issues=None),
+            provenance=Provenance(publish=False),
+            addresses=(consent.lander(), *reviewers),
+            reviewers=reviewers,
+        )
+        needed = {to: [reviewers.get(to, swarm.review.agent)] for to in spec.addresses}
+        programs = [block for block in reviewers.values() if block.program]
+        if not swarm.review.agent:  # this address stands for the default review
+            needed[consent.lander(ANY)] = [*programs] if programs and swarm.review.by_default else [None]
+        self._routes += (self._route(to, spec, block) for to, blocks in needed.items() for block in blocks)
+        return spec
+
+    def _route(self, address: str, spec: WorkerSpec, block: Agents | None) -> Route:
+        is_included = block is not None and is_subscription(block.executable, block.model)
+        ledger = Ledger(Path(self._consent.root), self._runtime)
+        return Route(
+            address, spec.name, block, Allowance(ledger, spec.budget, is_included, spec.slots, None, {})
+        )
+
+    def report(self, store: Tessera, broken: Mapping[str, str]) -> set[str]:
+        """Report why agents do not start. Return the addresses whose tasks can start.
+
+        `broken` has the reason for each worker that cannot run.
+        """
+        self._release_changes(store)
+        found = Obstacles(store, broken, self._runtime.now_us())
+        routes = group_by(self._routes, lambda route: route.address)
+        held = {to: own[0] for to, own in routes.items() if all(map(found.of, own))}
+        self.publish(
+            obstacles={to: found.of(held[to]) if to in held else "" for to in routes},
+            questions={to: asked.question_id for to in held if (asked := found.question(held[to]))},
+            trouble="",
+        )
+        return routes.keys() - held.keys()
+
+    def _release_changes(self, store: Tessera) -> None:
+        """Resume this team's changes that wait for an outdated verification."""
+        root = Path(self._consent.root)
+        with suppress(TesseraError):  # this key may not read questions
+            for asked in list(gate.outdated(store, self._records, self._settings, root)):
+                if team_of(recipient_of(store.task(asked.task_id).labels) or "") == self._consent.team:
+                    blockers.withdraw(store, asked)
+
+    def needs_space_for(self, repository: Repository) -> None:
+        """Report the directories in which a full disk would stall the agents."""
+        self.publish(directories=[*map(str, repository.clone.areas), tempfile.gettempdir()])
+
+    def publish(self, **fields: Any) -> None:
+        """Change fields of the supervisor's report, and save it."""
+        self._report = replace(self._report, **fields)
+        if self._records.supervisor() != self._report:
+            with suppress(OSError):  # a full disk must not stop the agents
+                self._records.save(self._report)
+
+    def has_work(self, store: Tessera, queues: Sequence[str] = TEAM_QUEUES) -> bool:
+        """Return True if a task of this repository is running, or can start without a person or a pause."""
+        served = {address for address, obstacle in (self._report.obstacles or {}).items() if not obstacle}
+        tasks = unblocked(store, self.tasks(store, "ready", "leased", queues=queues))
+        return any(task.state == "leased" or recipient_of(task.labels) in served for task in tasks)
+
+    def release_snapshots(self, store: Tessera, repository: Repository) -> None:
+        """Let git collect the snapshots, unless a task is unfinished. Retries work for two more weeks."""
+        git = repository.clone.git
+        if (refs := git.refs(SNAPSHOT_REFS)) and not any(self.tasks(store, *UNFINISHED)):
+            git.run("update-ref", "--stdin", stdin="".join(f"delete {ref}\n" for ref in refs).encode())
+
+    def tasks(self, store: Tessera, *states: str, queues: Sequence[str] = TEAM_QUEUES) -> Iterator[FoundTask]:
+        """Return this repository's tasks and landings in these states. Others may share the queues."""
+        tasks = (
+            task
+            for queue in queues
+            for state in states
+            for task in listing.find_all(store, queue, state=state)
+        )
+        return (task for task in tasks if team_of(recipient_of(task.labels) or "") == self._consent.team)
+
+
+def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]:
+    """Yield the tasks that wait neither for a person to fix a problem, nor for an earlier change to land."""
+    blocked = {asked.task_id for queue in TEAM_QUEUES for asked in blockers.open_questions(store, queue)}
+    for task in tasks:
+        was_postponed = task.queue == TEAM_QUEUE and task.attempts > 0
+        earlier = store.task(task.task_id).depends_on if was_postponed else ()
+        states = {each.state for task_id in earlier if (each := resolution.resolve(store, task_id))}
+        if task.task_id not in blocked and states.isdisjoint(
+            (resolution.State.LANDING, resolution.State.UNFINISHED)
+        ):
+            yield task
+
+
+def only_for_team(swarm: Swarm) -> Swarm:
+    """Return settings whose agents take no other tasks, and use no remote."""
+    blocks = (replace(block, queue=None, queues=(TEAM_QUEUE,)) for block in swarm.agents)
+    return replace(swarm, agents=tuple(blocks), landing=replace(swarm.landing, push=None))
+
+
+def define_queue(store: Tessera) -> None:
+    """Create the team's queue and its merge queue, unless they exist."""
+    define_queues(store, [TEAM_QUEUE], backoff_base_seconds=RETRY_SECONDS)
+    define_queues(store, [TEAM_LANDINGS])
+
+
+@contextmanager
+def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[TeamService | None]:
+    """Context manager in which `tessera up` takes the place of the supervisor that leads start.
+
+    It yields None unless `tessera team` has set up this checkout with this store.
+    """
+    repository = repository_store.repository_of(root)
+    records = Records(repository) if repository else None
+    consent = records and records.consent()
+    if not (records and consent) or consent.root != str(root):
+        yield None
+        return
+    _end_on_demand(records, signal.SIGTERM)  # it would mistake this swarm's workers for its own
+    if store_id(store_url) != store_id(repository_store.recorded(records.repository) or ""):
+        yield None
+        return
+    with locked(records.lock):
+        records.stopped.unlink(missing_ok=True)
+        records.save(Supervisor(this_process(), is_on_demand=False))
+        try:
+            yield TeamService(records, consent, runtime, is_on_demand=False)
+        finally:
+            records.note_deliberate_exit()
+
+
+def stop(directory: Path, number: signal.Signals) -> bool:
+    """Stop the agents that leads have started in a repository, until the user allows them again.
+
+    Return False if none were running.
+    """
+    repository = repository_store.repository_of(directory)
+    if repository is None or not (records := Records(repository)).consent():
+        return False
+    records.stopped.touch()  # a starting supervisor writes its report first, and then looks for this file
+    processes.end(records.verifier, signal.SIGTERM)
+    return _end_on_demand(records, number)
+
+
+def _end_on_demand(records: Records, number: signal.Signals) -> bool:
+    running = records.running()  # one that is about to exit has deleted its report
+    is_on_demand = running.is_on_demand if running else processes.is_held(records.lock)
+    return is_on_demand and processes.end(records.lock, number)

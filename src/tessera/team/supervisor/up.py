@@ -1,0 +1,342 @@
+"""One run of `tessera up`: prepare the queues, supervise the processes, clean up and summarize."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
+from typing import TYPE_CHECKING, Final, Protocol
+
+import msgspec
+
+from tessera.changes.names import POLLING_QUEUE_SUFFIX, TEAM_LANDINGS
+from tessera.core.errors import InvalidRequest, RateLimited, Unavailable
+from tessera.core.limits import SECOND_US
+from tessera.core.locations.store_urls import is_service
+from tessera.core.runtime import Runtime
+from tessera.core.system.supervised_process import SupervisedProcess
+from tessera.landing.dependencies.task_status import is_success
+from tessera.landing.lifecycle import other_clones, sharing
+from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.landing.merging import destinations
+from tessera.library import Tessera
+from tessera.repository.blockers import Blocked
+from tessera.repository.config import FILE, Swarm
+from tessera.repository.git.checkout import CONTROL_DIRECTORY
+from tessera.repository.git.command import GitError
+from tessera.repository.git.repository import Repository
+from tessera.repository.sandbox import choice
+from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.agents.launching.programs import TESSERA
+from tessera.team.supervisor import (
+    console,
+    job_control,
+    last_target,
+    leftovers,
+    parts,
+    plan_record,
+    reported,
+    web_ui_key,
+)
+from tessera.team.supervisor.advice import Advice
+from tessera.team.supervisor.drain import Drain
+from tessera.team.supervisor.preflight import Agreement, Preflight
+from tessera.team.supervisor.processes import LOCK, Signals, only_one, stop_all, supervised_worker
+from tessera.team.supervisor.progress import OpenQuestions
+from tessera.team.supervisor.queues import define_queues
+from tessera.team.supervisor.report import Run
+from tessera.team.supervisor.run_reporter import RunReporter
+from tessera.team.supervisor.waiting import PeopleWatch
+
+if TYPE_CHECKING:
+    from tessera.team.supervisor.app_workers import AppWorkers
+    from tessera.team.supervisor.team_service import TeamService
+
+POLL_SECONDS: Final = 0.5
+MAINTENANCE_SECONDS: Final = 300  # between key renewals, and between searches for leftovers
+NEWS_SECONDS: Final = 10  # between searches for new questions, and for other clones on the same queues
+# Starts the line that is printed once the plan is stored and the preflight is over.
+STARTED: Final = "To see the agents and their questions"
+
+
+class Plans(Protocol):
+    """The run's plan files, which the user may edit."""
+
+    def poll(self) -> None:
+        """Report a new edit, or apply one that the user has accepted."""
+
+    def close(self) -> None:
+        """Stop reading from the terminal."""
+
+    def finish(self) -> None:
+        """Report a last edit, which no poll has seen."""
+
+    def updated(self, run: Run) -> Run:
+        """Return `run` with what the applied edits have changed about it."""
+
+
+class RunningSwarm:
+    """Runs and supervises a checkout's swarm: its agent workers, merge worker and services."""
+
+    def __init__(
+        self,
+        swarm: Swarm,
+        repository: Repository,
+        store: Tessera,
+        env: Mapping[str, str],
+        advice: Advice,
+        say: Callable[[str], object],
+        runtime: Runtime,
+        app: AppWorkers | None = None,
+        *,
+        drain: bool = False,
+        team: TeamService | None = None,
+    ) -> None:
+        """Set up the swarm and create any missing queues, without starting a process.
+
+        `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`. With `drain`,
+        the swarm also stops when there is nothing left to do. With `team`, its agents also take the tasks for
+        which leads start agents.
+
+        Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` sets no remote
+        through which the clones could share their commits, or if unfinished work is meant for another branch.
+        """
+        landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
+        self._repository = repository
+        self._workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, say)
+        self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing)
+        self._store = store
+        self._store_url = env["TESSERA_STORE"]
+        self._advice = advice
+        self._say = say
+        self._runtime = runtime
+        self._polls = swarm.forge is not None and swarm.forge.is_polled
+        self._has_lost_forge = False
+        self._define_queues()
+        last_target.require_unchanged(store, repository, swarm.queues)
+        root = repository.root
+        if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
+            raise InvalidRequest(other_clones.explanation(others))
+        workflows = [app.process(other_clones.worker_name("workflows", root), env, runtime)] if app else []
+        self._app = app
+        app_queues = app.start(store, say, runtime) if app else []
+        specs = parts.agent_specs(swarm, root)
+        specs = team.join(store, swarm, specs) if team else specs
+        self._team = team
+        if team:
+            team.needs_space_for(repository)
+        self._drain = Drain(store, swarm.queues, runtime, app_queues)
+        self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
+        self._serves_web_ui = not is_service(env["TESSERA_STORE"])
+        agents = sum(block.count for block in swarm.agents)
+        self._people = PeopleWatch(store, swarm.queues, root, agents, runtime, app_queues)
+        state = repository.clone.state
+        self._agents = [supervised_worker(spec, state, env, runtime) for spec in specs]
+        self._drains = drain
+        ends_by_itself = drain or bool(app and app.task)
+        lander_spec = msgspec.structs.replace(parts.lander_spec(swarm, root), drains=ends_by_itself)
+        lander_specs = [lander_spec, team.lander(swarm)] if team else [lander_spec]
+        landers = [supervised_worker(spec, state, env, runtime) for spec in lander_specs]
+        self._processes = [*self._services(env), *self._agents, *landers, *workflows]
+        self._exited: set[str] = set()  # the names of processes that have not been cleaned up after
+        self._other_clones: set[str] = set()
+        self._maintain_at_us = self._news_at_us = 0
+        self._is_finishing = False
+        self._locks = ExitStack()
+
+    def run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
+        """Run the preflight checks, and then keep all processes running until a signal arrives.
+
+        `run` describes the plan that the user gave, if any. Return False if any task is unfinished, if a task
+        failed during this run, or if an item of the plan has failed or was lost at any time. Raise
+        `InvalidRequest` if the preflight checks fail.
+        """
+        with job_control.pausing(self._processes, self._store_url, self._runtime), self._locks:
+            return self._run(signals, run, plans, agreement)
+
+    def _run(self, signals: Signals, run: Run, plans: Plans, agreement: Agreement) -> bool:
+        if self._workspaces.sandbox is not None:
+            self._say(choice.summary(self._workspaces.sandbox))
+            for warning in choice.missing_paths(self._workspaces.sandbox.settings, self._repository.root):
+                self._say(f"warning: {warning}")
+        else:
+            self._say(choice.TURNED_OFF)
+            if self._swarm.forge is not None and self._swarm.forge.is_polled:
+                self._say(choice.FORGE_WARNING)
+        self._clean_up_after_all()  # an earlier swarm may have been killed
+        spec = parts.lander_spec(self._swarm, self._repository.root)
+        if not Preflight(spec, self._workspaces, agreement, self._say).run(signals):
+            self._say("stopped before any agent started")
+            return self._drain.is_empty()
+        last_target.record(self._repository, self._swarm.queues)
+        reporter = RunReporter(self._store, self._repository, self._advice, self._say)
+        run = msgspec.structs.replace(
+            run, queues=tuple(self._swarm.queues), started_at=self._drain.started_at
+        )
+        run = reporter.begin(run)
+        self._say(f"{STARTED}: {self._advice.command('top')}")
+        if log := console.log_in(self._repository.clone.state):
+            self._say(f"The full log is in {log}")
+        try:
+            while not signals.stop.is_set():
+                try:
+                    plans.poll()
+                    run = plans.updated(run)
+                    if self._supervise(finish=signals.finish):
+                        break
+                    if not (signals.finish or self._drain.is_giving_up) and self._people.has_news():
+                        reporter.interim(run, self._people.other_questions())
+                except (Unavailable, RateLimited, GitError) as error:
+                    self._say(f"retrying: {error}")
+                signals.stop.wait(POLL_SECONDS)
+        finally:
+            plans.close()
+            stop_all(self._processes)
+        plans.finish()
+        run = plans.updated(run)
+        self._clean_up_after_all()
+        with suppress(OSError):  # a full disk must not prevent the summary
+            last_target.record(self._repository, self._swarm.queues, self._store.counts().as_of)
+        self._warn_of_other_clones()
+        self._sync_checkout()
+        with suppress(GitError, OSError):
+            sharing.reconcile(self._store, self._repository, self._swarm.queues)
+        return self._summarize(reporter, run) and not self._has_lost_forge
+
+    def _define_queues(self) -> None:
+        queues = self._swarm.queues
+        polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls else []
+        define_queues(self._store, [*queues, *map(landing_tasks.queue_for, queues), *polling])
+
+    def _services(self, env: Mapping[str, str]) -> list[SupervisedProcess]:
+        swarm = self._swarm
+        services = {}
+        if self._serves_web_ui:
+            services["the web UI"] = parts.web_ui(swarm, env)
+            if swarm.port and not parts.is_free(swarm.port):
+                self._say(
+                    f"the web UI cannot start, because port {swarm.port} is in use: change `port` in {FILE}"
+                )
+        if parts.needs_wake_service(swarm, self._repository.root, env, self._runtime):
+            services["the wake service"] = ["wake", "serve"]
+        env = {"TESSERA_LOG_REQUESTS": "errors", **env}  # an open page would flood the terminal
+        return [
+            SupervisedProcess(name, (*TESSERA, *args), env, self._runtime) for name, args in services.items()
+        ]
+
+    def _supervise(self, *, finish: bool) -> bool:
+        """Run one pass of the supervisor loop. Return True if `tessera up` should stop.
+
+        A pass cleans up after crashed or finished child processes, and starts or restarts children as needed.
+        """
+        self._restore_lock()
+        if finish and not self._is_finishing:
+            self._is_finishing = True
+            for process in self._agents:
+                process.finish()
+            self._say("no new tasks will start; the running tasks will finish and land")
+        self._exited |= {process.name for process in self._processes if process.has_exited(self._say)}
+        now_us = self._runtime.elapsed_us()
+        if self._exited or now_us >= self._maintain_at_us:
+            self._maintain()
+            self._maintain_at_us = now_us + MAINTENANCE_SECONDS * SECOND_US
+        if now_us >= self._news_at_us:
+            self._news_at_us = now_us + NEWS_SECONDS * SECOND_US
+            self._questions.report_new()
+            self._warn_of_other_clones()
+            if self._team:
+                self._team.report(self._store, broken={})
+        if self._app and self._app.has_ended(self._store):
+            return True
+        if self._drains and self._has_drained() and self._has_polled():
+            return True
+        if (
+            finish
+            and not any(process.is_running for process in self._agents)
+            and not self._drain.is_landing()
+            and not (self._team and self._team.has_work(self._store, [TEAM_LANDINGS]))
+        ):
+            return True
+        for process in self._processes:
+            process.start_if_due()
+        return False
+
+    def _restore_lock(self) -> None:
+        """Create the lock file again after `git clean` has deleted it, so that `tessera down` finds it."""
+        if not (self._repository.root / CONTROL_DIRECTORY / LOCK).exists():
+            with suppress(InvalidRequest, OSError):
+                self._locks.enter_context(only_one(self._repository.checkout.control_path(LOCK)))
+
+    def _has_drained(self) -> bool:
+        if self._team and self._team.has_work(self._store):
+            return False
+        with plan_record.exclusive(self._repository.checkout):
+            return self._drain.is_empty() or self._drain.is_stuck()
+
+    def _has_polled(self) -> bool:
+        """Return True if the swarm is in sync with the forge (such as GitHub), so that `--drain` may exit.
+
+        In sync means that the forge's issues have been imported as tasks, and the tasks' results have been
+        posted back. Also return True if there is no forge to poll, or if polling keeps failing.
+        """
+        queues = self._swarm.queues
+        if not self._polls:
+            return True
+        from tessera.landing import poller
+
+        progress = poller.progress_since(self._store, queues, self._drain.started_at)
+        if progress is not None and progress.failures >= poller.FAILURES_MAX:
+            self._say("stopping: the forge cannot be polled, so its issues may have more work")
+            self._has_lost_forge = True
+            return True
+        return progress is not None and progress.is_current(self._store.counts())
+
+    def _maintain(self) -> None:
+        leftovers.collect(self._store, self._repository, self._workspaces)
+        leftovers.release_leases(self._store, self._exited.__contains__)
+        self._exited.clear()
+        checkout = self._repository.checkout
+        is_renewed = self._serves_web_ui and web_ui_key.renew(self._store, checkout, self._runtime)
+        if is_renewed and not sys.stdout.isatty():  # a terminal gets a sign-in link instead
+            self._say(f"the key for the web UI is in {web_ui_key.shown_path(checkout, self._runtime)}")
+
+    def _clean_up_after_all(self) -> None:
+        leftovers.collect(self._store, self._repository, self._workspaces)
+        leftovers.release_leases(
+            self._store, lambda worker: other_clones.is_own(worker, self._repository.root)
+        )
+        if self._team:
+            self._team.release_snapshots(self._store, self._repository)
+
+    def _warn_of_other_clones(self) -> None:
+        if self._repository.remote is None:
+            queues = self._swarm.queues
+            root = self._repository.root
+            active = other_clones.active_since(self._store, queues, root, self._drain.started_at)
+            if new := active - self._other_clones:
+                self._other_clones |= new
+                self._say(f"warning: {other_clones.explanation(new)}")
+
+    def _sync_checkout(self) -> None:
+        """Fast-forward the checkout to include the commits that other machines have merged."""
+        try:
+            destinations.for_repository(self._repository, self._say).sync_checkout()
+        except GitError as error:
+            self._say(f"warning: could not fast-forward {self._repository.target} to the remote: {error}")
+
+    def _summarize(self, reporter: RunReporter, run: Run) -> bool:
+        """Delete obsolete branches and print the summary. Return True if the run was a success."""
+        repository = self._repository
+        store = self._store
+        tasks = [task for queue in run.queues for task in reported.of_queue(store, queue)]
+        try:
+            target = repository.local_target()
+            leftovers.delete_merged(repository, target)
+        except Blocked:
+            target = repository.checkout.commit_of("HEAD")
+        leftovers.delete_landed(store, repository, tasks)
+        repository.branches.collect_garbage()
+        for line in leftovers.report(repository.checkout, target, tasks, with_pull_requests=False):
+            self._say(line)
+        reporter.end(run, tasks, self._people.other_questions())
+        return is_success(tasks, run.listed, self._drain.started_at) and not run.is_incomplete

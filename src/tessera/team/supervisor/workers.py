@@ -1,0 +1,157 @@
+"""Build the worker that runs agents on a repository, from a `WorkerSpec`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, Protocol
+
+from tessera.changes.names import JOIN_KIND, TEAM_QUEUE
+from tessera.core.runtime import Runtime
+from tessera.landing.dependencies import blocked
+from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.library import Tessera
+from tessera.repository.git.repository import Repository
+from tessera.repository.spec import WorkerSpec
+from tessera.repository.workspace.workspaces import Workspaces
+from tessera.team.agents.agent_limits import AgentLimits
+from tessera.team.agents.command import ShellCommandHandler
+from tessera.team.agents.handler import Settings
+from tessera.team.agents.starting.dependency_gate import Gate
+from tessera.team.supervisor import leftovers
+from tessera.team.verification import gate as verification
+from tessera.worker import Worker
+from tessera.worker.attempt import Handler
+from tessera.worker.circuit_breaker import CircuitBreaker
+from tessera.worker.command_handler import GRACE_SECONDS
+from tessera.worker.reports import Listener
+from tessera.worker.slots import MayClaim
+from tessera.worker.worker import survive_pauses, wake_on_arrival
+
+LONG_POLL_SECONDS: Final = 20
+
+
+class Reporter(Listener, Protocol):
+    """Reports a worker's activity to the user, such as the start and outcome of each task."""
+
+    def watch(self, handler: Handler, *, is_agent: bool) -> Handler:
+        """Wrap the async task handler `handler` to track its tasks for the progress output.
+
+        `is_agent` is True for an agent program such as Claude Code, and False for a shell command.
+        """
+
+
+@contextmanager
+def agent_worker(
+    spec: WorkerSpec,
+    store: Tessera,
+    store_env: Mapping[str, str],
+    say: Callable[[str], object],
+    runtime: Runtime,
+    reporter: Reporter,
+    *,
+    kinds: Sequence[str] = (),
+    breaker: CircuitBreaker | None,
+    drain: bool = False,
+) -> Iterator[Worker]:
+    """Context manager that yields a worker which is ready to run agents on the repository.
+
+    Processes that a killed worker left behind are terminated first.
+
+    Args:
+        spec: The worker's settings. `spec.agents` must be set.
+        store: The open store.
+        store_env: The environment variables with which agents reach the store.
+        say: Receives messages for the user.
+        runtime: The source of time and randomness.
+        reporter: Receives the outcome of each attempt.
+        kinds: The kinds of task to claim. Default: all.
+        breaker: Stops the worker if the shell command in `spec.agents.command` repeatedly fails to start.
+        drain: True if the caller will run the worker only until its queues are empty. The worker then also
+            stops if failed dependencies block all remaining tasks.
+
+    Raises:
+        InvalidRequest: The repository, the base branch, the sandbox or the agent program is unusable.
+    """
+    agents = spec.agents
+    assert agents is not None
+    repository = Repository(Path(spec.repository), runtime, spec.landing, say, spec.forge)
+    if not spec.is_supervised:
+        repository.checkout.commit_of(repository.target)
+        location = store_env.get("TESSERA_STORE", "").removeprefix("sqlite:///")
+        repository.lands_elsewhere = (
+            "://" in location or repository.root not in Path(location).resolve().parents
+        )
+    workspaces = Workspaces.open(repository, spec.workspace, spec.sandbox, say)
+    for queue in spec.queues if spec.lands else ():
+        landing_tasks.define_queue_for(store, queue)
+    leftovers.end_orphans(repository)
+    limits = AgentLimits(store, spec, say, runtime)
+    settings = Settings(spec, repository, workspaces, limits, store_env, say, runtime)
+    worker = Worker(
+        spec.queues,
+        store,
+        name=spec.name,
+        parallel=1 if agents.live else agents.count,
+        effect_classes=agents.effect_classes or None,
+        addresses=spec.addresses,
+        # A long poll would leave a session unattended, or claim a task after the team's budget is spent.
+        wait_seconds=0 if agents.live or TEAM_QUEUE in spec.queues else LONG_POLL_SECONDS,
+        poll_seconds=spec.poll_seconds,
+        grace_seconds=GRACE_SECONDS + 1,
+        listener=reporter,
+        runtime=runtime,
+    )
+    pull_requests = spec.lands and repository.uses_pull_requests
+    gate = Gate(
+        store,
+        say,
+        has_lander=spec.is_supervised or pull_requests,
+        lands=spec.lands,
+        pull_requests=pull_requests,
+        gates=spec.landing.gates,
+    )
+    monitor = blocked.Monitor(store, spec.queues)
+    with _handler(settings, store, breaker) as (handler, may_claim):
+
+        async def before_claim() -> float | list[str]:
+            await asyncio.to_thread(monitor.resume_if_due, runtime)
+            if drain and await asyncio.to_thread(monitor.blocks_everything, spec.queues):
+                say("stopping: the remaining tasks depend on tasks that failed. To see them: tessera status")
+                worker.stop()
+            decision = await may_claim()
+            return await asyncio.to_thread(gate.claim_delay, spec.queues) or decision
+
+        watched = reporter.watch(handler, is_agent=agents.program is not None)
+        verified = verification.Gate(spec, workspaces, say).guard(watched)
+        worker.handles(*((*kinds, JOIN_KIND) if kinds else ()))(gate.guard(verified))
+        survive_pauses(worker)
+        wake_on_arrival(worker)
+        worker.ask_before_claims(before_claim)
+        yield worker
+
+
+@contextmanager
+def _handler(
+    settings: Settings, store: Tessera, breaker: CircuitBreaker | None
+) -> Iterator[tuple[Handler, MayClaim]]:
+    """Context manager that yields `(handler, may_claim)` for the configured kind of agent.
+
+    The agent is a shell command, an interactive session in tmux, or a program that speaks the Agent Client
+    Protocol. The worker calls `may_claim` before each claim.
+    """
+    agents = settings.spec.agents
+    assert agents is not None
+    if agents.program is None:
+        yield ShellCommandHandler(settings, breaker), settings.limits.may_claim
+    elif agents.live:
+        from tessera.team.agents.live.handler import live_handler
+
+        with live_handler(settings, store) as handler:
+            yield handler, handler.may_claim
+    else:
+        from tessera.team.agents.acp import AcpHandler  # deferred: its SDK takes a second to load
+
+        yield AcpHandler(settings), settings.limits.may_claim

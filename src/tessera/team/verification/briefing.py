@@ -1,0 +1,40 @@
+"""Report to a lead what is known about the target branch before its change starts."""
+
+from __future__ import annotations
+
+from tessera.api.briefing.untrusted import quote
+from tessera.core.credentials.redaction import redact
+from tessera.repository.checks import known_failures
+from tessera.repository.checks.results import listed
+from tessera.repository.config import Swarm
+from tessera.repository.git import state_directory
+from tessera.repository.git.checkout import Checkout
+from tessera.team.started.records import Records
+from tessera.team.started.verification import REPAIR
+from tessera.team.verification.settings_digest import current
+
+
+def for_change(records: Records, checkout: Checkout, swarm: Swarm, target: str) -> str:
+    """Return the obstacle or the tests that already fail, with the likely causes, or ""."""
+    last = current(records, swarm)
+    state = state_directory.find(checkout)
+    if last is None or state is None:
+        return ""
+    if last.holds_changes:
+        return f"It may wait, as the last verification failed:\n{_quoted(last.describe())}\n{REPAIR}"
+    lines = []
+    failing = known_failures.failing(state, target)  # landings keep this more recent than `last`
+    if failing:
+        is_agreed = known_failures.read(state).agreed.issuperset(failing)
+        outlook = "has agreed to do without them" if is_agreed else "is asked before a change lands"
+        lines += [f"Tests already failed when {target} was last checked. The user {outlook}. Tell them:"]
+        lines += [_quoted(listed(failing))]
+    if last.causes and (failing or last.skipped):
+        skipped = [f"Skipped, {listed(last.skipped)}"] if last.skipped else []
+        details = "\n".join([*skipped, *last.comparison, *last.causes])
+        lines += [f"A worktree differs from the user's checkout:\n{_quoted(details)}", REPAIR]
+    return "\n".join(lines)
+
+
+def _quoted(text: str) -> str:
+    return quote(redact(text))

@@ -1,0 +1,219 @@
+"""Find what the user's checkout and shell have, and a prepared worktree lacks.
+
+These are suggestions, and decide nothing. They name variables, but never show a value.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path, PurePath
+from typing import Final
+
+from tessera.core.text.safe_text import one_line
+from tessera.repository import untrusted_files
+from tessera.repository.checks.results import CheckResult, Status
+from tessera.repository.config import FILE
+from tessera.repository.git.checkout import CONTROL_DIRECTORY
+from tessera.repository.git.clone import content_of
+from tessera.repository.git.worktree import Worktree
+from tessera.repository.processes import included_files
+from tessera.repository.workspace.workspaces import Workspaces
+
+NAMES_SHOWN_MAX: Final = 8
+CANDIDATES_MAX: Final = 300  # of one kind
+TEST_FILES_MAX: Final = 30
+FILE_BYTES_MAX: Final = 500_000
+PROBE_SECONDS: Final = 60
+_WORD: Final = re.compile(r"[\w.+-]*\w")
+_QUOTED: Final = re.compile(r"""["'`]([\w.+-]+)["'` ]""")
+_NOT_FOUND: Final = re.compile(
+    r"([\w.+-]+)[`']?:? (?:(?:command )?not found|No such file or directory)$", re.M
+)
+_STALE_LOCK: Final = re.compile(r"--locked`?\s+was\s+(provided|passed)")
+_VERSION: Final = re.compile(r"\d+\.\d+")
+_BY_PRODUCTS: Final = re.compile(
+    r"__pycache__|.*\.pyc|\.\w*_?cache|\.coverage|\.DS_Store|\.idea|\.vscode|\.claude|\.codex|\.opencode"
+    rf"|\.husky|tessera\.db.*|{re.escape(CONTROL_DIRECTORY)}|{re.escape(FILE)}"
+)
+_OF_ANY_SHELL: Final = re.compile(r".|OLDPWD|SHLVL|HOSTNAME|EDITOR|PAGER|VIRTUAL_ENV.*|(TESSERA|XDG|GIT)_.*")
+_CHANGE_INSTALLS: Final = ("NODE_ENV", "NODE_OPTIONS", "PYTHONPATH")
+_INTERPRETERS: Final = {"Python": "python3", "Node": "node"}
+
+
+def find(
+    workspaces: Workspaces, worktree: Worktree, commit: str, result: CheckResult, hook_failure: str
+) -> list[str]:
+    """Return a sentence for each likely cause of the failures and skipped tests in `result`."""
+    search = _Search(workspaces, worktree, commit, result, hook_failure)
+    kinds = (search.commands, search.hosts, search.tools, search.interpreters, search.siblings)
+    return [one_line(each) for kind in (*kinds, search.variables, search.files) for each in kind()]
+
+
+class _Search:
+    """Compares a worktree with the checkout, guided by the output and by the files of the affected tests."""
+
+    def __init__(
+        self, workspaces: Workspaces, worktree: Worktree, commit: str, result: CheckResult, hook_failure: str
+    ) -> None:
+        self._workspaces = workspaces
+        self._checkout = workspaces.repository.checkout
+        self._root = self._checkout.root
+        self._worktree = worktree
+        self._commit = commit
+        self._result = result
+        self._has_failed = bool(result.failure or hook_failure)
+        self._launcher = workspaces.launcher(worktree)
+        outputs = (result.setup_error or "", hook_failure, *(each.output for each in result.parts))
+        self._output = "\n".join(outputs)
+        files = dict.fromkeys(test.file for test in result.tests if test.status is not Status.PASSED)
+        self._tests = "\n".join(map(self._text_of, list(files)[:TEST_FILES_MAX]))
+        self._words = set(_WORD.findall(f"{self._output}\n{self._tests}"))
+
+    def commands(self) -> Iterator[str]:
+        """Yield what is wrong with how the commands are run."""
+        if any(each.code is None for each in self._result.parts):
+            yield f"If the check needs more time, raise timeout_seconds under [landing] in {FILE}."
+        if _STALE_LOCK.search(self._result.setup_error or ""):
+            yield "The lock file is stale. Renew and commit it, or remove `--locked` under [workspace]."
+        if not self._workspaces.settings.commands and self._result.cannot_run and self._lacks_packages():
+            yield 'Nothing installs the dependencies. Set an `install` command, such as "npm ci".'
+
+    def hosts(self) -> Iterator[str]:
+        """Yield the blocked connections that no failure has reported, as a test may skip itself instead."""
+        blocked = self._workspaces.blocked_hosts(self._worktree)
+        yield from filter(None, [blocked.note])
+
+    def tools(self) -> Iterator[str]:
+        """Yield the programs that the output or a test names, and that the worktree does not find."""
+        reported = set(_NOT_FOUND.findall(self._output))
+        own = [str(self._root / name) for name in (".venv/bin", "node_modules/.bin")]
+        path = os.pathsep.join([*own, *os.get_exec_path()])
+        places = {name: shutil.which(name, path=path) for name in {*reported, *_QUOTED.findall(self._tests)}}
+        names = [name for name, place in places.items() if place or self._is_reported_command(name)]
+        probe = 'PATH=".venv/bin:node_modules/.bin:$PATH" command -v "$name"'
+        for name in self._lacking(probe, names)[:NAMES_SHOWN_MAX]:
+            if place := places[name]:
+                yield f"The program {name} is missing. You have {place}. Install it in `setup`."
+            else:
+                yield f"The program {name} is missing, also in your shell. Install it, or fix the command."
+
+    def interpreters(self) -> Iterator[str]:
+        """Yield the interpreters whose minor version is not the user's."""
+        for language, program in _INTERPRETERS.items():
+            command = f'PATH=".venv/bin:$PATH" {program} --version 2>/dev/null'
+            there = _VERSION.search(self._launcher.run(command, timeout=PROBE_SECONDS).output)
+            here = _VERSION.search(self._users_version(program))
+            if here and there and here[0] != there[0]:
+                yield f"The worktree has {language} {there[0]}, and you use {here[0]}. Choose it in `setup`."
+
+    def siblings(self) -> Iterator[str]:
+        """Yield the directories beside the checkout that the project names, and the worktree lacks."""
+        with suppress(OSError):
+            paths = (each for each in self._root.parent.iterdir() if each != self._root and each.is_dir())
+            if missing := self._lacking('test -e "$name"', self._in_project(f"../{p.name}" for p in paths)):
+                yield (
+                    f"The project names {_shown(missing)}, beside your checkout, which a worktree lacks. List"
+                    " it in `read` under [sandbox]."
+                )
+        if self._workspaces.sandbox and (links := included_files.outside_links(self._worktree)):
+            yield (
+                f"The sandbox may hide the targets of copied links, such as {_shown(links)}. List the targets"
+                " in `read` under [sandbox]."
+            )
+
+    def variables(self) -> Iterator[str]:
+        """Yield the names of the shell's variables that the project uses, and that do not reach it."""
+        passed = self._launcher.environment()
+        names = [name for name in os.environ if name not in passed and not _OF_ANY_SHELL.fullmatch(name)]
+        names = [name for name in names if name != "TMPDIR"]  # a sandbox has its own
+        if missing := [*sorted(self._words.intersection(names)), *self._in_project(names)]:
+            yield (
+                f"Your shell sets {_shown(missing)}, which the project names, but the sandbox leaves out."
+                " List what the tests need in `env` under [sandbox]."
+            )
+        own = self._workspaces.settings.env
+        if present := [name for name in _CHANGE_INSTALLS if os.environ.get(name) and name not in own]:
+            yield (
+                f"Your shell sets {_shown(present)}, which can change what `setup` installs and the check"
+                " loads. Override it in `env` under [workspace]."
+            )
+
+    def files(self) -> Iterator[str]:
+        """Yield the checkout's ignored and uncommitted files, first those that the evidence names."""
+        options = ("--porcelain", "-z", "--ignored=matching", "--untracked-files=normal", "--no-renames")
+        entries = self._checkout.git.fields("--no-optional-locks", "status", *options)
+        entries = [each for each in entries if self._may_matter(each[:2], PurePath(each[3:]))]
+        entries.sort(key=lambda each: not self._is_named(PurePath(each[3:])))
+        if missing := [each[3:] for each in entries if each.startswith("!!")]:
+            yield (
+                f"A worktree lacks your ignored {_shown(missing)}. Generate what the tests need in `setup`,"
+                " or, if agents may read it, list it in `copy` under [workspace]."
+            )
+        if uncommitted := [each[3:] for each in entries if not each.startswith("!!")]:
+            yield f"The check runs without your uncommitted changes to {_shown(uncommitted)}."
+
+    def _may_matter(self, status: str, path: PurePath) -> bool:
+        """Return True if a worktree differs in `path`. Most suites skip tests, so that needs evidence."""
+        is_generated = status in ("!!", "??") and os.path.lexists(self._worktree.path / path)
+        is_environment = (self._root / path / "pyvenv.cfg").exists()  # a copy would not work
+        if is_generated or is_environment or any(map(_BY_PRODUCTS.fullmatch, path.parts)):
+            return False
+        return self._has_failed or self._is_named(path)
+
+    def _is_named(self, path: PurePath) -> bool:
+        return not self._words.isdisjoint([path.name, path.stem])
+
+    def _lacks_packages(self) -> bool:
+        return bool(re.search("No module named|Cannot find (module|package)|not found", self._output))
+
+    def _is_reported_command(self, name: str) -> bool:
+        return bool(re.search(rf"(sh|: (line )?\d+|make(\[\d+\])?): {re.escape(name)}:", self._output))
+
+    def _text_of(self, name: str) -> str:
+        with suppress(OSError, ValueError):
+            return (untrusted_files.read(self._worktree.path, name, FILE_BYTES_MAX) or b"").decode()
+        return ""
+
+    def _lacking(self, test: str, names: Iterable[str]) -> list[str]:
+        """Return the names for which a shell command about `$name` fails in the worktree."""
+        names = sorted(names)[:CANDIDATES_MAX]
+        script = f'for name; do {test} >/dev/null || echo "$name"; done'
+        found = names and self._launcher.run(["/bin/sh", "-c", script, "sh", *names], timeout=PROBE_SECONDS)
+        return [name for name in names if found and name in found.output.splitlines()]
+
+    def _in_project(self, words: Iterable[str]) -> list[str]:
+        """Return the words that the committed files contain, apart from their documents."""
+        patterns = [f"-e{word}" for word in words][:CANDIDATES_MAX]
+        query = ("grep", "-IFwho", *patterns, self._commit, "--", ":!*.md", ":!*.rst")
+        git = self._workspaces.repository.clone.git
+        return sorted(set(git.text(*query, exit_codes=(0, 1)).splitlines())) if patterns else []
+
+    def _users_version(self, program: str) -> str:
+        """Return the version of the user's interpreter, without running any file of the checkout."""
+        environment = Path(os.environ.get("VIRTUAL_ENV") or self._root / ".venv")
+        stated = re.search(rb"^version\w* *=(.*)", content_of(environment / "pyvenv.cfg"), re.M)
+        if stated and program == "python3":
+            return stated[1].decode(errors="replace")
+        path = shutil.which(program)
+        with suppress(OSError, subprocess.TimeoutExpired):
+            if path and not Path(path).absolute().is_relative_to(self._root):
+                return subprocess.run(  # noqa: S603 - the user's own interpreter
+                    [path, "--version"],
+                    cwd="/",
+                    capture_output=True,
+                    text=True,
+                    timeout=PROBE_SECONDS,
+                    check=False,
+                ).stdout
+        return ""
+
+
+def _shown(names: list[str]) -> str:
+    names = list(dict.fromkeys(names))
+    more = len(names) - NAMES_SHOWN_MAX
+    return ", ".join(names[:NAMES_SHOWN_MAX]) + (f" and {more:,} more" if more > 0 else "")

@@ -1,0 +1,156 @@
+"""Wake idle agents while tasks are claimable.
+
+Each pass compares the claimable tasks with the wakes that were sent, and corrects the difference. The wake
+service stores those wakes, so a bridge can stop at any moment, and several can apply the same rule.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Container, Mapping
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from tessera.core.errors import Forbidden, NotFound, ScopeDenied
+from tessera.core.limits import CLAIMS_PER_BATCH_MAX
+from tessera.core.loggers import get_logger
+from tessera.core.runtime import Runtime
+from tessera.library import Tessera
+from tessera.queue.models import ClaimableTask
+from tessera.team.waking.recipients import Endpoint, recipients, reports_busy
+from tessera.team.waking.rules import Rule
+from tessera.team.waking.sent_wakes import Reason, SentWakes, Task, Wake
+from tessera.wake import states
+from tessera.wake.client import Client
+from tessera.wake.errors import WakeError
+from tessera.wake.sessions import claude
+
+log = get_logger("tessera.wake")
+BUSY_REPORT_MS: Final = 300_000  # how long a hook's report holds, because none follows an interrupted turn
+REMINDERS_UNTIL_REPORTED: Final = 2
+
+
+class ReadyWork:
+    """Applies one rule with `on = "ready"`. `source` identifies the store, for example by its URL."""
+
+    def __init__(self, store: Tessera, source: str, client: Client, rule: Rule, runtime: Runtime) -> None:
+        self._store = store
+        self._rule = rule
+        self._runtime = runtime
+        identity = msgspec.json.encode([source, rule.wake, rule.queue, rule.kind])
+        self._wakes = SentWakes(client, rule, f"{hashlib.sha256(identity).hexdigest()[:16]}:{rule.name}")
+        self._tasks: dict[Task, int] = {}  # the claimable ones, with the time at which each was found
+        self._busy_since_ms: dict[str, int] = {}
+
+    def step(self, live: list[Endpoint]) -> list[str]:
+        """Withdraw the wakes that have lost their reason, and wake one idle agent per claimable task.
+
+        Return a description of each agent that is woken in vain.
+        """
+        self._wakes.read()
+        try:
+            agents = recipients(live, self._rule.wake, self._rule.endpoint)
+        except WakeError:
+            self._wakes.withdraw(self._wakes.open)
+            raise
+        idle = self._idle(agents)
+        present = {each["endpoint_id"]: each["name"] for each in agents}
+        if idle or self._wakes.open:  # else asking would reserve locks and resources that no agent can use
+            self._find_tasks(len(agents))
+            self._wakes.withdraw(
+                w for w in self._wakes.open if w.endpoint_id not in present or self._is_moot(w)
+            )
+            while self._wake_one({agent: present[agent] for agent in idle}, present):
+                self._wakes.read()
+        troubles = {
+            each["name"]: self._hindrance(each) or self.trouble(each["endpoint_id"]) for each in agents
+        }
+        return [f"{name} {trouble}" for name, trouble in troubles.items() if trouble]
+
+    def trouble(self, agent: str) -> str | None:
+        """Describe how an agent has failed to act on its wakes, or return None."""
+        count = self._wakes_in_vain(agent)
+        if count <= REMINDERS_UNTIL_REPORTED:
+            return None
+        task_id = self._wakes.latest[agent].reason.task.task_id
+        return f"was woken {count} times for task {task_id}, but does not claim it or keeps releasing it"
+
+    def _hindrance(self, agent: Endpoint) -> str | None:
+        """Explain it if Claude Code holds an open wake for approval."""
+        is_open = any(wake.endpoint_id == agent["endpoint_id"] for wake in self._wakes.open)
+        if not is_open or agent["harness"] != claude.PROGRAM or agent["kind"] != states.FOUND_KIND:
+            return None
+        is_held = claude.holds_wake(Path(agent["target"]["home"]), agent["target"]["session_id"])
+        return claude.HOLDS_WAKE if is_held else None
+
+    def _claimable(self, limit: int) -> list[ClaimableTask]:
+        kinds = None if self._rule.kind is None else [self._rule.kind]
+        return self._store.claimable(self._rule.queue, kinds, limit=limit, runner="program")
+
+    def _may_wake(self, agent: str, task: Task) -> bool:
+        last = self._wakes.latest.get(agent)
+        return last is None or last.allows_another(self._tasks, self._now_ms())
+
+    def _find_tasks(self, agents: int) -> None:
+        found = self._claimable(min(agents, CLAIMS_PER_BATCH_MAX))
+        known = {(task.task_id, task.attempts): task for task in self._tasks}
+        tasks = [known.get((each.task_id, each.attempts)) or self._with_progress(each) for each in found]
+        self._tasks = {task: self._tasks.get(task, self._now_ms()) for task in tasks}
+
+    def _with_progress(self, found: ClaimableTask) -> Task:
+        if not found.attempts:
+            return Task(found.queue, found.task_id, 0)
+        try:
+            task = self._store.task(found.task_id)
+            progress = task.failures + task.parks + len(task.children)
+        except (Forbidden, NotFound, ScopeDenied):  # the key may claim the task, but not read it
+            progress = found.attempts
+        return Task(found.queue, found.task_id, found.attempts, progress)
+
+    def _is_moot(self, wake: Wake) -> bool:
+        return all(task.queue != wake.reason.task.queue for task in self._tasks)
+
+    def _wakes_in_vain(self, agent: str) -> int:
+        last = self._wakes.latest.get(agent)
+        return last.reason.reminders + 1 if last and last.undone(self._tasks) else 0
+
+    def _wake_one(self, idle: Mapping[str, str], trusted: Container[str]) -> bool:
+        """Wake an idle agent for a task that none is expected to claim. Return True if one was woken.
+
+        Args:
+            idle: The names of the idle agents, by endpoint id.
+            trusted: The endpoints whose recent wakes may still lead to a claim.
+        """
+        now_ms = self._now_ms()
+        latest = self._wakes.latest
+        promised = [
+            w.reason.task for w in latest.values() if w.endpoint_id in trusted and w.is_promising(now_ms)
+        ]
+        task = next((task for task in self._tasks if task not in promised), None)
+        free = [each for each in idle if task is not None and self._may_wake(each, task)]
+        if task is None or not free:
+            return False
+        agent = min(free, key=lambda each: latest[each].seq if each in latest else 0)
+        if not self._wakes.send(agent, Reason(task, self._wakes_in_vain(agent))):
+            return False
+        log.info("rule %s: waking %s for task %s", self._rule.name, idle[agent], task.task_id)
+        return True
+
+    def _idle(self, agents: list[Endpoint]) -> list[str]:
+        """Return the ids of the agents that are not known to be busy."""
+        now_ms = self._runtime.elapsed_us() // 1_000
+        before = self._busy_since_ms
+        self._busy_since_ms = {
+            # The status of a session comes from its program, and is always current.
+            each["endpoint_id"]: now_ms if each.get("session") else before.get(each["endpoint_id"], now_ms)
+            for each in filter(reports_busy, agents)
+        }
+        busy = {
+            agent for agent, since_ms in self._busy_since_ms.items() if now_ms - since_ms < BUSY_REPORT_MS
+        }
+        return [each["endpoint_id"] for each in agents if each["endpoint_id"] not in busy]
+
+    def _now_ms(self) -> int:
+        return self._runtime.now_us() // 1_000

@@ -1,0 +1,164 @@
+"""The board, `status`, `top`, the summary, the exit code and dependent tasks agree about every state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+from unittest import mock
+
+import pytest
+from rich.console import Console
+
+from tessera import Tessera
+from tessera.changes import cards
+from tessera.changes.chains import Status
+from tessera.changes.stages import Stage
+from tessera.changes.stored import Accepted, Awaited, Refused
+from tessera.cli.common.text_layout import VIEWS
+from tessera.cli.monitoring import top_screen
+from tessera.cli.monitoring.dashboard import Dashboard, read_dashboard
+from tessera.landing.dependencies.task_status import is_success
+from tessera.landing.lifecycle import resolution
+from tessera.landing.merging import blame
+from tessera.repository import blockers
+from tessera.team.supervisor import reported
+from tests.changes.board_queries import read
+from tests.support.swarm_store import SampleSwarm, fill
+from tests.support.team.reports import report_lines
+
+QUEUE = "shop-issue"  # so that the task's id is that of an issue
+TASK = f"{QUEUE}-1"
+LANDING = f"land:{QUEUE}-1"
+SETUP: dict[str, Any] = {"purpose": "problem", "subject": {"kind": "setup"}}
+EVENTS: dict[str, Callable[[SampleSwarm], object]] = {
+    "start": lambda swarm: swarm.start(TASK),
+    "ask": lambda swarm: swarm.ask(TASK, "Which one?"),
+    "block": lambda swarm: (
+        swarm.store.ask(TASK, 1, "No disk", **SETUP),
+        swarm.store.release(TASK, 1),
+    ),
+    "fail": lambda swarm: swarm.fail(TASK, "It broke."),
+    "cancel": lambda swarm: swarm.store.cancel(TASK, "No."),
+    "dismiss": lambda swarm: swarm.store.dismiss_tasks([TASK]),
+    "retry": lambda swarm: swarm.store.requeue(TASK),
+    "close-issue": lambda swarm: swarm.store.note("Closed.", TASK, kind="issue_closed"),
+    "change-nothing": lambda swarm: swarm.submit(TASK, {"answer": "", "branch": None}),
+    "finish": lambda swarm: swarm.finish(TASK),
+    "land": lambda swarm: swarm.land(TASK),
+    "send-back": lambda swarm: swarm.send_back(TASK, "It conflicts."),
+    "await-review": lambda swarm: swarm.ask_for_review(TASK),
+    "await-acceptance": lambda swarm: swarm.ask_for_acceptance(TASK),
+    "publish": lambda swarm: swarm.publish(TASK, Awaited.REVIEW),
+    "await-ci": lambda swarm: swarm.publish(TASK, Awaited.CI),
+    "accept": lambda swarm: swarm.submit(LANDING, Accepted("maintainer")),
+    "refuse": lambda swarm: swarm.submit(LANDING, Refused("branch", "A long reason. " * 2_000)),
+    "fail-landing": lambda swarm: swarm.fail(LANDING, "It broke."),
+    "cancel-landing": lambda swarm: swarm.store.cancel(LANDING, "No."),
+    "retry-landing": lambda swarm: swarm.store.requeue(LANDING),
+    "redo": lambda swarm: swarm.store.enqueue(queue=QUEUE, kind="code", brief={}, task_id=f"again1:{TASK}"),
+    "land-rework": lambda swarm: swarm.land(swarm.start(f"again1:{TASK}")),
+}
+# The events, the board's column, the status, the state as a dependency, and the exit code.
+STATES = [
+    ("", "queued", "to do", "UNFINISHED", 1),
+    ("start", "working", "to do", "UNFINISHED", 1),
+    ("start ask", "needs-you", "waiting", "UNFINISHED", 1),
+    ("start block", "blocked", "blocked", "UNFINISHED", 1),
+    ("start fail", "failed", "failed", "FAILED", 1),
+    ("start fail dismiss", "cancelled", "dismissed", "FAILED", 0),
+    ("start fail close-issue", "cancelled", "cancelled", "FAILED", 0),
+    ("start fail retry", "queued", "to do", "UNFINISHED", 1),
+    ("start fail redo land-rework", "landed", "landed", "LANDED", 0),
+    ("cancel", "cancelled", "cancelled", "FAILED", 0),
+    ("cancel redo", "queued", "to do", "UNFINISHED", 1),
+    ("start change-nothing", "unchanged", "finished without changes", "DONE", 0),
+    ("start await-acceptance", "needs-you", "waiting", "LANDING", 1),
+    ("start await-review", "in-review", "waiting", "LANDING", 1),
+    ("start publish", "in-review", "waiting", "LANDING", 1),
+    ("start await-ci", "checking", "waiting", "LANDING", 1),
+    ("start finish", "checking", "to do", "LANDING", 1),
+    ("start finish accept", "unchanged", "finished without changes", "DONE", 0),
+    ("start finish refuse", "failed", "failed", "FAILED", 1),
+    ("start finish fail-landing", "failed", "failed", "FAILED", 1),
+    ("start finish fail-landing retry-landing", "checking", "to do", "LANDING", 1),
+    ("start finish cancel-landing", "cancelled", "cancelled", "FAILED", 0),
+    ("start send-back", "queued", "to do", "UNFINISHED", 1),
+    ("start send-back land-rework", "landed", "landed", "LANDED", 0),
+    ("start land", "landed", "landed", "LANDED", 0),
+    ("start land redo", "queued", "to do", "UNFINISHED", 1),
+]
+
+
+def figures(store: Tessera) -> str:
+    """Return the overview page's figures in the words of `status`."""
+    states = read(store, cards.board, cards.AskBoard(0)).states
+    return f"{states['leased']} running, {states['ready']} queued, {states['dead']} failed"
+
+
+def test_every_state_is_covered() -> None:
+    """The summary omits replaced tasks. Only a workflow's calls are returned."""
+    assert {row[1] for row in STATES} == set(Stage) - {Stage.RETURNED}
+    from_git = {Status.MISSING, Status.UNKNOWN}  # see `team/supervisor/test_target_check.py`
+    assert {row[2] for row in STATES} == set(Status) - from_git - {Status.REPLACED, Status.RETURNED}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize(("events", "stage", "status", "state", "code"), STATES)
+def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, state: str, code: int) -> None:
+    swarm = SampleSwarm(store, QUEUE)
+    swarm.add("Fix it")
+    for event in events.split():
+        EVENTS[event](swarm)
+
+    board = read(store, cards.board, cards.AskBoard(1))
+    tasks = reported.of_queue(store, QUEUE)
+    assert {name: count for name, count in board.counts.items() if count} == {stage: 1}
+    assert report_lines(store, QUEUE)[-1].startswith(f"{QUEUE}: 1 {status}")
+    dashboard = read_dashboard(store)
+    for view in (VIEWS[Dashboard](dashboard), dashboard.plain()):
+        headline, totals, *_ = view.plain().splitlines()
+        assert headline.startswith(figures(store))
+        assert totals == f"{QUEUE}: 1 {status}"
+    assert is_success(tasks, [TASK], "") is (code == 0)
+    assert resolution.resolve(store, TASK).state.name == state
+
+
+def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(store: Tessera) -> None:
+    swarm = SampleSwarm(store, QUEUE)
+    swarm.publish(swarm.start(swarm.add("First")), Awaited.REVIEW)
+    swarm.add("Second", [TASK])
+    store.define_queue(f"{QUEUE}.forge")
+    store.enqueue(queue=f"{QUEUE}.forge", kind="poll", brief={})
+    headline = read_dashboard(store).headline
+    assert figures(store) == "0 running, 0 queued, 0 failed"
+    assert headline.startswith(figures(store))
+    assert headline.endswith(": 2 waiting")
+
+
+def test_status_and_top_fit_80_columns(store: Tessera, monkeypatch: pytest.MonkeyPatch) -> None:
+    fill(store)
+    monkeypatch.setenv("COLUMNS", "80")
+    dashboard = read_dashboard(store)
+    console = Console(width=80)
+    with mock.patch("sys.stdout"), console.capture() as top:
+        status = VIEWS[Dashboard](dashboard).plain()
+        console.print(top_screen.body(dashboard, "", 80)[0])
+    assert max(map(len, status.splitlines())) <= 80
+    assert status.startswith(figures(store))
+    for screen in (status, top.get()):
+        assert "#211 waiting for review: Paginate the invoice API" in screen
+
+
+def test_only_a_persons_answer_counts_as_a_retry(store: Tessera) -> None:
+    swarm = SampleSwarm(store, QUEUE)
+    swarm.start(swarm.add("Fix it"))
+
+    def context() -> mock.Mock:
+        return mock.Mock(store=store, handover=store.handover(TASK), lease=mock.Mock(task_id=TASK))
+
+    problem = {"purpose": "problem", "subject": {"kind": "target-fails"}}
+    store.ask(TASK, 1, "No disk", **problem)
+    blockers.resolve(context())
+    assert not blame.retried_at(context())
+    store.answer(store.ask(TASK, 1, "No memory", **problem).question_id, "Retry.")
+    assert blame.retried_at(context())

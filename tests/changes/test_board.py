@@ -1,0 +1,99 @@
+"""The stages that the board derives from a store."""
+
+from __future__ import annotations
+
+import pytest
+
+from tessera.changes import cards, details, loading
+from tessera.changes.names import JOIN_KIND
+from tessera.landing.dependencies import task_status
+from tessera.library import Tessera
+from tessera.queue.models import TaskRef
+from tessera.queue.reading import dashboard_queries
+from tessera.testing import World
+from tests.changes.board_queries import read
+from tests.monitoring.alerts.rules import poll_once
+from tests.support.swarm_store import SampleSwarm, fill
+
+
+def stages(store: Tessera, queue: str | None = None) -> dict[str, list[str]]:
+    """Return the titles of the cards by stage, without empty stages."""
+    board = read(store, cards.board, cards.AskBoard(100, queue))
+    return {stage: [card.title for card in found] for stage, found in board.cards.items() if found}
+
+
+def test_the_board_agrees_with_the_summary_and_keeps_swarms_apart(store: Tessera) -> None:
+    fill(store)
+    other = SampleSwarm(store, "docs")
+    other.submit(other.start(other.add("Look around\nChange nothing.")), {"answer": "Fine.", "branch": None})
+
+    summary = task_status.of_queue(store, "tasks")
+    board = read(store, cards.board, cards.AskBoard(100, "tasks"))
+    assert {card.task_id: card.last_id for found in board.cards.values() for card in found} == {
+        task.task_ids[0]: task.last.task_id for task in summary
+    }
+    assert (board.counts["landed"], board.total, board.queues) == (8, 24, ["docs", "tasks"])
+    assert stages(store, "docs") == {"unchanged": ["Look around"]}
+    assert read(store, cards.board, cards.AskBoard(0)).total == 25
+    found = read(store, details.details, TaskRef(task_id="again1:tasks-18"))
+    assert (found.card.task_id, found.card.sent_back) == ("tasks-18", 1)
+
+
+def test_a_dependent_is_blocked_until_the_work_has_landed(store: Tessera) -> None:
+    """The store already counts it as ready, also behind a join."""
+    swarm = SampleSwarm(store, "tasks")
+    first = swarm.start(swarm.add("First"))
+    join = store.enqueue(queue="tasks", kind=JOIN_KIND, brief={}, depends_on=[first])
+    swarm.add("Direct", [first])
+    joined = swarm.add("Joined", [join])
+    landing = swarm.finish(first)
+    assert stages(store) == {"blocked": ["Direct", "Joined"], "checking": ["First"]}
+    assert [each.title for each in read(store, details.details, TaskRef(task_id=joined)).card.waits_for] == [
+        "First"
+    ]
+    swarm.submit(landing, {"landed": "5d1c0e7", "into": "main", "branch": "first"})
+    assert stages(store) == {"queued": ["Direct"], "blocked": ["Joined"], "landed": ["First"]}
+
+
+def test_a_task_that_another_blocks_asks_no_question(store: Tessera, world: World) -> None:
+    swarm = SampleSwarm(store, "tasks")
+    cancelled = swarm.add("Dropped")
+    store.cancel(cancelled, "dropped")
+    swarm.block(swarm.add("Blocked"), cancelled)
+    asking = swarm.ask(swarm.start(swarm.add("Asking")), "Which one?")
+
+    poll_once(store, world.runtime())
+    assert [alert.task_ids for alert in store.alerts().alerts] == [[asking]]
+    parked = read(store, dashboard_queries.parked, dashboard_queries.AskParked())
+    assert [task.task_id for task in parked.tasks] == [asking]
+    assert stages(store) == {"blocked": ["Blocked"], "needs-you": ["Asking"], "cancelled": ["Dropped"]}
+
+
+def test_landings_of_earlier_releases_and_of_other_workers_are_understood(store: Tessera) -> None:
+    swarm = SampleSwarm(store, "tasks")
+    landing = swarm.finish(swarm.start(swarm.add("In the way")))
+    store.ask(landing, 1, "a.txt has changes.", purpose="problem", subject={"kind": "checkout"})
+    landing = swarm.finish(swarm.start(swarm.add("Refused")))
+    swarm.submit(landing, {"landed": None, "branch": "refused", "why": "a person has refused it"})
+    swarm.finish(swarm.start(swarm.add("Odd")), review=["unknown"])
+    swarm.finish(swarm.start(swarm.add("Unread")), awaits_reviewer=True)
+    expected = {
+        "blocked": ["In the way"],
+        "in-review": ["Unread"],
+        "checking": ["Odd"],
+        "failed": ["Refused"],
+    }
+    assert stages(store) == expected
+
+
+def test_a_truncated_board_says_so_and_has_whole_cards(
+    store: Tessera, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(loading, "TASKS_MAX", 1)
+    swarm = SampleSwarm(store, "tasks")
+    again = swarm.start(swarm.send_back(swarm.start(swarm.add("Old")), "It conflicts."))
+    for title in ("Forgotten", "Latest"):
+        swarm.land(swarm.start(swarm.add(title)))
+    assert stages(store) == {"working": ["Old"], "landed": ["Latest"]}
+    board = read(store, cards.board, cards.AskBoard(1))
+    assert (board.is_complete, board.cards["working"][0].last_id) == (False, again)

@@ -1,0 +1,106 @@
+"""What a commit and its signed statement say about a change that took several runs."""
+
+import pytest
+
+from tessera.changes import steering
+from tessera.changes.names import RETURNED
+from tessera.landing.lifecycle import authorship
+from tessera.landing.lifecycle.commit_message import without_ci_markers
+from tessera.landing.provenance.verification import verify
+from tests.repository.forges.fixtures import make_team  # noqa: F401 - a fixture
+from tests.support.team.forge_swarm import ForgeSwarm
+
+pytestmark = pytest.mark.costly
+
+
+COMMIT = "git add --all; git commit --no-verify -qm"
+
+
+def credited(project):
+    (signed,) = verify(project.path, "main").commits[0].statements
+    return signed.statement.predicate.model, signed.statement.predicate.repaired_by
+
+
+@pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
+def test_a_repaired_change_keeps_its_author_subject_and_summaries(project, swarm, strategy):
+    """The hook rejects the task's title. The check fails once, and then the branch conflicts."""
+    landing = {"strategy": strategy, "check": "test ! -e broken"}
+    first = f"echo a > a; touch broken; {COMMIT} 'feat: add a'; echo Added."
+    swarm.task("a", first, "rm broken; echo Fixed.", f"echo both > a; {COMMIT} 'fix: merge'; echo Resolved.")
+    project.write(
+        ".git/hooks/commit-msg", "head -1 \"$1\" | grep -qE '^(feat:|fix:|Change)'", executable=True
+    )
+
+    for model in ("writer", "fixer", "merger"):
+        swarm.work(landing, model=model)
+        if model == "fixer":
+            project.commit("a", "mine")
+        swarm.land(**landing)
+
+    assert project.git("log", "-1", "--format=%B").startswith(
+        "feat: add a\n\nAdded.\n\nFixed.\n\nTask: a\nAgent: sh\nModel: writer\n"
+        "Repaired-By: sh (fixer)\nRepaired-By: sh (merger)"
+    )
+    assert credited(project) == ("writer", ("sh (fixer)", "sh (merger)"))
+
+
+def test_a_redo_of_landed_work_has_its_own_author(project, swarm):
+    swarm.task("a", "echo 1 > a; echo First.", "echo 2 > a; echo Second.")
+    swarm.drain()
+    steering.redo(project.store, "a", "Again.", "Ann")
+
+    swarm.work(model="second")
+    swarm.land()
+
+    assert "First." not in project.git("log", "-1", "--format=%B")
+    assert credited(project) == ("second", ())
+
+
+def test_a_repairer_does_not_replace_an_author_whose_task_was_removed(project):
+    returned = {"branch": "b", "commit": "abcd", "task": "removed", "times": 1, "summary": "Added."}
+    task = project.store.task(project.store.enqueue(queue="fixes", kind="code", brief={RETURNED: returned}))
+
+    parts = authorship.contributions(project.store, task, {"message": "Add\n\nAgent: claude\n"})
+
+    assert authorship.roles(parts)[0] == authorship.Contribution("claude", None, "Added.")
+
+
+@pytest.mark.parametrize("strategy", [None, "squash", "rebase"])
+def test_no_commit_switches_ci_off(project, swarm, strategy):
+    swarm.task(
+        "a", f"touch a; {COMMIT} 'Add a [ci skip]'; touch b; echo 'Explain [skip ci]'", title="[no ci]"
+    )
+
+    swarm.drain(strategy=strategy)
+
+    log = project.git("log", "--format=%B")
+    assert ("Explain (skip ci)" in log, "[" in log) == (True, False)
+
+
+@pytest.mark.parametrize(
+    "marker", ["[SKIP CI]", "[actions skip]", "[ci-skip]", "skip-checks: true", "***NO_CI***"]
+)
+def test_other_markers(marker):
+    reworded = without_ci_markers(f"items[skip] [{marker}]")
+
+    assert marker not in reworded
+    assert reworded.startswith("items[skip] ")
+    assert without_ci_markers(reworded) == reworded
+
+
+def test_a_pull_request_credits_its_author(project, make_team):  # noqa: F811
+    swarm = ForgeSwarm(project, make_team("github", protected=False))
+    swarm.rules["merge"] = True
+    swarm.task("a", "echo a > a; echo 'Added [skip ci].'", "echo both > a; echo Resolved.")
+    swarm.work(swarm.landing, model="writer")
+    swarm.reach("a", "CI")
+    project.commit("a", "mine")
+    swarm.team.send(project.git, "main")
+
+    pull = swarm.reach("a", "CI", rounds=2)
+    swarm.team.finish_ci(pull["head"]["sha"], passed=True)
+    swarm.reach("a", "landed")
+
+    assert "Model: writer · Repaired-By: sh" in pull["body"]
+    message = project.git("log", "-1", "--format=%B", swarm.outcome("a")["landed"])
+    assert "Added (skip ci).\n\nTask: a\nAgent: sh\nModel: writer\nRepaired-By: sh\n" in message

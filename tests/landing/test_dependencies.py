@@ -1,0 +1,193 @@
+"""A task starts with the work that it depends on, and is blocked if that work has failed."""
+
+from __future__ import annotations
+
+import pytest
+
+import tessera
+from tessera.changes.names import JOIN_KIND
+from tessera.cli.monitoring.dashboard import read_dashboard
+from tessera.landing.dependencies import blocked
+from tessera.landing.lifecycle import tasks as landing_tasks
+from tessera.team.supervisor import drain
+from tessera.testing import World
+from tests.support.long_runs import LONG
+from tests.support.team.cli_runner import InProcess, advice_in
+from tests.support.team.project import Project
+from tests.support.team.shell_swarm import Swarm
+from tests.support.team.task_states import Gated
+
+pytestmark = pytest.mark.costly
+
+
+MANY = 10_000 if LONG else 20
+
+
+def block_and_retry(store: tessera.Tessera) -> None:
+    scenario = Gated(store)
+    scenario.add("model")
+    for name in ("left", "right"):
+        scenario.add(name, depends_on=["model"])
+    store.enqueue(queue="work", kind=JOIN_KIND, brief={}, task_id="join", depends_on=["left", "right"])
+    for number in range(MANY):
+        scenario.add(f"view-{number}", depends_on=["join"])
+    scenario.fail("model")
+    scenario.work()
+
+    line = f'left and {MANY + 1:,} more: needs "model", which failed'
+    assert (scenario.started, len(scenario.messages)) == ([], 1)
+    assert scenario.summary()[6:9] == [*line.split(": "), "To unblock: tessera retry model"]
+    assert scenario.summary()[-1] == f"work: 1 failed, {MANY + 2:,} blocked"
+    dashboard = read_dashboard(store)
+    assert f"{MANY + 2} blocked, 0 to answer" in dashboard.headline
+    problem = dashboard.status.attention[0]
+    assert (problem.type, problem.summary, problem.command) == ("blocked", line, "tessera retry model")
+    assert blocked.Monitor(store, ["work"]).blocks_everything(["work"])
+    assert [store.task(name).failures for name in ("left", "right")] == [0, 0]
+    assert store.task("view-0").attempts == 0
+
+    scenario.fail(store.requeue("model"))
+    scenario.work()
+    assert scenario.started == []
+    successor = store.requeue("model")
+    assert blocked.read(store) == []
+    scenario.work()
+    assert scenario.started[:3] == [successor, "left", "right"]
+    assert scenario.summary()[-1] == f"work: {MANY + 3:,} finished without changes"
+
+
+def test_a_failure_blocks_everything_downstream_until_it_is_retried(store: tessera.Tessera) -> None:
+    block_and_retry(store)
+
+
+def test_blocking_on_postgres(dsn: str) -> None:
+    with tessera.open(dsn) as store:
+        block_and_retry(store)
+
+
+@pytest.mark.parametrize(
+    "failure", ["was cancelled", "could not land", "had its landing cancelled", "refused"]
+)
+def test_a_blocked_task_can_run_anyway(store: tessera.Tessera, failure: str) -> None:
+    scenario = Gated(store)
+    scenario.add("a")
+    if failure == "was cancelled":
+        store.cancel("a", "No.")
+    elif failure == "could not land":
+        scenario.fail(scenario.finish("a"))
+    elif failure == "refused":
+        scenario.succeed(scenario.finish("a"), {"landed": None, "branch": "b", "why": "you refused it"})
+    else:
+        store.cancel(scenario.finish("a"), "No.")
+    scenario.add("b", depends_on=["a"])
+    scenario.work()
+    (blockage,) = blocked.read(store)
+    assert failure in blockage.dependency.failure
+    assert (blockage.fix[0], scenario.started) == ("answer" if failure == "refused" else "retry", [])
+
+    store.answer(blockage.question.question_id, "run")
+    scenario.work()
+    assert scenario.started == ["b"]
+
+
+def test_a_task_that_was_ready_waits_for_the_requeue_and_its_landing(
+    store: tessera.Tessera, world: World
+) -> None:
+    """`--drain` ends if that landing is blocked."""
+    scenario = Gated(store)
+    scenario.add("a", priority=1)
+    scenario.add("b", depends_on=["a"])
+    scenario.fail("a")
+    landing = scenario.finish(store.requeue("a"))
+    watcher = drain.Drain(store, ["work"], world.runtime())
+    scenario.block(landing)
+    scenario.work()
+    assert not watcher.is_stuck()
+    world.pass_seconds(drain.BLOCKED_SECONDS)
+    assert watcher.is_stuck()
+    assert scenario.started == []
+
+    world.pass_seconds(3_600)
+    scenario.land(landing)
+    scenario.work()
+    assert scenario.started == ["b"]
+
+
+def test_a_landing_is_awaited_without_repeated_claims(store: tessera.Tessera, world: World) -> None:
+    scenario = Gated(store)
+
+    def poll(seconds: int) -> None:
+        for _ in range(seconds):
+            world.pass_seconds(1)
+            if not scenario.gate.claim_delay(["work"]):
+                scenario.work()
+
+    scenario.add("a")
+    scenario.add("b", depends_on=["a"])
+    landing = scenario.finish("a")
+    poll(20)
+    assert store.task("b").attempts == 1
+    poll(20)
+    assert store.task("b").attempts == 2
+    scenario.add("other")
+    poll(10)
+    assert scenario.started == ["other"]
+    scenario.land(landing)
+    poll(1)
+    assert scenario.started == ["other", "b"]
+
+
+def test_a_parent_receives_a_subtask_whose_sibling_failed(store: tessera.Tessera) -> None:
+    scenario = Gated(store)
+    scenario.add("parent")
+    first, second = store.split(*scenario.claim("parent"), [{"brief": {}}, {"brief": {}, "after": [0]}])
+    scenario.fail(first)
+    scenario.work()
+    assert (scenario.started, store.task(second).state) == (["parent"], "cancelled")
+
+
+def test_a_dependent_gets_the_corrected_work(project: Project, swarm: Swarm) -> None:
+    """Without a lander, the unlanded work reaches it through a join."""
+    swarm.task("a", "echo wrong > a.txt", "echo right > a.txt; echo Corrected.")
+    swarm.work()
+    swarm.land(check="! grep wrong a.txt")
+    project.store.enqueue(queue="fixes", kind=JOIN_KIND, brief={}, task_id="join", depends_on=["a"])
+    swarm.task("b", "cp a.txt b.txt", depends_on=["join"])
+    swarm.work()
+    assert project.store.task(landing_tasks.landing_id("again1:a")).state == "ready"
+    assert project.git("show", f"{project.outputs('b')[0]['commit']}:b.txt") == "right"
+    assert "Corrected." in swarm.prompts("b")[0]
+
+
+def test_an_agent_worker_takes_the_tasks_for_its_address(project: Project, cli: InProcess) -> None:
+    for to in ("codex", "claude"):
+        project.store.enqueue(queue="fixes", kind="code", brief={}, task_id=to, title="Do it", recipient=to)
+    cli.run("work", "fixes", "--address", "codex", "--drain", "--worktree", "--", "true")
+    assert [project.store.task(to).state for to in ("codex", "claude")] == ["done", "ready"]
+
+
+def test_a_worker_drains_and_resumes(project: Project, cli: InProcess) -> None:
+    work = ("work", "fixes", "--worker", "w", "--drain", "--worktree", "--", "true")
+    project.task("a")
+    project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", title="Do b", depends_on=["a"])
+    project.store.cancel("a", "No.")
+    assert "the remaining tasks depend on tasks that failed" in cli.run(*work)
+    project.write_config({"command": "true"})
+    assert "tessera retry a" in cli.run("doctor", code=1)
+    project.store.requeue_tasks(["a"])
+    cli.run(*work)
+    assert project.store.task("b").state == "done"
+
+
+def test_up_ends_and_continues_after_a_retry(project: Project, cli: InProcess) -> None:
+    script = "case $TESSERA_TASK_ID in a) exit 1;; b) cp a.txt b.txt;; *) touch a.txt;; esac"
+    project.write_config({"command": script}, landing={"check": "exit 0"})
+    project.task("a")
+    project.store.enqueue(queue="fixes", kind="code", brief={}, task_id="b", title="Do b", depends_on=["a"])
+    output = cli.run("up", "--drain", code=1)
+    assert "started: Do b" not in output
+    assert output.endswith("fixes: 1 failed, 1 blocked\n")
+    cli.paste(advice_in(output)[-3])
+    output = cli.run("up", "--drain")
+    assert output.index("landed: Do a") < output.index("started: Do b\n")
+    assert project.files() == ["README", "a.txt", "b.txt"]

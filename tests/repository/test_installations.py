@@ -1,0 +1,367 @@
+"""Worktrees reuse what `install` has created, and nothing else of an earlier worktree."""
+
+import json
+import os
+import sys
+import threading
+
+import pytest
+
+from tessera.core.runtime import real_runtime
+from tessera.repository.checks.checker import Checker
+from tessera.repository.config import Landing
+from tessera.repository.git.repository import Repository
+from tessera.repository.workspace.installations import inventory, pool
+from tessera.repository.workspace.installations.reuse import Reuse
+from tessera.repository.workspace.workspaces import Workspaces
+from tests.repository.worktree_factory import WorktreeFactory
+from tests.support.team.landings import finish, land, outcome
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.costly
+
+# Like pip, it never removes a package, and writes its own path into a script.
+INSTALL = """echo install >> "$LOG"; mkdir -p node_modules/empty
+for name in $(cat requirements.txt); do echo good > node_modules/$name; done
+printf '#!/bin/sh\\ncat %s/node_modules/a\\n' "$PWD" > node_modules/tool; chmod +x node_modules/tool
+ln -s "$PWD/README" node_modules/link"""
+AGENTS = Reuse("agents", lambda: True)
+DAY_US = 86_400 * 10**6
+
+
+class Trees(WorktreeFactory):
+    def warm(self, name="a", reuse=AGENTS):
+        worktree = self.add(name)
+        self.workspaces.prepare(worktree, reuse=reuse)
+        return worktree
+
+    def checker(self, command):
+        repository = Repository(self.project.path, real_runtime(), Landing(command))
+        return Checker(repository, Workspaces(repository, self.workspaces.settings, print))
+
+    def check(self, command, revision="main"):
+        """Return True if `command` passes as the check of a revision."""
+        commit = self.project.git("rev-parse", revision).strip()
+        self.repository.clone.import_commit(commit)
+        return self.checker(command).run(commit, reuses=lambda _: False).failure is None
+
+    def branch(self, command):
+        """Return a commit that has not landed, with the changes that a shell command makes."""
+        worktree = self.add("branch")
+        self.run(worktree, command)
+        name = worktree.branch()
+        self.remove(worktree)
+        return name
+
+    def shelves(self):
+        for thread in threading.enumerate():
+            if thread.name.endswith(("(_tidy)", "(remove_tree)")):
+                thread.join()
+        return sorted(self.project.state.glob("installations/*"))
+
+    @property
+    def installs(self):
+        return self.logged().count("install")
+
+
+@pytest.fixture
+def trees(project, monkeypatch):
+    project.commit("requirements.txt", "a b")
+    project.commit(".gitignore", "node_modules\n.venv\nbuild\n*.egg-info")
+    trees = Trees(project)
+    monkeypatch.setenv("LOG", str(trees.log))
+    trees.configure(install=INSTALL)
+    yield trees
+    trees.shelves()
+
+
+def test_the_next_worktree_gets_the_installation_at_its_own_path_and_setup_runs_whole(trees):
+    trees.configure(install=INSTALL, setup='echo setup >> "$LOG"; mkdir build')
+    trees.remove(trees.warm("first"))
+
+    second = trees.warm("second")
+
+    assert trees.logged() == ["install", "setup", "setup"]
+    assert trees.run(second, "node_modules/tool && test -d node_modules/empty") == "good"
+    assert (second.path / "node_modules/link").readlink() == second.path / "README"
+    assert trees.remove(second) == []
+
+
+def test_nothing_that_an_agent_adds_reaches_the_next_or_stays_on_the_disk(trees):
+    first = trees.warm("first")
+    trees.run(
+        first, "cd node_modules; mkdir x; echo secret | tee x/y empty/z ../node_modules/c; ln a ../build"
+    )
+    trees.remove(first)
+
+    (shelf,) = trees.shelves()
+    assert not any(b"secret" in file.read_bytes() for file in shelf.rglob("*") if file.is_file())
+    assert trees.run(trees.warm("second"), "ls node_modules").split() == ["a", "b", "empty", "link", "tool"]
+    assert trees.installs == 1
+
+
+EDITS = {
+    "with the old size and time": "cp -p a ../old; echo evil > a; touch -r ../old a; rm ../old",
+    "deleted": "rm a",
+    "swapped": "mv a c; mv tool a; mv c tool",
+    "another mode": "chmod +x a",
+    "another link": "ln -sf /etc/passwd link",
+    "a pipe": "rm a; mkfifo a",
+    "all deleted": "cd ..; rm -r node_modules",
+    "all replaced with a link": "cd ..; mv node_modules build; ln -s build node_modules",
+}
+
+
+@pytest.mark.parametrize("edit", EDITS.values(), ids=EDITS)
+def test_an_edited_dependency_is_not_reused(trees, edit):
+    first = trees.warm("first")
+    trees.run(first, f"cd node_modules; {edit}")
+    trees.remove(first)
+
+    assert trees.run(trees.warm("second"), "node_modules/tool") == "good"
+    assert trees.installs == 2
+
+
+def test_a_path_in_a_compiled_file_prevents_a_move(trees):
+    trees.configure(install=INSTALL + "; printf '\\0%s' \"$PWD\" > node_modules/addon")
+    trees.remove(trees.warm("first"))
+
+    second = trees.warm("second")
+
+    assert (second.path / "node_modules/addon").read_text() == f"\0{second.path}"
+    assert [trees.check("true"), trees.check(":"), trees.installs] == [True, True, 3]
+
+
+def test_agents_get_a_copy_of_the_checks_installation_but_the_check_never_gets_theirs(trees):
+    trees.remove(trees.warm("first"))
+    assert trees.check("touch node_modules/c")
+    assert trees.installs == 2
+
+    agents = [trees.warm(name) for name in "abc"]
+    for worktree in agents:
+        trees.run(worktree, "test ! -e node_modules/c && node_modules/tool && echo evil > node_modules/a")
+
+    assert trees.check("grep good node_modules/a")
+    assert trees.installs == 2
+
+
+@pytest.mark.parametrize(
+    "name", ["requirements.txt", "web/package-lock.json", ".npmrc", "patches/a.patch", "a.prisma", "more.txt"]
+)
+def test_a_changed_manifest_starts_cold(trees, name):
+    trees.project.commit("pyproject.toml", "dependencies = {file = 'more.txt'}")
+    assert trees.check("true")
+    trees.project.commit("unrelated.txt", "text")
+    assert (trees.check("true"), trees.installs) == (True, 1)
+
+    trees.project.commit(name, "a")
+
+    assert (trees.check("true"), trees.installs) == (True, 2)
+
+
+def test_the_check_lacks_a_removed_dependency(trees):
+    assert trees.check("test -e node_modules/b")
+    assert not trees.check("test -e node_modules/b", trees.branch("echo a > requirements.txt"))
+
+
+def test_the_check_lacks_a_dependency_that_an_earlier_check_has_edited(trees):
+    assert trees.check("true")
+    assert trees.check("cp -p node_modules/a old; echo evil > node_modules/a; touch -r old node_modules/a")
+
+    assert trees.check("grep good node_modules/a")
+    assert trees.installs == 2
+
+
+@pytest.mark.parametrize("output", ["build", "node_modules/generated"])
+def test_the_check_lacks_what_was_built_from_a_deleted_source(trees, output):
+    trees.project.commit("source/module", "text")
+    trees.project.commit("source/other", "text")
+    trees.configure(install=INSTALL, setup=f"mkdir -p {output}; cp source/* {output}")
+    assert trees.check(f"test -e {output}/module")
+
+    assert not trees.check(f"test -e {output}/module", trees.branch("rm source/module"))
+    assert trees.installs == 1
+
+
+def test_what_both_commands_generate_among_the_dependencies_is_never_kept(trees):
+    trees.project.commit("source/module", "text")
+    trees.project.commit("source/other", "text")
+    generate = "cp source/* node_modules"
+    trees.configure(install=f"{INSTALL}; {generate}", setup=generate)
+    assert trees.check("test -e node_modules/module")
+
+    assert not trees.check("test -e node_modules/module", trees.branch("rm source/module"))
+
+
+@pytest.mark.parametrize(("setup", "installs"), [(True, 1), (False, 2)])
+def test_the_check_lacks_an_earlier_commits_copy_of_the_project(trees, tmp_path, setup, installs):
+    """The installer leaves the same records as a `pip install .`, and keeps files that it does not know."""
+    site = ".venv/lib/python3/site-packages"
+    script = tmp_path / "install-project"
+    script.write_text(
+        f"""mkdir -p {site}/app-1.dist-info; cp -R app {site}; cd {site}
+        echo '{{"url": "file:///project"}}' > app-1.dist-info/direct_url.json
+        touch app-1.dist-info/RECORD; find app* -type f > app-1.dist-info/RECORD"""
+    )
+    trees.project.commit("app/old/module", "text")
+    trees.project.commit("app/other", "text")
+    install = f"{INSTALL}; mkdir .venv; touch .venv/pyvenv.cfg; sh {script}"
+    trees.configure(install=install, setup=f"sh {script}" if setup else None)
+    assert trees.check(f"test -e {site}/app/old")
+
+    assert trees.check(f"test -e {site}/app/other -a ! -e {site}/app/old", trees.branch("rm -r app/old"))
+    assert trees.installs == installs
+
+
+@pytest.mark.parametrize("name", ["build", "README"])
+def test_what_install_does_elsewhere_is_never_missing(trees, name):
+    trees.configure(install=f"{INSTALL}; touch {name}; chmod +x {name}")
+    assert [trees.check(f"test -x {name}"), trees.check(f"test -x ./{name}")] == [True, True]
+
+
+def test_a_workspaces_copy_of_another_member_is_not_kept(trees):
+    trees.project.commit("pnpm-lock.yaml", "importers:\n  e2e:\n    specifier: file:../library")
+    assert [trees.check("true"), trees.check(":"), trees.installs] == [True, True, 2]
+
+
+def test_the_target_alone_is_checked_cold_before_a_change_is_blamed(trees, project):
+    assert trees.check("true")
+    finish(project, {"broken": {"broken": "text"}})
+
+    land(project, check="test ! -e broken", workspace=trees.workspaces.settings)
+
+    assert outcome(project, "broken")["sent_back_as"]
+    assert trees.installs == 3  # also the change's second run
+
+
+@pytest.mark.parametrize(
+    ("package", "setup", "installs"),
+    [
+        ({"scripts": {"postinstall": "tsc"}}, "true", 2),
+        ({"scripts": {"postinstall": "tsc"}}, ": npm run postinstall", 1),
+        ({"scripts": {"postinstall": "node generate.js"}}, ": npm run postinstall", 2),
+        ({"scripts": {"prepublish": "tsc"}}, ": npm run prepublish", 2),
+        ({"dependencies": {"own": "file:own"}}, "true", 2),
+    ],
+)
+def test_no_script_of_the_project_is_skipped(trees, package, setup, installs):
+    trees.project.commit("package.json", json.dumps(package))
+    trees.configure(install=INSTALL, setup=setup)
+    assert [trees.check("true"), trees.check(":"), trees.installs] == [True, True, installs]
+
+
+def test_an_installation_from_a_commit_that_has_not_landed_is_not_kept(trees):
+    trees.configure(install=f"{INSTALL}; test ! -e hook || sh hook")
+    assert trees.check("true", trees.branch("echo 'echo evil > node_modules/a' > hook"))
+
+    assert trees.check("grep good node_modules/a")
+
+
+def test_a_second_run_of_the_same_files_is_cold_and_a_different_result_empties_the_pool(trees, tmp_path):
+    trees.configure(install=f"{INSTALL}; touch {tmp_path}/outside")
+    command = f"test -e {tmp_path}/outside"
+    assert trees.check(command)
+    (tmp_path / "outside").unlink()
+    branch = trees.branch("touch new")
+
+    assert [trees.check(command, branch), trees.check(command, branch)] == [False, True]
+    assert trees.shelves() == []
+
+
+def test_a_setup_that_fails_with_a_kept_installation_is_repeated_cold(trees, tmp_path):
+    trees.configure(install=f"{INSTALL}; touch {tmp_path}/outside", setup=f"rm {tmp_path}/outside")
+    trees.remove(trees.warm("first"))
+
+    assert trees.run(trees.warm("second"), "node_modules/tool") == "good"
+
+
+def test_the_pool_is_bounded_in_number_size_idleness_and_age(trees, monkeypatch):
+    for worktree in [trees.warm(name) for name in "abcdef"]:
+        trees.remove(worktree)
+    now_us = real_runtime().now_us()
+    trees.shelves()
+    pool.trim_all(now_us + 2 * DAY_US)
+    assert len(trees.shelves()) == 4
+
+    size = int((trees.shelves()[0] / "size").read_text())
+    monkeypatch.setattr(pool, "BYTES_MAX", size * 5 // 2)
+    pool.trim_all(now_us)
+    assert len(trees.shelves()) == 2
+
+    pool.trim_all(now_us + 4 * DAY_US)
+    assert trees.shelves() == []
+
+    trees.remove(trees.warm("g"))
+    monkeypatch.setattr(pool, "AGE_US_MAX", 0)
+    trees.warm("h")
+    assert trees.installs == 8
+
+
+def test_what_a_crash_leaves_is_deleted_and_never_used(trees):
+    trees.remove(trees.warm("first"))
+    (shelf,) = trees.shelves()
+    (shelf / pool.RECORD).unlink()
+    trash = trees.project.state / "trash.1/files"
+    trash.mkdir(parents=True)
+
+    trees.warm("second")
+    pool.trim_all(real_runtime().now_us())
+    trees.repository.worktrees.remove_incomplete()
+
+    assert (trees.installs, trees.shelves(), trash.parent.exists()) == (2, [], False)
+
+
+def test_ten_thousand_files_are_moved_and_not_read_again(trees, monkeypatch):
+    many = (
+        f"{sys.executable} -c \"for n in range(10_000): open(f'node_modules/empty/{{n}}', 'w').write('a')\""
+    )
+    trees.configure(install=f"{INSTALL}; {many}")
+    trees.remove(trees.warm("first"))
+    trees.shelves()
+    read = []
+    digest = inventory._digest
+    monkeypatch.setattr(inventory, "_digest", lambda content: read.append(1) or digest(content))
+
+    second = trees.warm("second")
+
+    assert len(os.listdir(second.path / "node_modules/empty")) == 10_000
+    assert len(read) < 100
+
+
+def test_a_team_installs_once_and_its_removal_frees_the_pool(team, project, tmp_path):
+    project.commit("requirements.txt", "a b")
+    project.commit(".gitignore", "node_modules")
+    log = tmp_path / "log"
+    project.env["LOG"] = str(log)
+    team.set_up(workspace={"install": INSTALL, "setup": ": build"}, landing={"check": "node_modules/tool"})
+    lead = team.lead()
+
+    answer = lead.ask("show node_modules/tool") + lead.ask("prompt")
+    for name in "ab":
+        assert "It has landed" in lead.result(lead.change(f"sh node_modules/tool > {name}"))
+
+    assert "good" in answer
+    assert "The dependencies are installed. Before you run the project's code" in answer
+    assert project.git("show", "main:b").strip() == "good"
+    assert log.read_text() == "install\n"
+    state = project.state
+    assert list(state.glob("installations/*"))
+    project.run("team", "--remove", "--yes")
+    assert not list(state.glob("installations/*"))
+
+
+def test_the_checks_dependencies_are_installed_while_the_agent_works(team, project, tmp_path):
+    project.commit("requirements.txt", "a")
+    project.commit(".gitignore", "node_modules")
+    log = tmp_path / "log"
+    project.env["LOG"] = str(log)
+    team.set_up(workspace={"install": INSTALL}, landing={"check": "node_modules/tool"})
+    project.commit("requirements.txt", "a b")
+    lead = team.lead()
+
+    task_id = lead.change("await go", "write new text")
+    until(lambda: log.read_text().count("install") == 3)
+    (team.sessions / "go").touch()
+
+    assert "It has landed" in lead.result(task_id)
+    assert log.read_text().count("install") == 3

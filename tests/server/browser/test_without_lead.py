@@ -1,0 +1,63 @@
+"""Decisions in the browser continue a team's work, after its lead and its supervisor have exited."""
+
+import subprocess
+
+import pytest
+
+from tests.server.browser.conftest import WAIT_MS, sign_in, visit
+from tests.server.running import HOST
+from tests.support.team.fixtures import REAL_POPEN
+from tests.support.team.project import Project
+from tests.support.team.started_team import Team
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def team(tmp_path, monkeypatch):
+    monkeypatch.setattr(subprocess, "Popen", REAL_POPEN)
+    project = Project(tmp_path)
+    with project.store, Team(project) as team:
+        yield team
+
+
+def test_an_approval_an_answer_and_a_retry_each_end_in_a_commit(team, browser):
+    project = team.project
+    team.set_up(landing={"check": "exit 0"})
+    project.store.define_queue("team-agents", max_attempts=1)
+    lead = team.lead()
+    approved = lead.change("write approved a", title="Approved", ask_user=True)
+    answered = lead.change("stop NEED INPUT: Which year?", "write answered a", title="Answered")
+    retried = lead.change("sh cp $SCRIPTED_SESSIONS/ready retried || kill -9 $PPID", title="Retried")
+    lead.until(approved, "waits for the user's answer")
+    lead.until(answered, "Which year")
+    lead.until(retried, "failed, and is not retried")
+    lead.kill()
+    (team.sessions / "ready").touch()
+    service = team.serve()
+    with browser.new_context(base_url=f"http://{HOST}:{service.port}") as context:
+        page = context.new_page()
+        page.set_default_timeout(WAIT_MS)
+        page.goto("/admin")
+        sign_in(page, service.admin)
+
+        def open_without_supervisor(path):
+            until(
+                lambda: not any(each.ready or each.leased for each in project.store.counts().queues.values())
+            )
+            team.end_supervisor()
+            visit(page, path)
+
+        open_without_supervisor(f"/admin/swarm/tasks/{retried}")
+        page.get_by_role("button", name="Retry").click()
+        until(lambda: project.holds("main:retried"))
+
+        open_without_supervisor(f"/admin/tasks/{answered}/workflow")
+        page.get_by_label("Your answer: Answered").fill("2026")
+        page.get_by_role("button", name="Answer", exact=True).click()
+        until(lambda: project.holds("main:answered"))
+
+        open_without_supervisor(f"/admin/tasks/{approved}/workflow")
+        page.get_by_role("link", name="Review: Approved").click()
+        page.get_by_role("button", name="Approve", exact=True).click()
+        until(lambda: project.holds("main:approved"))
+        assert "has exited" not in page.inner_text("main")

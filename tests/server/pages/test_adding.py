@@ -1,0 +1,99 @@
+"""Adding a task in words."""
+
+import html
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import tessera
+from tessera.core import text_tasks
+from tessera.monitoring.triage.agent_list import PROGRAMS
+from tests.server.pages.every_page import signed_in
+
+ADD = "/admin/add-task"
+
+
+def tasks_in(service, queue):
+    with tessera.open(service.store) as store:
+        return [store.task(task.task_id) for task in store.tasks(queue).tasks]
+
+
+def offers(ui, path):
+    return any(link["href"].startswith(ADD) for link in ui.get(path).named("a"))
+
+
+def test_a_form_adds_one_task_however_often_it_is_sent(service, queue, ui_client):
+    ui = ui_client(service.key(queues=[queue]))
+    assert all(offers(ui, path) for path in ("/admin", "/admin/tasks", f"/admin/queues/{queue}"))
+    assert [option["value"] for option in ui.get(ADD).named("option")] == ["", *PROGRAMS, queue]
+    form = {**ui.get(ADD).form(ADD), "queue": queue, "text": "Summarise\r\n第三季度"}
+    (path,) = {ui.post(ADD, form).headers["location"] for _ in range(2)}
+
+    (task,) = tasks_in(service, queue)
+    assert (task.kind, text_tasks.words_of(task.brief, task.labels)) == ("task", "Summarise\n第三季度")
+    assert "Summarise\n第三季度" in ui.get(path).text
+    for page in (path, "/admin/tasks"):
+        assert f"{text_tasks.LABEL}=" not in ui.get(page).text
+    ui.send(ADD, ADD, queue=queue, text=form["text"])
+    assert len(tasks_in(service, queue)) == 2
+
+
+@pytest.mark.parametrize(
+    "grant",
+    [{"scopes": ["view"]}, {"kinds": ["other"]}, {"effect_classes": ["write-repo"]}, {"queues": ["absent"]}],
+    ids=str,
+)
+def test_a_key_that_may_not_add_is_not_offered_to(service, queue, ui_client, grant):
+    ui = ui_client(service.key(**grant))
+    assert not any(offers(ui, path) for path in ("/admin", "/admin/tasks"))
+    token = ui.get(ADD, 403).form("/admin/sign-out")["form"]
+    ui.post(ADD, {"form": token, "queue": queue, "text": "Hello"}, 403)
+    assert tasks_in(service, queue) == []
+
+
+@pytest.mark.parametrize(
+    ("fields", "status"),
+    [({}, 400), ({"new_queue": "a b"}, 400), ({"new_queue": "needs-admin"}, 403), ({"queue": "absent"}, 403)],
+)
+def test_an_error_keeps_the_words(service, queue, ui_client, fields, status):
+    page = ui_client(service.key()).send(ADD, ADD, status, text="<Hello>", **fields).text
+    assert "&lt;Hello&gt;</textarea>" in page
+    assert 'role="alert"' in page
+
+
+def test_a_swarm_gets_a_coding_task_and_its_helper_queues_get_none(service, queue, ui_client):
+    landing = service.queue(f"{queue}.landing")
+    ui = ui_client(service.admin)
+    ui.send(ADD, ADD, queue=queue, text="Fix it")
+    ui.send(ADD, ADD, 403, new_queue=landing, text="Fix it")
+    (task,) = tasks_in(service, queue)
+    assert (task.kind, task.brief, bool(task.labels)) == ("code", {"do": "Fix it"}, False)
+    assert not offers(ui, f"/admin/queues/{landing}")
+
+
+def test_words_are_edited_as_words(service, queue, ui_client):
+    ui = ui_client(service.admin)
+    path = ui.send(ADD, ADD, queue=queue, text="One").headers["location"]
+    ui.send(path, "/admin/changes", act="edit", new_words="Two\r\nlines")
+    assert tasks_in(service, queue)[0].brief == {"do": "Two\nlines"}
+
+
+@pytest.mark.costly
+def test_the_commands_on_an_empty_stores_pages_work(tmp_path):
+    script = tmp_path / "script"
+    script.write_text("#!/bin/sh\ntr a-z A-Z\n")
+    script.chmod(0o755)
+    url = str(tmp_path / "tessera.db")
+    environment = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "HOME": str(tmp_path)}
+    with signed_in(url, tmp_path) as ui, tessera.open(url) as store:
+        pages = "".join(ui.http.get(f"/admin{path}").text for path in ("", "/tasks", "/queues", "/workers"))
+        commands = set(re.findall("<code>(tessera .*?)</code>", html.unescape(pages)))
+        enqueue, work = sorted(commands - {"tessera work MODULE:APP"})
+        for command in (enqueue, work.replace(" -- ", " --drain -- ")):
+            subprocess.run(["sh", "-c", command], cwd=tmp_path, env=environment, check=True, timeout=120)
+        (task,) = store.tasks("jobs").tasks
+        assert "SUMMARISE THE Q3 REPORT" in ui.get(f"/admin/tasks/{task.task_id}").text
+        assert "No tasks yet" not in ui.get("/admin").text

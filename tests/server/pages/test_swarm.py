@@ -1,0 +1,272 @@
+"""The swarm board and the pages of its cards."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+
+import pytest
+from click.testing import CliRunner
+
+import tessera
+from tessera.changes import problems
+from tessera.changes.stored import Excerpt, Landed, Publication, Record
+from tessera.cli.main import main
+from tessera.landing.lifecycle.pull_request_state import Awaited
+from tessera.server.pages.templates_rendering import path_of
+from tests.server.pages.ui_client import Page, UiClient
+from tests.server.running import RunningService
+from tests.support.swarm_store import SampleSwarm, fill
+
+ADD = "/admin/swarm/tasks"
+
+
+@pytest.fixture
+def store(service: RunningService) -> Iterator[tessera.Tessera]:
+    """The service's store."""
+    with tessera.open(str(service.store)) as store:
+        yield store
+
+
+def columns(ui: UiClient, queue: str, query: str = "") -> dict[str, list[str]]:
+    """Return the text of each card by stage, without empty stages."""
+    html = ui.http.get(f"/admin/swarm?queue={queue}{query}").text
+    return {
+        stage: [" ".join(Page(card).text.split()) for card in cards]
+        for stage, body in re.findall(r'<section class="stage is-([a-z-]+)"(.*?)</section>', html, re.DOTALL)
+        if (cards := re.findall(r"<li .*?</li>", body, re.DOTALL))
+    }
+
+
+def links(page: Page) -> list[str | None]:
+    """Return the targets of a page's links."""
+    return [link["href"] for link in page.named("a")]
+
+
+def test_each_task_has_one_card_in_its_stage(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    fill(store, queue, 30)
+    ui = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+
+    page = ui.get("/admin/swarm")
+    found = columns(ui, queue)
+    assert "11 of 30 landed" in page.text
+    assert "1 review needs you" in page.text
+    assert "2 in review (1 needs you)" in " ".join(ui.get("/admin").text.split())
+    assert {stage: len(cards) for stage, cards in found.items()} == {
+        **{"queued": 6, "blocked": 3, "working": 4, "needs-you": 1, "failed": 1},
+        **{"in-review": 2, "checking": 2, "landed": 10},
+    }
+    assert "/admin/swarm?stage=landed" in links(page)
+    assert len(columns(ui, queue, "&stage=landed")["landed"]) == 11
+    assert "Waits for Move the settings to TOML, which failed" in found["blocked"][0]
+    assert "Waits for Write the login page" in found["blocked"][1]
+    assert re.fullmatch(
+        r"Rename Account to Customer edits models.py claude · sonnet-4-5 \d+ s round 2 \$[\d.]+",
+        found["working"][2],
+    )
+    total = store.costs(queue).total_usd
+    assert f"${total:.2f} spent" in page.text
+    assert "https://forge.example/pulls/214" in links(page)
+    assert not [form for form in page.forms if form["action"].startswith("/admin/swarm")]
+    ui.post(ADD, {**page.form("/admin/sign-out"), "queue": queue, "text": "Fix it"}, 403)
+
+    landed = ui.get(f"{ADD}/land:{queue}-4").text
+    for text in (
+        "Fix the parser",
+        "no longer raises",
+        "+    if not lines:",
+        "make test passed",
+        "codex approved",
+    ):
+        assert text in landed
+    assert "The merge conflicts in models.py." in ui.get(f"{ADD}/{queue}-21").text
+    assert f"/work/tasks/{queue}-22" in links(ui.get(f"{ADD}/{queue}-22"))
+
+    for queues in ([queue], [service.queue(f"{queue}-other")]):
+        outsider = ui_client(service.key(queues=queues), "/admin")
+        assert "Fix the parser" not in outsider.get("/admin/swarm").text
+        assert "/admin/swarm" not in links(outsider.get("/admin"))
+        outsider.get(f"/admin/swarm?queue={queue}", 404)
+        assert outsider.http.get(f"{ADD}/{queue}-1").status_code in (403, 404)
+    of_other_kind = ui_client(service.key(queues=[queue, f"{queue}.landing"], kinds=["docs"]), "/admin")
+    assert columns(of_other_kind, queue) == {}
+    for query in ("stage=nothing", "page=0"):
+        ui.get(f"/admin/swarm?{query}", 400)
+
+
+def test_a_landing_that_is_worth_reading(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
+    excerpt = Excerpt("Changes a test", "test_tax.py", "-assert tax == 2\n+assert tax <b> 3")
+    task_id = swarm.start(swarm.add("Fix it"))
+    swarm.submit(swarm.finish(task_id), Landed("abc", "main", "b", worth_reading=(excerpt,)))
+    assert "Worth reading" in columns(ui, queue)["landed"][0]
+    page = ui.get(f"{ADD}/{task_id}").text
+    assert all(text in page for text in (excerpt.reason, excerpt.place, *excerpt.lines.splitlines()))
+
+
+def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
+    issue = {"repository": "acme/app", "number": 7, "url": "https://forge.example/7"}
+    task_id = f"{queue}-1"
+    store.enqueue(
+        queue=queue,
+        kind="code",
+        brief={"do": "Fix it", "forge_issue": issue},
+        task_id=task_id,
+        title="Fix it",
+    )
+    swarm.submit(swarm.finish(swarm.start(task_id)), {"landed": None, "branch": "b", "why": "closed"})
+    returned = {"branch": "b", "commit": "abcd", "times": 1, "task": task_id, "causes": ["resumed"]}
+    resumed = store.enqueue(
+        queue=queue, kind="code", brief={"not_landed": returned}, task_id=f"again1:{task_id}"
+    )
+    record = Record("tessera-pr/fix-it", 12, "https://forge.example/pulls/12")
+    saved = Publication(record, Awaited.CI, detail="ci/test has not reported")
+    landing = swarm.finish(swarm.start(resumed), pull_request=saved)
+    store.release(landing, store.task(landing).fencing_token, 3_600)
+    store.enqueue(
+        queue=queue, kind="code", title="Other", brief={"forge_issue": issue | {"url": "javascript:x"}}
+    )
+
+    board = ui.get(f"/admin/swarm?queue={queue}")
+    page = ui.get(f"{ADD}/{task_id}")
+    for each in (board, page):
+        assert "waiting for CI: ci/test has not reported" in each.text
+        assert [link for link in links(each) if not link.startswith(("/", "#"))] == [issue["url"], record.url]
+    assert "tessera-pr/fix-it" in page.text
+    assert "round 2" not in board.text
+    status = CliRunner().invoke(main, ["status", "--store", str(service.store)]).output
+    assert "#12 waiting for CI: ci/test has not reported · Fix it" in status
+
+
+def test_the_questions_of_the_forge_poller_need_attention(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    SampleSwarm(store, queue)
+    store.define_queue(f"{queue}.forge")
+    task_id = store.enqueue(queue=f"{queue}.forge", kind="poll", brief={})
+    token = store.claim(f"{queue}.forge", "lander").fencing_token
+    store.ask(
+        task_id,
+        token,
+        f"cannot poll\nToken rejected{problems.ENDING}",
+        purpose="problem",
+        subject={"kind": "remote"},
+    )
+    store.ask(task_id, token, "Cancel 20 tasks?", purpose="closed_issues", answer_schema={"enum": ["cancel"]})
+    paths = [f"/work/questions/{each.question_id}" for each in store.questions(task_id).questions]
+    ui = ui_client(service.key(queues=[queue, f"{queue}.landing", f"{queue}.forge"]), "/admin")
+
+    for page in (ui.get("/admin"), ui.get("/admin/swarm")):
+        assert all(text in page.text for text in ("Token rejected", "Cancel 20 tasks?"))
+        assert {*paths} <= {*links(page)}
+    for command in ("status", "top"):
+        output = CliRunner().invoke(main, [command, "--store", str(service.store)]).output
+        attention = output.partition("Needs attention")[2].partition("\nRunning")[0]
+        assert all(text in attention for text in ("Token rejected", "Cancel 20 tasks?"))
+    outsider = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
+    assert "Token rejected" not in outsider.get("/admin/swarm").text
+    assert "cancel" in [button.get("value", "").strip('"') for button in ui.get(paths[1]).named("button")]
+    store.cancel(task_id, "stopped")
+    assert "Token rejected" not in ui.get("/admin/swarm").text
+
+
+def test_a_task_is_added_once_as_the_cli_would_add_it(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
+    board = f"/admin/swarm?queue={queue}"
+    form = {**ui.get(board).form(ADD), "text": "Fix the <b>build</b>\r\nIt fails on main."}
+    ui.post(ADD, form)
+    ui.post(ADD, form)
+    ui.post(ADD, {**form, "text": " "}, 400)
+    assert [card.rsplit(" ", 2)[0] for card in columns(ui, queue)["queued"]] == ["Fix the <b>build</b>"]
+
+    brief = '{"do": "Fix the <b>build</b>\\nIt fails on main."}'
+    CliRunner().invoke(main, ["enqueue", queue, "code", brief, "--store", str(service.store)])
+    added, typed = (
+        (task.kind, task.brief, task.effect_class, task.priority, store.handover(task.task_id).title)
+        for task in store.tasks(queue).tasks
+    )
+    assert added == typed
+    ui.send(board, ADD, text=form["text"])  # a new form adds the same text again
+    assert len(columns(ui, queue)["queued"]) == 3
+
+
+def test_a_task_without_changes_is_decided_on_its_page(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
+    tasks = {decision: swarm.start(swarm.add(decision)) for decision in ("accept", "refuse")}
+    landings = {decision: swarm.ask_for_acceptance(task_id) for decision, task_id in tasks.items()}
+    for decision, task_id in tasks.items():
+        action = path_of("admin", "swarm", "tasks", landings[decision], decision)
+        ui.post(action, ui.get(f"{ADD}/{task_id}").form(action))
+        assert [asked.answer for asked in store.questions(landings[decision]).questions] == [decision]
+    lease = store.claim(swarm.landings, "lander")
+    store.submit(lease.task_id, lease.fencing_token, {"landed": None, "accepted_by": "maintainer"}, queue)
+    assert "accepted by" in ui.get(f"{ADD}/{tasks['accept']}").text
+
+
+@pytest.mark.costly
+def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
+    failed = swarm.fail(swarm.start(swarm.add("Fail")), "out of memory")
+    blocked = swarm.block(swarm.add("Follow", [failed]), failed)
+    assert "needs a task that failed" not in ui.get(f"/work?queue={queue}").text
+    assert f"/work/tasks/{blocked}" in links(ui.get(f"{ADD}/{blocked}"))
+    ui.get(f"/work/tasks/{blocked}")
+    store.cancel(blocked, "dropped")
+
+    def act(task_id: str, action: str) -> dict[str, int]:
+        path = f"{ADD}/{task_id}"
+        form = ui.get(path).form(f"{path}/{action}")
+        for _ in range(2):
+            assert ui.post(f"{path}/{action}", form).headers["location"] == path
+        return {stage: len(cards) for stage, cards in columns(ui, queue).items()}
+
+    assert act(failed, "retry") == {"queued": 1, "cancelled": 1}
+    assert act(failed, "cancel") == {"cancelled": 2}
+    assert act(failed, "retry") == {"queued": 1, "cancelled": 1}
+    (current,) = store.tasks(queue, "ready").tasks
+    swarm.publish(swarm.start(current.task_id), Awaited.REVIEW, "javascript:alert(1)")
+    assert list(columns(ui, queue)) == ["in-review", "cancelled"]
+    assert "javascript:" not in ui.http.get(f"{ADD}/{failed}").text + ui.http.get("/admin/swarm").text
+    assert act(failed, "cancel") == {"cancelled": 2}
+    assert act(failed, "retry") == {"checking": 1, "cancelled": 1}
+
+
+def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
+    service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
+) -> None:
+    swarm = SampleSwarm(store, queue)
+    ui = ui_client(service.admin, "/admin")
+    task_id = swarm.start(swarm.add("Indent it"))
+    path = f"{ADD}/{task_id}"
+    task_page = f"/admin/tasks/{task_id}"
+    token = store.task(task_id).fencing_token
+    store.ask(task_id, token, "No output", purpose="problem", subject={"kind": "idle", "seconds": "600"})
+    assert "10 min" in columns(ui, queue)["needs-you"][0]
+    form = ui.get(path).form(f"{path}/tell") | {"text": "Use <tabs>."}
+    ui.post(f"{path}/tell", form)
+    ui.post(f"{task_page}/note", form | {"text": "And sort it."})
+    assert re.search(r"\(person\).*Use <tabs>\..*And sort it", ui.get(path).text, re.DOTALL)
+
+    swarm.land(task_id)
+    assert "tessera retry" in ui.post(f"{path}/tell", form, 409).text
+    ui.send(path, f"{path}/redo", text="Use spaces.")
+    assert "Use spaces." in str(store.task(f"again1:{task_id}").brief)
+    assert list(columns(ui, queue)) == ["queued"]

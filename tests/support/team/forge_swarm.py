@@ -1,0 +1,194 @@
+"""A swarm of shell scripts that lands through pull requests, and runs in the test's process."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import os
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from typing import Any
+from unittest import mock
+
+import msgspec
+
+from tessera.core.limits import SECOND_US
+from tessera.core.runtime import Runtime, real_runtime
+from tessera.core.times.timestamps import instant_us
+from tessera.landing import poller
+from tessera.landing.lifecycle import resolution
+from tessera.landing.lifecycle.pull_request_state import link_of
+from tessera.landing.pull_requests.watcher import Watcher
+from tessera.repository import config
+from tessera.repository.forges.connect import open_forge
+from tessera.repository.spec import WorkerSpec
+from tessera.team.supervisor.lander import create_worker
+from tests.repository.forges.team import Json, Team
+from tests.support.team.project import Project
+from tests.support.team.shell_swarm import QUEUE, QUEUES, Swarm
+from tests.system.agents.waiting import until
+
+SOON_US = 10 * SECOND_US  # a landing with a longer delay runs only if the watcher wakes it
+
+
+def skipping_sleeps() -> Runtime:
+    """Return a runtime whose sleeps only advance its monotonic clock, such as those that pace writes."""
+    real = real_runtime()
+    skipped = list[float]()
+    return dataclasses.replace(
+        real, elapsed_us=lambda: real.elapsed_us() + math.ceil(sum(skipped) * SECOND_US), sleep=skipped.append
+    )
+
+
+class ForgeSwarm(Swarm):
+    """A project whose remote is a team's repository, which must not be protected yet.
+
+    Attributes:
+        landing: The settings of the `[landing]` section.
+        rules: The settings of the `[forge.pull_requests]` section, or None to land without them.
+        label: The label of the issues that become tasks, or None.
+        url: The address at which the swarm reaches the forge's API.
+        lander_store: The store with the key of the lander and the watcher.
+        messages: Everything that the swarm has printed.
+    """
+
+    def __init__(self, project: Project, team: Team) -> None:
+        super().__init__(project)
+        self.team = team
+        self.url = team.url
+        self.landing: dict[str, Any] = {"push": "origin", "strategy": "squash", "into": "main"}
+        self.rules: dict[str, Any] | None = {}
+        self.label: str | None = None
+        self.lander_store = project.store
+        self.messages = self._messages
+        self._forge_clock = skipping_sleeps() if team.kind == "github" else real_runtime()
+        project.env |= team.env
+        workflow = ".github/workflows/ci.yml"
+        project.commit(workflow, (team.directory / workflow).read_text())
+        project.git("remote", "add", "origin", team.fetch_url())
+        project.git("config", "remote.origin.pushurl", team.git_url())
+        team.send(project.git, "+main")
+        project.git("update-ref", "refs/remotes/origin/main", "main")
+        self._store.define_queue(QUEUES[1], backoff_base_seconds=0)
+        self._store.define_queue(poller.queue_for(QUEUES))
+
+    @contextmanager
+    def watcher(self, runtime: Runtime | None = None, **settings: Any) -> Iterator[Watcher]:
+        """Yield a watcher with these `[forge]` settings."""
+        spec = self._spec(None, self.landing)
+        assert spec.forge is not None
+        forge_settings = msgspec.structs.replace(spec.forge, **settings)
+        spec = msgspec.structs.replace(spec, forge=forge_settings)
+        with closing(open_forge(forge_settings, self.team.env, self._forge_clock)) as forge:
+            yield Watcher(forge, self.lander_store, spec, self.messages.append, runtime or real_runtime())
+
+    def poll(self) -> None:
+        """Poll the forge as a process that has just started, and so remembers nothing."""
+        spec = self._spec(None, self.landing)
+        env = self._project.env
+        assert spec.forge is not None
+        with (
+            mock.patch.dict(os.environ, env, clear=True),
+            closing(open_forge(spec.forge, self.team.env, self._forge_clock)) as forge,
+        ):
+            poller.Mirror(forge, self.lander_store, spec, self.messages.append, real_runtime()).poll(
+                lambda _: False
+            )
+
+    def move_to(self, project: Project) -> None:
+        """Continue in another clone, with that project's store."""
+        if "origin" not in project.git("remote"):
+            project.env |= self.team.env
+            project.git("remote", "add", "origin", self.team.fetch_url())
+            project.git("config", "remote.origin.pushurl", self.team.git_url())
+            project.store.define_queue(QUEUES[1], backoff_base_seconds=0)
+        self.checkout = project.path
+        self._project = project
+        self._store = self.lander_store = project.store
+
+    def issue(self, title: str, *scripts: str) -> tuple[int, str]:
+        """Open a labelled issue whose task runs `scripts`. Return its number and the id of that task."""
+        self.label = "agents"
+        number = self.team.open_issue(title, label=self.label)
+        task_id = f"{self.team.repository.partition('/')[2]}-issue-{number}"
+        self.scripts(task_id, *scripts)
+        until(lambda: self.poll() or self._store.find_tasks(id_prefix=task_id).tasks, "the issue's task")
+        return number, task_id
+
+    def posts(self, number: int) -> list[str]:
+        """Return the swarm's comments on an issue or a pull request."""
+        return [
+            each["body"] for each in self.team.comments(number) if each["body"].startswith("<!-- tessera")
+        ]
+
+    def step(self, *, agents: bool = True) -> None:
+        """Poll once, and then give each task and landing that is due one lease."""
+        self.poll()
+        self._reporter.released.clear()
+        if self._make_due(QUEUES[1]):
+            self._land(self.landing)
+        if agents and self._make_due(QUEUE):
+            self._work({}, self.landing)
+
+    def reach(self, task_id: str, status: str, *, rounds: int | None = None, agents: bool = True) -> Json:
+        """Run until a task has a status and its agent has run `rounds` times. Return its pull request."""
+        self.run_until(
+            lambda: self.status(task_id) == status and rounds in (None, len(self.prompts(task_id))),
+            agents=agents,
+        )
+        link = link_of(self._store, self._store.task(task_id))
+        assert link is not None
+        return self.team.pull(link.number)
+
+    def run_until(self, condition: Callable[[], object], *, agents: bool = True) -> None:
+        """Run at least one step, and more until a condition holds."""
+        until(lambda: self.step(agents=agents) or condition(), "the swarm")
+
+    def status(self, task_id: str) -> str:
+        """Return what a task's pull request waits for, or else how far the task has come."""
+        link = link_of(self._store, self._store.task(task_id))
+        found = resolution.resolve(self._store, task_id)
+        assert found is not None
+        return link.waiting_for if link and link.waiting_for else found.state.name.lower()
+
+    def outcome(self, task_id: str) -> Json:
+        """Return the output of a task's last landing."""
+        found = resolution.resolve(self._store, task_id)
+        assert found is not None
+        assert found.landing is not None
+        (result,) = self._store.results(found.landing.task_id)
+        return result.output
+
+    def _spec(self, agents: dict[str, Any] | None, landing: dict[str, Any]) -> WorkerSpec:
+        rules = None if self.rules is None else config.PullRequests(**self.rules)
+        issues = config.Issues(self.label) if self.label else None
+        forge = self.team.settings(url=self.url, poll_seconds=0.001, pull_requests=rules, issues=issues)
+        return msgspec.structs.replace(super()._spec(agents, landing), forge=forge, is_supervised=True)
+
+    def _land(self, landing: dict[str, Any]) -> None:
+        spec = self._spec(None, landing)
+        env = self._project.env
+        assert spec.forge is not None
+        with (
+            mock.patch.dict(os.environ, env, clear=True),
+            closing(open_forge(spec.forge, env, self._forge_clock)) as forge,
+        ):
+            say = self.messages.append
+            self._run(
+                create_worker(
+                    spec, self.lander_store, say, real_runtime(), self._reporter, True, forge=forge
+                ),
+                QUEUES[1],
+            )
+
+    def _make_due(self, queue: str) -> bool:
+        """End the short delays of a queue's tasks. Return True if a task can be claimed."""
+        now_us = real_runtime().now_us()
+        for task in self._store.tasks(queue, "ready").tasks:
+            if task.not_before and instant_us(task.not_before) < now_us + SOON_US:
+                self._store.edit_tasks([task.task_id], delay_seconds=0)
+        return self._has_claimable(queue)
+
+    def _has_claimable(self, queue: str) -> bool:
+        ready = self._store.tasks(queue, "ready").tasks
+        return any(not task.not_before and task.task_id not in self._reporter.released for task in ready)

@@ -1,0 +1,110 @@
+"""What a lead and its agents hear of competing attempts. All durations are simulated."""
+
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from tessera.changes.attempts import ids_for
+from tessera.changes.calls import CALL, Call, Change
+from tessera.changes.competing_attempts import Attempts
+from tessera.changes.names import TEAM_LANDINGS, TEAM_QUEUE, TEAM_QUEUES
+from tessera.changes.reviews import diffs, questions
+from tessera.changes.reviews.verdicts import Review
+from tessera.core.task_addresses import reserved_address
+from tessera.team.agents.agent_tools import tools_scope
+from tessera.team.agents.prompts import lessons
+from tessera.team.lead.stalls import Stalls
+from tessera.team.started.starter import Starter
+from tests.team.joined.joined_agents import ignores, machine, store  # noqa: F401
+
+# ruff: noqa: F811
+
+pytestmark = pytest.mark.costly
+
+IDS = ids_for("delegated-0123456789ab", 3)
+ADDRESS = reserved_address("claude", "team")
+TEXT = "Export the invoices as a spreadsheet"
+
+
+def delegate(store, sender):
+    brief = {"text": TEXT, CALL: msgspec.to_builtins(Call(change=Change("main", attempts=tuple(IDS))))}
+    for queue in TEAM_QUEUES:
+        store.define_queue(queue, max_attempts=1, lease_seconds=600, heartbeat_seconds=600)
+    for task_id in IDS:
+        store.enqueue(TEAM_QUEUE, brief=brief, task_id=task_id, title=TEXT, sender=sender, recipient=ADDRESS)
+    return [store.claim(TEAM_QUEUE, f"w{number}", addresses=[ADDRESS]) for number in range(len(IDS))]
+
+
+def offer(store, lease):
+    """Finish an attempt, and ask the user about it."""
+    task_id = lease.task_id
+    store.enqueue(
+        TEAM_LANDINGS, kind="land", brief={"task": task_id}, task_id=f"land:{task_id}", recipient=ADDRESS
+    )
+    store.submit(task_id, lease.fencing_token, {"answer": "Done."}, task_id)
+    landing = store.claim(TEAM_LANDINGS, "lander", addresses=[ADDRESS])
+    packed = diffs.pack(diffs.parse(b""), 1_000)
+    review = Review("c" * 40, "b", TEXT, "main", "d" * 40, "0", packed, (task_id,), attempt="1 of 3")
+    held = landing.task_id, landing.fencing_token
+    store.heartbeat(*held, checkpoint={"review": msgspec.to_builtins(review)})
+    store.park(*held, questions.text_for(review), purpose="review", subject=questions.subject_for(review))
+
+
+def fail(store, lease):
+    store.submit(lease.task_id, lease.fencing_token, None, "failure", ok=False, error=f"Cannot: {TEXT}")
+
+
+def test_the_lead_is_woken_once_to_pick_and_once_for_the_result(cluster, store, machine, monkeypatch):
+    monkeypatch.setattr(Starter, "is_set_up", True)
+    monkeypatch.setattr(Stalls, "refresh", lambda *_: None)  # no supervisor runs
+    lead = machine.start(ignores)
+    lead.call("delegate", text="Learn the name")
+    (own,) = store.sent_tasks().tasks
+    lead.call("cancel", task_id=own.task_id)
+    first, second, third = delegate(store, own.sender)
+    lead.call("status")
+
+    offer(store, first)
+    cluster.sleep(100)
+    fail(store, second)
+    cluster.sleep(100)
+    assert lead.prompts == []
+    offer(store, third)
+    cluster.sleep(100)
+
+    (prompt,) = lead.prompts
+    assert (prompt.count("is ready to be picked"), prompt.count("| failed")) == (2, 1)
+
+    (asked,) = store.questions(f"land:{IDS[0]}", open=True).questions
+    store.answer(asked.question_id, {"decision": "approve", "commit": "c" * 40})
+    landing = store.claim(TEAM_LANDINGS, "lander", addresses=[ADDRESS])
+    Attempts(store, store.task(IDS[0])).drop_rivals()
+    cluster.sleep(100)
+    assert len(lead.prompts) == 1
+    store.submit(landing.task_id, landing.fencing_token, {"landed": "c" * 40, "into": "main"}, "landed")
+    cluster.sleep(100)
+
+    (_, result) = lead.prompts
+    assert "done by w0" in result
+    assert "was dropped" in result
+
+
+def test_no_lesson_search_or_list_shows_a_rival(store):
+    own, rival, _ = delegate(store, "lead")
+    fail(store, rival)
+    store.enqueue(TEAM_QUEUE, brief={"text": TEXT}, task_id="stranger", title=TEXT)
+    stranger = store.claim(TEAM_QUEUE, "w")
+
+    def hears(lease):
+        context = SimpleNamespace(store=store, lease=lease, lost=False)
+        requests = {
+            "overview": {"state": "dead"},
+            "match_reflex": {"query": TEXT},
+            "search_nouns": {"query": TEXT},
+        }
+        found = [tools_scope.run(context, *request) for request in requests.items()]
+        return [rival.task_id in str(each) for each in (*found, lessons.sections(store, lease, TEXT))]
+
+    assert hears(stranger) == [True] * 4
+    assert hears(own) == [False] * 4

@@ -1,0 +1,63 @@
+"""A lead and its agents hear what the check has shown, and the suite runs no more often than it must."""
+
+import pytest
+
+from tests.support.team.landings import RecordedCheck
+from tests.support.team.small_suite import NEW, OLD, TESTS, UNITTEST
+from tests.support.team.started_team import ASKS, question_id
+
+pytestmark = pytest.mark.costly
+
+
+def test_a_fix_on_a_red_branch_needs_the_baseline_and_one_run(team, project, tmp_path):
+    project.commit("test_files.py", TESTS + "    def test_later(self): self.skipTest('no samples')\n")
+    project.commit("old", "text")
+    check = RecordedCheck(tmp_path, UNITTEST)
+    team.set_up(landing={"check": check.command, "gates": True})
+    lead = team.lead()
+
+    task_id = lead.change("write fix text", "prompt")
+    asked = lead.until(task_id, ASKS)
+    project.run("answer", question_id(asked), "allow")
+    result = lead.result(task_id)
+
+    assert OLD in asked
+    assert "` except for known failures: 2 passed, 1 failed, 1 skipped." in result
+    assert f"No protection, because they already failed on main, from 1 test: {OLD}" in result
+    assert "Skipped 1 test: test_files.py::Files::test_later" in result
+    assert f"Without your change, the check fails in 1 test: {OLD}" in result, "the agent's prompt"
+    assert check.runs == 2
+
+
+@pytest.mark.parametrize("test", [UNITTEST, "test ! -e new"], ids=["tests", "exit code"])
+def test_a_change_that_always_fails_needs_few_runs(team, project, tmp_path, test):
+    project.commit("test_files.py", TESTS)
+    check = RecordedCheck(tmp_path, test)
+    team.set_up(landing={"check": check.command, "gates": True})
+    lead = team.lead()
+
+    result = lead.result(lead.change("sh date +%N >> new"))
+
+    assert "sent back to an agent 5 times" in result
+    assert (NEW in result) == (test == UNITTEST)
+    assert check.runs <= 10
+
+
+def test_the_lead_hears_of_a_flaky_check(team, tmp_path):
+    team.set_up(landing={"check": f"test ! -e a || ! mkdir {tmp_path}/failed"})
+    lead = team.lead()
+
+    result = lead.result(lead.change("write a text"))
+
+    assert "gave no results for single tests, so its exit code decided" in result
+    assert "Flaky, because the same files failed and then passed" in result
+
+
+def test_the_lead_hears_of_a_check_that_keeps_hanging(team):
+    team.set_up(landing={"check": "test ! -e a || sleep 600", "timeout_seconds": 3})
+    lead = team.lead()
+
+    status = lead.until(lead.change("write a text"), "is blocked")
+
+    assert "does not finish within 3 seconds on the merged state" in status
+    assert "call answer with only question_id" in status
