@@ -12,11 +12,12 @@ from typing import Final
 
 from tessera.api.admin_check import is_admin
 from tessera.changes.acceptance import REPORT
-from tessera.changes.names import CLOSED_IN_PLAN, JOIN_KIND, LEFT_PLAN, REPLACED, identity, matching
+from tessera.changes.names import CLOSED_IN_PLAN, JOIN_KIND, LEFT_PLAN, REPLACED
 from tessera.core.limits import DEPENDENCIES_PER_TASK_MAX
 from tessera.core.states import ENDED_STATES
 from tessera.core.task_addresses import recipient_of
 from tessera.library import Tessera
+from tessera.plans import identity, matching
 from tessera.plans.comparison import ENQUEUED, UNSTARTED, WRITTEN, Counts, History, Status
 from tessera.plans.model import Item, Plan
 from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
