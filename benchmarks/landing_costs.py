@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 
 from tests.support.team import gate_cases
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.system.agents.waiting import until
 
 USER_COMMITS = 12
@@ -28,7 +28,7 @@ class Trial:
 
     def __init__(self, directory: Path, case: str, check_seconds: int) -> None:
         self.project = Project(directory)
-        self._swarm = Swarm(self.project)
+        self._workers = Workers(self.project)
         self._runs = directory / "runs"
         self._log = directory / "log"
         self._runs.touch()
@@ -45,7 +45,7 @@ class Trial:
     def running(self, *tasks: Sequence[str]) -> Iterator[None]:
         """Run `tessera up` on tasks with these scripts. An agent that runs out of scripts waits."""
         for number, scripts in enumerate(tasks):
-            self._swarm.task(f"t{number}", *scripts, "sleep 600")
+            self._workers.task(f"t{number}", *scripts, "sleep 600")
         with self._log.open("w") as log, self.project.start("up", stdout=log.fileno()) as process:
             try:
                 yield

@@ -12,12 +12,12 @@ from tessera.core.runtime import real_runtime
 from tessera.queue.state import briefs
 from tessera.storage.sqlite.migrate import migrations
 from tessera.storage.sqlite.writer import Writer
-from tests.support import swarm_store
+from tests.support import team_store
 
 CACHE = Path("/var/tmp/tessera-benchmarks")
 CACHE_SECONDS = 86_400  # after this, the last day of its history would be empty
 QUEUES = ("builds", "reviews", "reports", "mail", "crawl")
-SWARM = "tasks"
+TEAM = "tasks"
 WORKFLOW = "workflow"
 WORKFLOW_TASKS = 1_000
 BRIEF = '{"goal":"Summarise the document"}'
@@ -45,7 +45,7 @@ def build(path: str, size: int) -> None:
     _add_history(path, size)
     with tessera.open(path) as store:
         _add_workflow(store)
-        swarm_store.fill(store, SWARM, 1_000)
+        team_store.fill(store, TEAM, 1_000)
 
 
 def _add_history(path: str, size: int) -> None:

@@ -2,7 +2,7 @@
 
     python -m benchmarks.merge_queue [CHECK_SECONDS]
 
-The time includes starting the swarm and the preflight, which runs the check once.
+The time includes starting the team and the preflight, which runs the check once.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ GOAL_MS = 300
 REPEATS = 3
 TLS = ssl.create_default_context()  # shared, because creating one is slow
 QUEUE = large_store.QUEUES[0]
-SWARM_QUEUES = [large_store.SWARM, f"{large_store.SWARM}.landing"]  # the least that shows the board
+CODING_QUEUES = [large_store.TEAM, f"{large_store.TEAM}.landing"]  # the least that shows the board
 # Query strings that make a page do different work.
 PERIODS = ("within=1h", "within=30d")
 VARIANTS = {
@@ -76,7 +76,7 @@ def paths(store: tessera.Tessera) -> list[str]:
     source = Path(routes.__file__).read_text(encoding="utf-8")
     found = []
     for template in re.findall(r'PageRoute\(\s*"(/\w[^"]*)",\s*get=', source):
-        special = {"/work/tasks/": [question.task_id], "/admin/swarm/": [f"{large_store.SWARM}-1"]}
+        special = {"/work/tasks/": [question.task_id], "/admin/team/": [f"{large_store.TEAM}-1"]}
         ids = next((ids for prefix, ids in special.items() if template.startswith(prefix)), None)
         name = re.search(r"\{(\w+)\}", template)
         pages = [template]
@@ -125,7 +125,7 @@ def main(size: str = "1000000", prefix: str = "/") -> None:
         for label, is_limited in (("admin key", False), ("key for one queue", True)):
             print(f"\n{label:72}status  first ms  repeat ms  CPU ms")
             for url in urls:
-                own = SWARM_QUEUES if url.startswith("/admin/swarm") else [QUEUE]
+                own = CODING_QUEUES if url.startswith("/admin/team") else [QUEUE]
                 queues = own if is_limited else None
                 status, first, _ = timed(service, queues, url)
                 _, repeat, cpu = map(

@@ -28,7 +28,7 @@ bench-data: .venv/dev  ## measure records, blobs, search, lite claims and large 
 bench-team: .venv/dev tmux agent-programs  ## measure the merge queue, the sandbox, idle agents, wakes and messages
 	$(BIN)/python -m benchmarks.merge_queue
 	$(BIN)/python -m benchmarks.sandbox
-	$(BIN)/python -m benchmarks.idle_swarm
+	$(BIN)/python -m benchmarks.idle_team
 	$(BIN)/python -m benchmarks.wake
 	$(BIN)/python -m benchmarks.messages .
 

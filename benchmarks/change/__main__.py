@@ -42,13 +42,13 @@ def compare(source: Path, directory: Path, options: argparse.Namespace) -> tuple
     ours, theirs = (Copy(source, directory / side / source.name, options.home) for side in ("team", "hand"))
     given = options.settings.glob(f"{source.name}.toml") if options.settings else ()
     settings = copies.settings_of(ours, next(iter(given), None))
-    swarm = config.parse(settings.encode(), ours.root / config.FILE)
-    if not swarm.landing.parts:
+    workers = config.parse(settings.encode(), ours.root / config.FILE)
+    if not workers.landing.parts:
         sys.exit(f"No check was detected in {source}. Give it settings with --settings.")
     edit = copies.edit_command(options.file, options.line)
-    copies.by_hand(theirs, swarm, edit, 0)
+    copies.by_hand(theirs, workers, edit, 0)
     numbers = range(1, options.changes + 1)
-    hands = [copies.by_hand(theirs, swarm, edit, number) for number in numbers]
+    hands = [copies.by_hand(theirs, workers, edit, number) for number in numbers]
     timings = []
     with lead.team(ours, settings, f"sleep {options.work}; {edit}") as team:
         for number in numbers:

@@ -18,17 +18,17 @@ from generators.docstrings import parse
 from generators.writing import NOTE, table
 from tessera.cli.common import environment
 from tessera.core.settings import LogSettings, Settings
-from tessera.repository.config import Swarm
+from tessera.repository.config import TeamConfig
 
 _GUIDES = {
-    "agents": "[Swarm settings](../guides/swarm-settings.md)",
-    "workspace": "[Worktrees](../guides/swarm-settings.md#prepare-the-worktrees)",
+    "agents": "[Team settings](../guides/team-settings.md)",
+    "workspace": "[Worktrees](../guides/team-settings.md#prepare-the-worktrees)",
     "landing": "[Merge queue](../guides/merge-queue.md)",
     "sandbox": "[Security](../explanations/security.md)",
     "review": "[Review](../guides/merge-queue.md#require-a-code-review)",
     "forge": "[Pull requests](../guides/pull-requests.md)",
     "provenance": "[Provenance](provenance.md)",
-    "budgets": "[Swarm settings](../guides/swarm-settings.md)",
+    "budgets": "[Team settings](../guides/team-settings.md)",
 }
 _SCALARS = {
     types.StrType: "string",
@@ -43,14 +43,14 @@ def swarm_toml() -> str:
     lines = [
         "# swarm.toml",
         NOTE,
-        "Every setting of the file that configures [agents on a repository](../guides/swarm-settings.md).",
+        "Every setting of the file that configures [agents on a repository](../guides/team-settings.md).",
         "`tessera init` creates the file, and changes take effect at the next `tessera up`. An unknown",
         "setting is an error. Only `[[agents]]` is required.",
         "",
         "## Top level",
         "",
     ]
-    return "\n".join([*lines, *_section(Swarm, "")])
+    return "\n".join([*lines, *_section(TeamConfig, "")])
 
 
 def environment_variables() -> str:
@@ -72,7 +72,7 @@ def environment_variables() -> str:
             _plain(environment.FOR_TASKS),
         ),
         "Set in a worktree": (
-            "A swarm sets these for the commands that run in a [worktree](../guides/swarm-settings.md).",
+            "A team sets these for the commands that run in a [worktree](../guides/team-settings.md).",
             _plain(environment.FOR_WORKTREES | cache),
         ),
         "Messages": (

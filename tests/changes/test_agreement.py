@@ -23,40 +23,42 @@ from tessera.landing.merging import blame
 from tessera.repository import blockers
 from tessera.team.supervisor import reported
 from tests.changes.board_queries import read
-from tests.support.swarm_store import SampleSwarm, fill
 from tests.support.team.reports import report_lines
+from tests.support.team_store import SampleTeam, fill
 
 QUEUE = "shop-issue"  # so that the task's id is that of an issue
 TASK = f"{QUEUE}-1"
 LANDING = f"land:{QUEUE}-1"
 SETUP: dict[str, Any] = {"purpose": "problem", "subject": {"kind": "setup"}}
-EVENTS: dict[str, Callable[[SampleSwarm], object]] = {
-    "start": lambda swarm: swarm.start(TASK),
-    "ask": lambda swarm: swarm.ask(TASK, "Which one?"),
-    "block": lambda swarm: (
-        swarm.store.ask(TASK, 1, "No disk", **SETUP),
-        swarm.store.release(TASK, 1),
+EVENTS: dict[str, Callable[[SampleTeam], object]] = {
+    "start": lambda workers: workers.start(TASK),
+    "ask": lambda workers: workers.ask(TASK, "Which one?"),
+    "block": lambda workers: (
+        workers.store.ask(TASK, 1, "No disk", **SETUP),
+        workers.store.release(TASK, 1),
     ),
-    "fail": lambda swarm: swarm.fail(TASK, "It broke."),
-    "cancel": lambda swarm: swarm.store.cancel(TASK, "No."),
-    "dismiss": lambda swarm: swarm.store.dismiss_tasks([TASK]),
-    "retry": lambda swarm: swarm.store.requeue(TASK),
-    "close-issue": lambda swarm: swarm.store.note("Closed.", TASK, kind="issue_closed"),
-    "change-nothing": lambda swarm: swarm.submit(TASK, {"answer": "", "branch": None}),
-    "finish": lambda swarm: swarm.finish(TASK),
-    "land": lambda swarm: swarm.land(TASK),
-    "send-back": lambda swarm: swarm.send_back(TASK, "It conflicts."),
-    "await-review": lambda swarm: swarm.ask_for_review(TASK),
-    "await-acceptance": lambda swarm: swarm.ask_for_acceptance(TASK),
-    "publish": lambda swarm: swarm.publish(TASK, Awaited.REVIEW),
-    "await-ci": lambda swarm: swarm.publish(TASK, Awaited.CI),
-    "accept": lambda swarm: swarm.submit(LANDING, Accepted("maintainer")),
-    "refuse": lambda swarm: swarm.submit(LANDING, Refused("branch", "A long reason. " * 2_000)),
-    "fail-landing": lambda swarm: swarm.fail(LANDING, "It broke."),
-    "cancel-landing": lambda swarm: swarm.store.cancel(LANDING, "No."),
-    "retry-landing": lambda swarm: swarm.store.requeue(LANDING),
-    "redo": lambda swarm: swarm.store.enqueue(queue=QUEUE, kind="code", brief={}, task_id=f"again1:{TASK}"),
-    "land-rework": lambda swarm: swarm.land(swarm.start(f"again1:{TASK}")),
+    "fail": lambda workers: workers.fail(TASK, "It broke."),
+    "cancel": lambda workers: workers.store.cancel(TASK, "No."),
+    "dismiss": lambda workers: workers.store.dismiss_tasks([TASK]),
+    "retry": lambda workers: workers.store.requeue(TASK),
+    "close-issue": lambda workers: workers.store.note("Closed.", TASK, kind="issue_closed"),
+    "change-nothing": lambda workers: workers.submit(TASK, {"answer": "", "branch": None}),
+    "finish": lambda workers: workers.finish(TASK),
+    "land": lambda workers: workers.land(TASK),
+    "send-back": lambda workers: workers.send_back(TASK, "It conflicts."),
+    "await-review": lambda workers: workers.ask_for_review(TASK),
+    "await-acceptance": lambda workers: workers.ask_for_acceptance(TASK),
+    "publish": lambda workers: workers.publish(TASK, Awaited.REVIEW),
+    "await-ci": lambda workers: workers.publish(TASK, Awaited.CI),
+    "accept": lambda workers: workers.submit(LANDING, Accepted("maintainer")),
+    "refuse": lambda workers: workers.submit(LANDING, Refused("branch", "A long reason. " * 2_000)),
+    "fail-landing": lambda workers: workers.fail(LANDING, "It broke."),
+    "cancel-landing": lambda workers: workers.store.cancel(LANDING, "No."),
+    "retry-landing": lambda workers: workers.store.requeue(LANDING),
+    "redo": lambda workers: workers.store.enqueue(
+        queue=QUEUE, kind="code", brief={}, task_id=f"again1:{TASK}"
+    ),
+    "land-rework": lambda workers: workers.land(workers.start(f"again1:{TASK}")),
 }
 # The events, the board's column, the status, the state as a dependency, and the exit code.
 STATES = [
@@ -105,10 +107,10 @@ def test_every_state_is_covered() -> None:
 @pytest.mark.costly
 @pytest.mark.parametrize(("events", "stage", "status", "state", "code"), STATES)
 def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, state: str, code: int) -> None:
-    swarm = SampleSwarm(store, QUEUE)
-    swarm.add("Fix it")
+    workers = SampleTeam(store, QUEUE)
+    workers.add("Fix it")
     for event in events.split():
-        EVENTS[event](swarm)
+        EVENTS[event](workers)
 
     board = read(store, cards.board, cards.AskBoard(1))
     tasks = reported.of_queue(store, QUEUE)
@@ -124,9 +126,9 @@ def test_all_views_agree(store: Tessera, events: str, stage: str, status: str, s
 
 
 def test_a_dependent_of_unlanded_work_and_the_poller_are_not_counted_as_ready(store: Tessera) -> None:
-    swarm = SampleSwarm(store, QUEUE)
-    swarm.publish(swarm.start(swarm.add("First")), Awaited.REVIEW)
-    swarm.add("Second", [TASK])
+    workers = SampleTeam(store, QUEUE)
+    workers.publish(workers.start(workers.add("First")), Awaited.REVIEW)
+    workers.add("Second", [TASK])
     store.define_queue(f"{QUEUE}.forge")
     store.enqueue(queue=f"{QUEUE}.forge", kind="poll", brief={})
     headline = read_dashboard(store).headline
@@ -150,8 +152,8 @@ def test_status_and_top_fit_80_columns(store: Tessera, monkeypatch: pytest.Monke
 
 
 def test_only_a_persons_answer_counts_as_a_retry(store: Tessera) -> None:
-    swarm = SampleSwarm(store, QUEUE)
-    swarm.start(swarm.add("Fix it"))
+    workers = SampleTeam(store, QUEUE)
+    workers.start(workers.add("Fix it"))
 
     def context() -> mock.Mock:
         return mock.Mock(store=store, handover=store.handover(TASK), lease=mock.Mock(task_id=TASK))

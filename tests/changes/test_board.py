@@ -13,7 +13,7 @@ from tessera.queue.reading import dashboard_queries
 from tessera.testing import World
 from tests.changes.board_queries import read
 from tests.monitoring.alerts.rules import poll_once
-from tests.support.swarm_store import SampleSwarm, fill
+from tests.support.team_store import SampleTeam, fill
 
 
 def stages(store: Tessera, queue: str | None = None) -> dict[str, list[str]]:
@@ -22,9 +22,9 @@ def stages(store: Tessera, queue: str | None = None) -> dict[str, list[str]]:
     return {stage: [card.title for card in found] for stage, found in board.cards.items() if found}
 
 
-def test_the_board_agrees_with_the_summary_and_keeps_swarms_apart(store: Tessera) -> None:
+def test_the_board_agrees_with_the_summary_and_keeps_teams_apart(store: Tessera) -> None:
     fill(store)
-    other = SampleSwarm(store, "docs")
+    other = SampleTeam(store, "docs")
     other.submit(other.start(other.add("Look around\nChange nothing.")), {"answer": "Fine.", "branch": None})
 
     summary = task_status.of_queue(store, "tasks")
@@ -41,26 +41,26 @@ def test_the_board_agrees_with_the_summary_and_keeps_swarms_apart(store: Tessera
 
 def test_a_dependent_is_blocked_until_the_work_has_landed(store: Tessera) -> None:
     """The store already counts it as ready, also behind a join."""
-    swarm = SampleSwarm(store, "tasks")
-    first = swarm.start(swarm.add("First"))
+    workers = SampleTeam(store, "tasks")
+    first = workers.start(workers.add("First"))
     join = store.enqueue(queue="tasks", kind=JOIN_KIND, brief={}, depends_on=[first])
-    swarm.add("Direct", [first])
-    joined = swarm.add("Joined", [join])
-    landing = swarm.finish(first)
+    workers.add("Direct", [first])
+    joined = workers.add("Joined", [join])
+    landing = workers.finish(first)
     assert stages(store) == {"blocked": ["Direct", "Joined"], "checking": ["First"]}
     assert [each.title for each in read(store, details.details, TaskRef(task_id=joined)).card.waits_for] == [
         "First"
     ]
-    swarm.submit(landing, {"landed": "5d1c0e7", "into": "main", "branch": "first"})
+    workers.submit(landing, {"landed": "5d1c0e7", "into": "main", "branch": "first"})
     assert stages(store) == {"queued": ["Direct"], "blocked": ["Joined"], "landed": ["First"]}
 
 
 def test_a_task_that_another_blocks_asks_no_question(store: Tessera, world: World) -> None:
-    swarm = SampleSwarm(store, "tasks")
-    cancelled = swarm.add("Dropped")
+    workers = SampleTeam(store, "tasks")
+    cancelled = workers.add("Dropped")
     store.cancel(cancelled, "dropped")
-    swarm.block(swarm.add("Blocked"), cancelled)
-    asking = swarm.ask(swarm.start(swarm.add("Asking")), "Which one?")
+    workers.block(workers.add("Blocked"), cancelled)
+    asking = workers.ask(workers.start(workers.add("Asking")), "Which one?")
 
     poll_once(store, world.runtime())
     assert [alert.task_ids for alert in store.alerts().alerts] == [[asking]]
@@ -70,13 +70,13 @@ def test_a_task_that_another_blocks_asks_no_question(store: Tessera, world: Worl
 
 
 def test_landings_of_earlier_releases_and_of_other_workers_are_understood(store: Tessera) -> None:
-    swarm = SampleSwarm(store, "tasks")
-    landing = swarm.finish(swarm.start(swarm.add("In the way")))
+    workers = SampleTeam(store, "tasks")
+    landing = workers.finish(workers.start(workers.add("In the way")))
     store.ask(landing, 1, "a.txt has changes.", purpose="problem", subject={"kind": "checkout"})
-    landing = swarm.finish(swarm.start(swarm.add("Refused")))
-    swarm.submit(landing, {"landed": None, "branch": "refused", "why": "a person has refused it"})
-    swarm.finish(swarm.start(swarm.add("Odd")), review=["unknown"])
-    swarm.finish(swarm.start(swarm.add("Unread")), awaits_reviewer=True)
+    landing = workers.finish(workers.start(workers.add("Refused")))
+    workers.submit(landing, {"landed": None, "branch": "refused", "why": "a person has refused it"})
+    workers.finish(workers.start(workers.add("Odd")), review=["unknown"])
+    workers.finish(workers.start(workers.add("Unread")), awaits_reviewer=True)
     expected = {
         "blocked": ["In the way"],
         "in-review": ["Unread"],
@@ -90,10 +90,10 @@ def test_a_truncated_board_says_so_and_has_whole_cards(
     store: Tessera, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(loading, "TASKS_MAX", 1)
-    swarm = SampleSwarm(store, "tasks")
-    again = swarm.start(swarm.send_back(swarm.start(swarm.add("Old")), "It conflicts."))
+    workers = SampleTeam(store, "tasks")
+    again = workers.start(workers.send_back(workers.start(workers.add("Old")), "It conflicts."))
     for title in ("Forgotten", "Latest"):
-        swarm.land(swarm.start(swarm.add(title)))
+        workers.land(workers.start(workers.add(title)))
     assert stages(store) == {"working": ["Old"], "landed": ["Latest"]}
     board = read(store, cards.board, cards.AskBoard(1))
     assert (board.is_complete, board.cards["working"][0].last_id) == (False, again)

@@ -84,7 +84,7 @@ def test_only_a_flag_or_a_person_accepts_less_confinement(
     assert files(home) == before
 
     run("team", "--yes", flag)
-    assert config.read(FILE).sandbox == approved().swarm.sandbox == expected
+    assert config.read(FILE).sandbox == approved().workers.sandbox == expected
     assert "idle" in run("team").stdout
     run("team", "--remove", "--yes")
     assert FILE.exists() == has_file
@@ -98,7 +98,7 @@ def test_the_dialog_gives_the_reason_and_offers_to_run_without_a_sandbox(run):
     result = run("team", input="y\n")
     assert "none, so agents run with your permissions" in result.stdout
     assert (result.stderr.count("[y/N]"), "Allow this without a sandbox?" in result.stderr) == (1, True)
-    assert not approved().swarm.sandbox.enabled
+    assert not approved().workers.sandbox.enabled
 
 
 def test_no_secret_is_copied_unless_it_is_named_and_the_consent_lists_every_copy(run):
@@ -107,11 +107,11 @@ def test_no_secret_is_copied_unless_it_is_named_and_the_consent_lists_every_copy
         Path(name).write_text("secret")
     Path(".gitignore").write_text(".env*\n.npmrc\nsamples/\ndata/\n")
     assert "copies:" not in run("team", "--yes").stdout
-    assert approved().swarm.workspace.copy == ()
+    assert approved().workers.workspace.copy == ()
 
     Path(".worktreeinclude").write_text("# Test data\nsamples/\n.env.*\n")
     FILE.write_text(FILE.read_text().replace('# copy = [".env"]', 'copy = ["/data/a"]'))
-    assert (approved().swarm.workspace.include, ".worktreeinclude" in approved().notice) == ((), True)
+    assert (approved().workers.workspace.include, ".worktreeinclude" in approved().notice) == ((), True)
     copies = row(run("team", "--yes").stdout, "copies")
     assert (
         ".env.live, data/a, 1,200 files in samples/, any ignored file that matches samples/ .env.*;" in copies
@@ -153,7 +153,7 @@ def test_without_a_terminal_earlier_settings_stop_the_command(run, command, monk
     assert "only the user" in run(*command, "--keep-settings", code=1).stderr.lower()
     monkeypatch.delenv("CLAUDECODE")
     run("team", "--yes", "--keep-settings")
-    assert (FILE.read_text(), approved().swarm.sandbox.network) == (EARLIER, "open")
+    assert (FILE.read_text(), approved().workers.sandbox.network) == (EARLIER, "open")
     assert "idle" in run("team").stdout
 
 
@@ -168,11 +168,11 @@ def test_one_question_covers_the_earlier_settings_and_the_consent(run, answer, l
 
     assert run("team", input=f"{answer}\n").stderr.count("?") == 1
 
-    swarm = approved().swarm
+    workers = approved().workers
     if answer == "keep":
-        assert (FILE.read_bytes(), swarm.sandbox.enabled) == (text.encode(), False)
+        assert (FILE.read_bytes(), workers.sandbox.enabled) == (text.encode(), False)
     else:
-        assert (swarm.sandbox, swarm.workspace.copy) == (config.Sandbox(), ("/samples",))
+        assert (workers.sandbox, workers.workspace.copy) == (config.Sandbox(), ("/samples",))
         assert config.read(FILE).sandbox == config.Sandbox()
         assert f"# a comment of the user's{line_end}".encode() in FILE.read_bytes()
     assert "idle" in run("team").stdout
@@ -182,8 +182,8 @@ def test_one_question_covers_the_earlier_settings_and_the_consent(run, answer, l
 def test_the_one_question_keeps_only_what_this_machine_needs(run):
     used_by_an_earlier_version()
     assert "with an open network, and remove the other values?" in run("team", input="y\n").stderr
-    swarm = config.read(FILE)
-    assert (swarm.sandbox.network, swarm.workspace.copy) == ("open", ("/samples",))
+    workers = config.read(FILE)
+    assert (workers.sandbox.network, workers.workspace.copy) == ("open", ("/samples",))
 
 
 def test_a_file_that_only_an_earlier_init_wrote_is_questioned_unless_it_is_committed(run):

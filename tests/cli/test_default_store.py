@@ -47,10 +47,10 @@ def new_store(path: Path, queue: str) -> Path:
     return path
 
 
-def add_swarm(root: Path) -> None:
+def add_team(root: Path) -> None:
     (root / "swarm.toml").write_text('[sandbox]\nenabled = false\n\n[[agents]]\ncommand = "true"\n')
     git(root, "add", "swarm.toml")
-    git(root, "commit", "-m", "Add a swarm")
+    git(root, "commit", "-m", "Add a team")
 
 
 @contextmanager
@@ -152,8 +152,8 @@ def test_the_service_and_sign_in_find_the_store(root: Path) -> None:
         assert "--store" not in httpx.get(f"{url}/admin", trust_env=False).text
 
 
-def test_a_swarm_uses_the_same_store(root: Path) -> None:
-    add_swarm(root)
+def test_a_team_uses_the_same_store(root: Path) -> None:
+    add_team(root)
     worktree = new_worktree(root, root.with_name("feature"))
     for directory in (root / "src", worktree):
         output = run(directory, "up", "--drain").output
@@ -164,9 +164,9 @@ def test_a_swarm_uses_the_same_store(root: Path) -> None:
     assert list(root.parent.rglob("tessera.db")) == [root / SHARED]
 
 
-def test_a_swarm_keeps_its_earlier_store_until_the_link_is_deleted(tmp_path: Path) -> None:
+def test_a_team_keeps_its_earlier_store_until_the_link_is_deleted(tmp_path: Path) -> None:
     root = new_repository(tmp_path / "api")
-    add_swarm(root)
+    add_team(root)
     run(root, "up", "--drain")
     set_up(root, str(new_store(tmp_path / "other.db", "other-jobs")))
     assert "other-jobs" not in queues(root / "src")
@@ -176,9 +176,9 @@ def test_a_swarm_keeps_its_earlier_store_until_the_link_is_deleted(tmp_path: Pat
     assert f"there is also an earlier store: {root / SHARED}" in run(root, "up", "--drain").output
 
 
-def test_a_swarm_that_replaces_a_deleted_store_records_the_new_one(tmp_path: Path) -> None:
+def test_a_team_that_replaces_a_deleted_store_records_the_new_one(tmp_path: Path) -> None:
     root = new_repository(tmp_path / "api")
-    add_swarm(root)
+    add_team(root)
     new_store(root / "tessera.db", "old-jobs")
     set_up(root)
     git(root, "clean", "-fdx")
@@ -187,7 +187,7 @@ def test_a_swarm_that_replaces_a_deleted_store_records_the_new_one(tmp_path: Pat
     assert "tasks" in queues(root)
 
 
-def test_a_record_in_the_worktree_of_a_swarms_agent_is_ignored(tmp_path: Path) -> None:
+def test_a_record_in_the_worktree_of_a_teams_agent_is_ignored(tmp_path: Path) -> None:
     worktree = new_repository(tmp_path / "tessera-worktrees/api/agent-1")
     (worktree.parent / "checkout").write_text(str(tmp_path / "api/.git"))
     set_up(worktree, str(new_store(tmp_path / "other.db", "other-jobs")))

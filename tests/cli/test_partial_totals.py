@@ -35,5 +35,5 @@ def test_commands(cli, task_id, command, shown):
     assert shown in " ".join(cli(*command.format(task_id).split()).stdout.split())
 
 
-def test_the_totals_of_a_swarm(store, task_id):
+def test_the_totals_of_a_team(store, task_id):
     assert spent_on(store, "mixed").dollars == used_by(store, task_id).dollars == "$0.32 + 2 unpriced calls"

@@ -119,7 +119,7 @@ def test_issue_prints_the_key_and_its_grant(cli, store) -> None:
 
     By default a key covers all queues and holds the `read` effect class.
     """
-    issued = cli.json("keys", "issue", "--name", "swarm")
+    issued = cli.json("keys", "issue", "--name", "team")
 
     assert list(issued) == [
         "key",
@@ -134,7 +134,7 @@ def test_issue_prints_the_key_and_its_grant(cli, store) -> None:
     ]
     assert issued["grant"] == cli.json("keys", "list")["keys"][0]
     assert issued["grant"].items() >= {name: issued[name] for name in list(issued)[2:]}.items()
-    assert (issued["name"], issued["queues"], issued["kinds"]) == ("swarm", ["*"], ["*"])
+    assert (issued["name"], issued["queues"], issued["kinds"]) == ("team", ["*"], ["*"])
     assert (issued["effect_classes"], issued["scopes"]) == (["read"], [])
     assert store.as_key(issued["key"]).queues()
 

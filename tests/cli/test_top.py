@@ -103,7 +103,7 @@ def start_top(default_signals: None) -> Iterator[Callable[..., Terminal]]:
 
 
 @pytest.fixture
-def swarm(store: Tessera) -> Tessera:
+def workers(store: Tessera) -> Tessera:
     """A store with one running task that has an open question, and one dead task."""
     store.define_queue("code", max_attempts=1)
     store.enqueue(queue="code", kind="k", brief={"do": "Fix the build"}, task_id="bad")
@@ -122,7 +122,7 @@ def swarm(store: Tessera) -> Tessera:
     return store
 
 
-def test_a_pipe_gets_one_snapshot(cli, swarm: Tessera) -> None:
+def test_a_pipe_gets_one_snapshot(cli, workers: Tessera) -> None:
     """Without a terminal, problems, running tasks and queues are printed once, with task ids."""
     lines = [re.sub(r"\d+ s\b", "N s", " ".join(line.split())) for line in cli("top").stdout.splitlines()]
 
@@ -133,42 +133,42 @@ def test_a_pipe_gets_one_snapshot(cli, swarm: Tessera) -> None:
     assert "code 1 0 0 1 0 1.25" in lines
 
 
-def test_status_suggests_one_command_for_all_questions(cli, swarm: Tessera) -> None:
-    swarm.define_queue("docs")
-    swarm.enqueue(queue="docs", kind="report", brief={}, task_id="report-1")
-    swarm.claim("docs", "w")
-    swarm.park("report-1", 1, reason="Publish?", input_schema={"type": "boolean"})
+def test_status_suggests_one_command_for_all_questions(cli, workers: Tessera) -> None:
+    workers.define_queue("docs")
+    workers.enqueue(queue="docs", kind="report", brief={}, task_id="report-1")
+    workers.claim("docs", "w")
+    workers.park("report-1", 1, reason="Publish?", input_schema={"type": "boolean"})
 
     shown = " ".join(cli("status").stdout.split())
 
     assert shown.count("tessera answer q_") == 2
     cli(*re.findall(r"tessera (answer \S+ true) # or false", shown)[0].split())
-    assert swarm.task("report-1").state == "ready"
+    assert workers.task("report-1").state == "ready"
 
 
-def test_the_agents_of_one_worker_have_distinct_names(cli, swarm: Tessera) -> None:
-    swarm.enqueue(queue="code", kind="code", brief={})
-    swarm.claim("code", "claude-1")
+def test_the_agents_of_one_worker_have_distinct_names(cli, workers: Tessera) -> None:
+    workers.enqueue(queue="code", kind="code", brief={})
+    workers.claim("code", "claude-1")
 
     assert re.findall(r"claude-1 #\d", cli("status").stdout) == ["claude-1 #1", "claude-1 #2"]
 
 
 @pytest.mark.costly
-def test_blocked_tasks_share_a_row_and_hide_no_question(cli, swarm: Tessera) -> None:
+def test_blocked_tasks_share_a_row_and_hide_no_question(cli, workers: Tessera) -> None:
     """Tasks that one problem blocks are counted separately, and their question's schema is not shown."""
-    swarm.define_queue("landing")
+    workers.define_queue("landing")
     for number in range(ROWS_MAX + 1):
-        swarm.enqueue(queue="landing", kind="k", brief={}, task_id=f"t{number:02}")
+        workers.enqueue(queue="landing", kind="k", brief={}, task_id=f"t{number:02}")
 
     def block(lease: Lease, context: Context) -> Release:
         kind = blockers.Kind.CHECKOUT if lease.task_id != "t00" else blockers.Kind.REMOTE
         return blockers.report(context, blockers.Blocked(kind, f"fix the {kind}", 600), "cannot land", str)
 
-    worker = Worker("landing", swarm, name="lander")
+    worker = Worker("landing", workers, name="lander")
     worker.handles()(block)
     for _ in range(ROWS_MAX + 1):
         worker.run(once=True)
-    swarm.ask("good", swarm.task("good").fencing_token, "Which host?")
+    workers.ask("good", workers.task("good").fencing_token, "Which host?")
 
     assert f"1 failed, {ROWS_MAX + 1} blocked, 2 to answer" in cli("top").stdout
     problems = json.loads(cli("status", "--json").stdout)["attention"]
@@ -212,7 +212,7 @@ def test_agent_limits_queue_cannot_be_paused(store: Tessera, url: str, start_top
 
 
 @pytest.mark.costly
-def test_keys_answer_requeue_and_pause(swarm: Tessera, tmp_path: Path, start_top) -> None:
+def test_keys_answer_requeue_and_pause(workers: Tessera, tmp_path: Path, start_top) -> None:
     """Keys answer, requeue, pause and open a task, on a service that restarts."""
     with serving(tmp_path) as service:
         top = start_top(f"http://127.0.0.1:{service.port}", TESSERA_KEY=service.admin, NO_COLOR="1")
@@ -241,15 +241,15 @@ def test_keys_answer_requeue_and_pause(swarm: Tessera, tmp_path: Path, start_top
         assert top.end() == 0
 
     assert b"\x1b[33m" not in top.written
-    assert swarm.questions().questions[0].answer == 8080
-    assert [queue.paused for queue in swarm.queues()] == [True, False]
-    assert swarm.counts().queues["code"].ready == 1
+    assert workers.questions().questions[0].answer == 8080
+    assert [queue.paused for queue in workers.queues()] == [True, False]
+    assert workers.counts().queues["code"].ready == 1
 
 
 @pytest.mark.costly
 @pytest.mark.parametrize("end", [lambda top: top.press("\x03"), lambda top: top.process.terminate()])
 def test_signal_exits_and_restores_the_terminal(
-    swarm: Tessera, url: str, start_top, end: Callable[[Terminal], None]
+    workers: Tessera, url: str, start_top, end: Callable[[Terminal], None]
 ) -> None:
     """Ctrl-C and SIGTERM exit 0 and restore the terminal, also with a file store."""
     top = start_top(url)
@@ -337,13 +337,13 @@ def test_a_review_is_read_commented_on_and_decided(store: Tessera, url: str, sta
 
 
 @pytest.mark.external
-def test_a_message_is_sent_to_the_selected_agent(swarm: Tessera, url: str, start_top) -> None:
-    swarm.define_queue("code.landing")
+def test_a_message_is_sent_to_the_selected_agent(workers: Tessera, url: str, start_top) -> None:
+    workers.define_queue("code.landing")
     terminal = start_top(url)
     terminal.until("m message")
     terminal.press("m")
     terminal.until("Your message")
     terminal.press("Use tabs.\n")
     terminal.until("Sent.")
-    (note,) = swarm.notes("good").notes
+    (note,) = workers.notes("good").notes
     assert (note.text, str(note.worker).endswith("(person)")) == ("Use tabs.", True)

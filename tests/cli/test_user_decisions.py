@@ -36,7 +36,7 @@ def store(run):
 def park(store, purpose="permission", subject=None):
     store.define_queue("q")
     store.enqueue(queue="q", kind="k", brief={}, task_id="t")
-    store.park("t", store.claim("q", "swarm").fencing_token, "May it?", purpose=purpose, subject=subject)
+    store.park("t", store.claim("q", "team").fencing_token, "May it?", purpose=purpose, subject=subject)
     return store.questions("t").questions[0].question_id
 
 

@@ -97,8 +97,8 @@ def status_modules(directory) -> set[str]:
 
 
 @pytest.mark.costly
-def test_status_imports_the_swarm_only_if_there_is_one(tmp_path) -> None:
-    """A plain store needs neither git nor mail, even in a repository. A swarm's needs no worker."""
+def test_status_imports_the_team_only_if_there_is_one(tmp_path) -> None:
+    """A plain store needs neither git nor mail, even in a repository. A team's needs no worker."""
     subprocess.run(["git", "init", "-q", str(tmp_path)], check=True)
     with tessera.open(str(tmp_path / "store.db")) as store:
         store.define_queue("loads")

@@ -9,7 +9,7 @@ import pytest
 
 from tessera.core.errors import InvalidRequest
 from tessera.monitoring.alerts.rules_file import read_rules
-from tessera.repository import config as swarm_file
+from tessera.repository import config as config_file
 from tessera.team.waking.rules import load_rules
 from tessera.wake import errors
 
@@ -18,11 +18,11 @@ Reader = Callable[[Path], object]
 each_file = pytest.mark.parametrize(
     ("read", "text"),
     [
-        (swarm_file.read, '# Agents\n[[agents]]\ncommand = "cat"\nprompt = """\nBe\nbrief."""\n'),
+        (config_file.read, '# Agents\n[[agents]]\ncommand = "cat"\nprompt = """\nBe\nbrief."""\n'),
         (lambda path: read_rules(str(path)), ALERTS),
         (load_rules, '# Wakes\n[[rule]]\nname = "all"\nwake = "repo"\n'),
     ],
-    ids=["swarm", "alerts", "wake"],
+    ids=["team", "alerts", "wake"],
 )
 
 

@@ -1,4 +1,4 @@
-"""A swarm that lands through pull requests, and what people and CI do to them."""
+"""A team that lands through pull requests, and what people and CI do to them."""
 
 from __future__ import annotations
 
@@ -8,30 +8,30 @@ import pytest
 
 from tests.repository.forges.team import Json, Team
 from tests.support.long_runs import LONG
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.project import Project
 from tests.system.agents.waiting import until
 
 
 @pytest.fixture(params=["github", "gitea"] if LONG else ["github"])
-def swarm(request: pytest.FixtureRequest, project: Project, make_team: Callable[..., Team]) -> ForgeSwarm:
-    """A swarm on a repository whose `main` requires CI and one approval."""
-    swarm = ForgeSwarm(project, make_team(request.param, protected=False))
-    swarm.team.protect()
-    return swarm
+def workers(request: pytest.FixtureRequest, project: Project, make_team: Callable[..., Team]) -> ForgeWorkers:
+    """A team on a repository whose `main` requires CI and one approval."""
+    workers = ForgeWorkers(project, make_team(request.param, protected=False))
+    workers.team.protect()
+    return workers
 
 
-def head(swarm: ForgeSwarm, pull: Json) -> str:
+def head(workers: ForgeWorkers, pull: Json) -> str:
     """Return the commit of a pull request's branch, once the forge has noticed it."""
-    commit = swarm.team.fetch()[pull["head"]["ref"]]
-    until(lambda: swarm.team.pull(pull["number"])["head"]["sha"] == commit, "the forge to notice the push")
+    commit = workers.team.fetch()[pull["head"]["ref"]]
+    until(lambda: workers.team.pull(pull["number"])["head"]["sha"] == commit, "the forge to notice the push")
     return commit
 
 
-def accept(swarm: ForgeSwarm, pull: Json) -> None:
+def accept(workers: ForgeWorkers, pull: Json) -> None:
     """Let CI pass on a pull request, and approve it."""
-    swarm.team.finish_ci(head(swarm, pull))
-    swarm.team.review(pull["number"], "approved")
+    workers.team.finish_ci(head(workers, pull))
+    workers.team.review(pull["number"], "approved")
 
 
 def merge_with_own_message(team: Team, number: int) -> None:

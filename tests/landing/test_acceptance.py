@@ -17,11 +17,11 @@ from tessera.repository.git.checkout import Checkout
 from tessera.team.agents.starting.dependency_gate import Gate
 from tessera.team.supervisor.drain import Drain
 from tessera.testing import World
-from tests.support.swarm_store import SampleSwarm
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import Project
 from tests.support.team.reports import report_lines
-from tests.support.team.shell_swarm import QUEUE, Swarm
+from tests.support.team.shell_workers import QUEUE, Workers
+from tests.support.team_store import SampleTeam
 
 pytestmark = pytest.mark.costly
 
@@ -31,10 +31,10 @@ UNDONE = f"touch x; git add x; git commit -qm Add; git rm -q x; git commit -qm U
 
 
 @pytest.fixture
-def swarm(project: Project) -> Swarm:
-    swarm = Swarm(project)
-    swarm.sections = {"is_supervised": True}
-    return swarm
+def workers(project: Project) -> Workers:
+    workers = Workers(project)
+    workers.sections = {"is_supervised": True}
+    return workers
 
 
 def tally(project: Project) -> str:
@@ -52,13 +52,13 @@ def tally(project: Project) -> str:
     ids=["accepted", "empty-diff", "refused", "sent-back"],
 )
 def test_a_dependent_waits_for_the_decision(
-    project: Project, swarm: Swarm, cli: InProcess, script: str, command: str, expected: str
+    project: Project, workers: Workers, cli: InProcess, script: str, command: str, expected: str
 ) -> None:
     store = project.store
-    swarm.task("a", script, "touch a")
-    swarm.task("b", "touch b", depends_on=["a"])
-    assert "needs acceptance: Do a: tessera answer a accept" in swarm.drain(gates=True)
-    assert not swarm.prompts("b")
+    workers.task("a", script, "touch a")
+    workers.task("b", "touch b", depends_on=["a"])
+    assert "needs acceptance: Do a: tessera answer a accept" in workers.drain(gates=True)
+    assert not workers.prompts("b")
     assert Drain(store, [QUEUE], real_runtime()).is_stuck()
     closing = "\n".join(report_lines(store, QUEUE))
     assert "report=true" in closing
@@ -68,7 +68,7 @@ def test_a_dependent_waits_for_the_decision(
 
     cli.paste(f"tessera {command}")
     assert not Drain(store, [QUEUE], real_runtime()).is_stuck()
-    assert ("tessera retry a -m" in swarm.drain(gates=True) + swarm.drain(gates=True)) == (
+    assert ("tessera retry a -m" in workers.drain(gates=True) + workers.drain(gates=True)) == (
         "--refuse" in command
     )
     assert tally(project) == expected
@@ -77,17 +77,17 @@ def test_a_dependent_waits_for_the_decision(
 
 
 def test_a_later_dependent_asks_first_also_after_a_requeue(
-    project: Project, swarm: Swarm, cli: InProcess
+    project: Project, workers: Workers, cli: InProcess
 ) -> None:
-    swarm.task("a")
+    workers.task("a")
     project.store.cancel("a", "Not now.")
     project.store.requeue_tasks(["a"])
-    swarm.scripts(project.store.task("a", follow=True).task_id, NOTHING)
-    swarm.drain(gates=True)
+    workers.scripts(project.store.task("a", follow=True).task_id, NOTHING)
+    workers.drain(gates=True)
     assert tally(project) == "1 finished without changes"
-    swarm.task("b", "touch b", depends_on=["a"])
-    assert "needs acceptance" in swarm.drain(gates=True)
-    assert not swarm.prompts("b")
+    workers.task("b", "touch b", depends_on=["a"])
+    assert "needs acceptance" in workers.drain(gates=True)
+    assert not workers.prompts("b")
     cli.paste("tessera answer a accept")
 
 
@@ -96,19 +96,19 @@ def test_a_later_dependent_asks_first_also_after_a_requeue(
     [({"report": True}, {"outcome": "done"}), ({}, {})],
     ids=["report", "earlier-release"],
 )
-def test_some_tasks_need_no_acceptance(project: Project, swarm: Swarm, brief: Any, fields: Any) -> None:
+def test_some_tasks_need_no_acceptance(project: Project, workers: Workers, brief: Any, fields: Any) -> None:
     store = project.store
     store.enqueue(queue=QUEUE, kind="code", brief=brief, task_id="a")
     store.submit("a", store.claim(QUEUE, "w").fencing_token, {"answer": "", "branch": None, **fields}, "a")
-    swarm.task("b", NOTHING, depends_on=["a"])
-    swarm.drain(gates=True)
+    workers.task("b", NOTHING, depends_on=["a"])
+    workers.drain(gates=True)
     assert tally(project) == "2 finished without changes"
 
 
 @pytest.mark.parametrize("asks", [False, True])
-def test_subtasks_can_deliver_for_their_parent(project: Project, swarm: Swarm, asks: bool) -> None:
+def test_subtasks_can_deliver_for_their_parent(project: Project, workers: Workers, asks: bool) -> None:
     store = project.store
-    swarm.task("a", NOTHING)
+    workers.task("a", NOTHING)
     store.split("a", store.claim(QUEUE, "w").fencing_token, [{"kind": "code", "brief": {}}])
     (child,) = store.task("a").children
     output = {"answer": "", "branch": None, "outcome": "no_change"}
@@ -119,52 +119,54 @@ def test_subtasks_can_deliver_for_their_parent(project: Project, swarm: Swarm, a
         tasks.enqueue_landing(store, QUEUE, child, "A part", [])
         lease = store.claim(landings, "w")
         store.submit(lease.task_id, lease.fencing_token, {"landed": "abcd", "into": "main"}, "landed")
-    swarm.task("b", NOTHING, depends_on=["a"])
-    assert ("needs acceptance" in swarm.drain(gates=True)) is asks
+    workers.task("b", NOTHING, depends_on=["a"])
+    assert ("needs acceptance" in workers.drain(gates=True)) is asks
 
 
 def test_a_dependent_asks_for_itself_if_no_landing_can(
-    project: Project, swarm: Swarm, cli: InProcess
+    project: Project, workers: Workers, cli: InProcess
 ) -> None:
     store = project.store
     output = {"answer": "Fine.", "branch": None, "outcome": "done"}
     store.define_queue("other")
     store.enqueue(queue="other", kind="code", brief={}, task_id="a")
     store.submit("a", store.claim("other", "w").fencing_token, output, "a")
-    swarm.task("b", NOTHING, depends_on=["a"])
-    swarm.drain(gates=True)
+    workers.task("b", NOTHING, depends_on=["a"])
+    workers.drain(gates=True)
     assert store.task("b").park_reason.endswith("Fine.")
     cli.paste("tessera resume b run")
-    swarm.drain(gates=True)
-    assert swarm.prompts("b")
+    workers.drain(gates=True)
+    assert workers.prompts("b")
 
 
-def test_only_a_report_is_ticked_without_acceptance(project: Project, swarm: Swarm, cli: InProcess) -> None:
+def test_only_a_report_is_ticked_without_acceptance(
+    project: Project, workers: Workers, cli: InProcess
+) -> None:
     project.commit("PLAN.md", "- [ ] Fix it\n- [ ] Explain it report=true")
     plan = PlanFile(
         project.path / "PLAN.md", QUEUE, None, None, sequential=False, checkout=Checkout(project.path)
     )
     for name, task in zip("ab", plan.tasks, strict=True):
         project.store.enqueue(queue=QUEUE, kind="code", brief=task.request["brief"], task_id=name)
-        swarm.scripts(name, NOTHING)
-    swarm.drain(tick=True, gates=True)
+        workers.scripts(name, NOTHING)
+    workers.drain(tick=True, gates=True)
     assert project.git("show", "main:PLAN.md") == "- [ ] Fix it\n- [x] Explain it report=true"
     cli.run("accept", "a")
-    swarm.drain(tick=True, gates=True)
+    workers.drain(tick=True, gates=True)
     assert project.git("show", "main:PLAN.md").count("[x]") == 2
     assert tally(project) == "2 finished without changes"
 
 
 def test_a_refusal_that_retention_removes_does_not_become_an_acceptance(store: Tessera, world: World) -> None:
-    swarm = SampleSwarm(store, QUEUE)
-    first = swarm.start(swarm.add("First"))
+    workers = SampleTeam(store, QUEUE)
+    first = workers.start(workers.add("First"))
     tasks.enqueue_landing(store, QUEUE, first, "First", [])
-    swarm.submit(first, {"answer": "", "branch": None, "outcome": "done"})
-    lease = store.claim(swarm.landings, "lander")
+    workers.submit(first, {"answer": "", "branch": None, "outcome": "done"})
+    lease = store.claim(workers.landings, "lander")
     store.submit(lease.task_id, lease.fencing_token, {"landed": None, "why": "No."}, "refused")
-    swarm.submit(swarm.start(swarm.add("The newest result is kept")), {})
-    second = swarm.add("Second", [first])
-    store.set_retention("tasks", swarm.landings, 1)
+    workers.submit(workers.start(workers.add("The newest result is kept")), {})
+    second = workers.add("Second", [first])
+    store.set_retention("tasks", workers.landings, 1)
     world.pass_seconds(2 * 86_400)
     store.remove_expired()
     context = Mock(lease=store.claim(QUEUE, "agent"), handover=store.handover(second))
@@ -173,21 +175,21 @@ def test_a_refusal_that_retention_removes_does_not_become_an_acceptance(store: T
 
 
 def test_a_change_that_another_task_has_landed_needs_acceptance(
-    project: Project, swarm: Swarm, cli: InProcess
+    project: Project, workers: Workers, cli: InProcess
 ) -> None:
     for name in "ab":
-        swarm.task(name, "echo 1 > same")
-    swarm.work()
-    assert "main already has its changes" in swarm.drain(gates=True)
+        workers.task(name, "echo 1 > same")
+    workers.work()
+    assert "main already has its changes" in workers.drain(gates=True)
     project.commit("same", "2")
     (asked,) = project.store.questions(open=True).questions
     cli.run("accept", asked.task_id)
-    swarm.drain(gates=True)
+    workers.drain(gates=True)
     assert tally(project) == "1 landed, 1 finished without changes"
 
 
-def test_pulling_the_target_branch_delivers_nothing(project: Project, swarm: Swarm) -> None:
+def test_pulling_the_target_branch_delivers_nothing(project: Project, workers: Workers) -> None:
     commit = f"cd {project.path}; touch other; git add other; git commit -qm Other"
-    swarm.task("a", f"({commit}); git pull -q {project.path} main")
-    swarm.drain(gates=True)
+    workers.task("a", f"({commit}); git pull -q {project.path} main")
+    workers.drain(gates=True)
     assert tally(project) == "1 finished without changes"

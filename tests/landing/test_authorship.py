@@ -8,7 +8,7 @@ from tessera.landing.lifecycle import authorship
 from tessera.landing.lifecycle.commit_message import without_ci_markers
 from tessera.landing.provenance.verification import verify
 from tests.repository.forges.fixtures import make_team  # noqa: F401 - a fixture
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 
 pytestmark = pytest.mark.costly
 
@@ -22,20 +22,22 @@ def credited(project):
 
 
 @pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
-def test_a_repaired_change_keeps_its_author_subject_and_summaries(project, swarm, strategy):
+def test_a_repaired_change_keeps_its_author_subject_and_summaries(project, workers, strategy):
     """The hook rejects the task's title. The check fails once, and then the branch conflicts."""
     landing = {"strategy": strategy, "check": "test ! -e broken"}
     first = f"echo a > a; touch broken; {COMMIT} 'feat: add a'; echo Added."
-    swarm.task("a", first, "rm broken; echo Fixed.", f"echo both > a; {COMMIT} 'fix: merge'; echo Resolved.")
+    workers.task(
+        "a", first, "rm broken; echo Fixed.", f"echo both > a; {COMMIT} 'fix: merge'; echo Resolved."
+    )
     project.write(
         ".git/hooks/commit-msg", "head -1 \"$1\" | grep -qE '^(feat:|fix:|Change)'", executable=True
     )
 
     for model in ("writer", "fixer", "merger"):
-        swarm.work(landing, model=model)
+        workers.work(landing, model=model)
         if model == "fixer":
             project.commit("a", "mine")
-        swarm.land(**landing)
+        workers.land(**landing)
 
     assert project.git("log", "-1", "--format=%B").startswith(
         "feat: add a\n\nAdded.\n\nFixed.\n\nTask: a\nAgent: sh\nModel: writer\n"
@@ -44,13 +46,13 @@ def test_a_repaired_change_keeps_its_author_subject_and_summaries(project, swarm
     assert credited(project) == ("writer", ("sh (fixer)", "sh (merger)"))
 
 
-def test_a_redo_of_landed_work_has_its_own_author(project, swarm):
-    swarm.task("a", "echo 1 > a; echo First.", "echo 2 > a; echo Second.")
-    swarm.drain()
+def test_a_redo_of_landed_work_has_its_own_author(project, workers):
+    workers.task("a", "echo 1 > a; echo First.", "echo 2 > a; echo Second.")
+    workers.drain()
     steering.redo(project.store, "a", "Again.", "Ann")
 
-    swarm.work(model="second")
-    swarm.land()
+    workers.work(model="second")
+    workers.land()
 
     assert "First." not in project.git("log", "-1", "--format=%B")
     assert credited(project) == ("second", ())
@@ -66,12 +68,12 @@ def test_a_repairer_does_not_replace_an_author_whose_task_was_removed(project):
 
 
 @pytest.mark.parametrize("strategy", [None, "squash", "rebase"])
-def test_no_commit_switches_ci_off(project, swarm, strategy):
-    swarm.task(
+def test_no_commit_switches_ci_off(project, workers, strategy):
+    workers.task(
         "a", f"touch a; {COMMIT} 'Add a [ci skip]'; touch b; echo 'Explain [skip ci]'", title="[no ci]"
     )
 
-    swarm.drain(strategy=strategy)
+    workers.drain(strategy=strategy)
 
     log = project.git("log", "--format=%B")
     assert ("Explain (skip ci)" in log, "[" in log) == (True, False)
@@ -89,18 +91,18 @@ def test_other_markers(marker):
 
 
 def test_a_pull_request_credits_its_author(project, make_team):  # noqa: F811
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.rules["merge"] = True
-    swarm.task("a", "echo a > a; echo 'Added [skip ci].'", "echo both > a; echo Resolved.")
-    swarm.work(swarm.landing, model="writer")
-    swarm.reach("a", "CI")
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.rules["merge"] = True
+    workers.task("a", "echo a > a; echo 'Added [skip ci].'", "echo both > a; echo Resolved.")
+    workers.work(workers.landing, model="writer")
+    workers.reach("a", "CI")
     project.commit("a", "mine")
-    swarm.team.send(project.git, "main")
+    workers.team.send(project.git, "main")
 
-    pull = swarm.reach("a", "CI", rounds=2)
-    swarm.team.finish_ci(pull["head"]["sha"], passed=True)
-    swarm.reach("a", "landed")
+    pull = workers.reach("a", "CI", rounds=2)
+    workers.team.finish_ci(pull["head"]["sha"], passed=True)
+    workers.reach("a", "landed")
 
     assert "Model: writer · Repaired-By: sh" in pull["body"]
-    message = project.git("log", "-1", "--format=%B", swarm.outcome("a")["landed"])
+    message = project.git("log", "-1", "--format=%B", workers.outcome("a")["landed"])
     assert "Added (skip ci).\n\nTask: a\nAgent: sh\nModel: writer\nRepaired-By: sh\n" in message

@@ -1,4 +1,4 @@
-"""Seeded runs with real git, in which a user commits, amends, rebases, resets and cancels beside a swarm."""
+"""Seeded runs with real git, in which a user commits, amends, rebases, resets and cancels beside a team."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tessera.team.supervisor import report
 from tessera.team.supervisor.target_check import Target
 from tests.support.long_runs import cases, costly_after
 from tests.support.team.landings import RecordedCheck, land
-from tests.support.team.shell_swarm import QUEUE
+from tests.support.team.shell_workers import QUEUE
 
 STRATEGIES = ("squash", "merge", "rebase")
 TASKS = [f"t{number}" for number in range(8)]
@@ -86,15 +86,15 @@ def landings(project):
 
 
 @cases("seed", *costly_after(1, range(30)), always=3)
-def test_the_target_gains_only_checked_changes_of_uncancelled_tasks(project, swarm, user, seed, tmp_path):
+def test_the_target_gains_only_checked_changes_of_uncancelled_tasks(project, workers, user, seed, tmp_path):
     check = RecordedCheck(tmp_path, "test ! -e broken")
     settings = {"strategy": STRATEGIES[seed % 3], "check": check.command, "into": "main"}
     project.commit("u", "first")
     for number in range(ROUNDS_MAX):
         for name in TASKS[4 * number : 4 * number + 4]:
             mistake = user.rng.choice(["", "touch broken"])
-            swarm.task(name, f"echo {name} > {name}; {mistake}", "rm broken")
-        swarm.work(settings)
+            workers.task(name, f"echo {name} > {name}; {mistake}", "rm broken")
+        workers.work(settings)
         user.act()
         land(project, **settings)
         user.act()

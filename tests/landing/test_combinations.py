@@ -272,25 +272,25 @@ def test_files_that_setup_generated_are_not_reported_as_the_agents(project: Proj
     assert "git ignores, such as written" in work(project, "touch written", setup="touch built generated")
 
 
-def test_retrying_a_landing_that_was_sent_back_too_often_reaches_an_agent(project, swarm, monkeypatch):
+def test_retrying_a_landing_that_was_sent_back_too_often_reaches_an_agent(project, workers, monkeypatch):
     monkeypatch.setattr("tessera.landing.merging.pipeline.SENT_BACK_MAX", 0)
     project.store.define_queue("fixes.landing", max_attempts=1)
-    swarm.task("a", "touch a.txt broken", "rm broken")
-    swarm.drain(check="test ! -e broken")
+    workers.task("a", "touch a.txt broken", "rm broken")
+    workers.drain(check="test ! -e broken")
     assert project.store.task("land:a").state == "dead"
 
     project.store.requeue("land:a")
-    swarm.drain(check="test ! -e broken")
+    workers.drain(check="test ! -e broken")
 
     assert project.files() == ["README", "a.txt"]
 
 
-def test_a_restarted_command_is_told_the_branch_with_its_earlier_work(project, swarm):
+def test_a_restarted_command_is_told_the_branch_with_its_earlier_work(project, workers):
     release = f"{shlex.join(TESSERA)} release $TESSERA_TASK_ID $TESSERA_FENCING_TOKEN"
-    swarm.task("a", f"touch half.txt; {release}", "touch a.txt")
+    workers.task("a", f"touch half.txt; {release}", "touch a.txt")
 
-    swarm.work()
-    swarm.work()
+    workers.work()
+    workers.work()
 
-    assert "interrupted. Its work is on the branch tessera/a/1." in swarm.prompts("a")[1]
+    assert "interrupted. Its work is on the branch tessera/a/1." in workers.prompts("a")[1]
     assert project.holds("tessera/a/1:half.txt")

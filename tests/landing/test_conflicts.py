@@ -56,23 +56,23 @@ def test_only_a_repair_that_advances_holds_up_its_files(project, setback):
     assert outcome(project, "b")["sent_back_as"] == "again1:b"
 
 
-def test_a_branch_that_waits_for_a_repair_is_reported_once(project, swarm):
+def test_a_branch_that_waits_for_a_repair_is_reported_once(project, workers):
     for name in "ab":
-        swarm.task(name, f"echo {name} > shared")
-    swarm.work()
+        workers.task(name, f"echo {name} > shared")
+    workers.work()
     project.commit("shared", "target\n")
 
-    assert (swarm.land() + swarm.land()).count('waiting: Do b: "Do a" changes the same files') == 1
+    assert (workers.land() + workers.land()).count('waiting: Do b: "Do a" changes the same files') == 1
 
 
-def test_losing_a_race_uses_up_no_round(project, swarm, monkeypatch):
+def test_losing_a_race_uses_up_no_round(project, workers, monkeypatch):
     monkeypatch.setattr("tessera.landing.merging.pipeline.SENT_BACK_MAX", 1)
-    swarm.task("a", *["echo agent > shared"] * 4)
+    workers.task("a", *["echo agent > shared"] * 4)
     for number in range(3):
-        swarm.work()
+        workers.work()
         project.commit("shared", f"{number}\n")
-        swarm.land()
-    swarm.drain()
+        workers.land()
+    workers.drain()
 
     assert project.git("show", "main:shared") == "agent"
 
@@ -102,12 +102,12 @@ def test_entries_stay_under_their_headings(project, ours, theirs, merged):
 
 
 @pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
-def test_a_task_that_builds_on_two_entries_repeats_neither(project, swarm, strategy):
+def test_a_task_that_builds_on_two_entries_repeats_neither(project, workers, strategy):
     project.commit("NEWS", "- old")
     for name in "zba":
-        swarm.task(name, f"echo '- {name}' >> NEWS")
-    swarm.task("c", "echo '- c' >> NEWS", depends_on=["a", "b"])
+        workers.task(name, f"echo '- {name}' >> NEWS")
+    workers.task("c", "echo '- c' >> NEWS", depends_on=["a", "b"])
 
-    swarm.drain(strategy=strategy)
+    workers.drain(strategy=strategy)
 
     assert sorted(project.git("show", "main:NEWS").splitlines()) == ["- a", "- b", "- c", "- old", "- z"]

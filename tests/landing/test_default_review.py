@@ -100,11 +100,11 @@ def test_the_order_of_preference(tmp_path, author, keys, expected):
 
 @pytest.mark.parametrize("remedy", ["approve", "true", "test -e a"])
 @pytest.mark.parametrize("has_reviewer", [False, True])
-def test_without_a_check_a_change_waits_for_the_user(project, swarm, cli, tmp_path, remedy, has_reviewer):
-    reviewer = has_reviewer and Reviewer(swarm, tmp_path, APPROVE)
-    swarm.task("a", "echo a > a")
-    swarm.drain(check=None)
-    swarm.drain(check=" ")
+def test_without_a_check_a_change_waits_for_the_user(project, workers, cli, tmp_path, remedy, has_reviewer):
+    reviewer = has_reviewer and Reviewer(workers, tmp_path, APPROVE)
+    workers.task("a", "echo a > a")
+    workers.drain(check=None)
+    workers.drain(check=" ")
 
     (asked,) = project.store.questions(open=True).questions
     assert 'or to "true" if there are no tests' in asked.question
@@ -113,10 +113,10 @@ def test_without_a_check_a_change_waits_for_the_user(project, swarm, cli, tmp_pa
     if remedy == "approve":
         assert "Nothing has tested this change" in cli.run("answer", "a")
         cli.run("answer", "a", "approve")
-    swarm.drain(check=None if remedy == "approve" else remedy)
+    workers.drain(check=None if remedy == "approve" else remedy)
 
     assert "a" in project.files()
-    assert len(swarm.prompts("a")) == 1
+    assert len(workers.prompts("a")) == 1
     assert not reviewer or len(reviewer.prompts) == 1
     assert project.store.questions(open=True).questions == []
 

@@ -8,7 +8,7 @@ from tessera.plans.identity import SOURCE
 from tessera.repository.source_code import Edit, classify
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import AGENT, Project
-from tests.support.team.shell_swarm import QUEUE, Swarm
+from tests.support.team.shell_workers import QUEUE, Workers
 
 pytestmark = pytest.mark.costly
 
@@ -52,56 +52,58 @@ def test_comments_are_told_from_code(path: str, before: str, after: str, expecte
     ids=["tick", "comment", "withdrawn"],
 )
 def test_a_diff_without_substance_needs_acceptance(
-    project: Project, swarm: Swarm, cli: InProcess, scripts: list[str], reason: str
+    project: Project, workers: Workers, cli: InProcess, scripts: list[str], reason: str
 ) -> None:
     project.commit("PLAN.md", "- [ ] Add tax")
     tip = project.git("rev-parse", "main")
     project.store.enqueue(queue=QUEUE, kind="code", brief=PLAN, task_id="a", title="Add tax")
-    swarm.scripts("a", *scripts)
-    assert "needs acceptance" in swarm.drain(gates=True, check="! grep -s rate *.py")
+    workers.scripts("a", *scripts)
+    assert "needs acceptance" in workers.drain(gates=True, check="! grep -s rate *.py")
     assert reason in project.store.questions(open=True).questions[0].question
     cli.run("answer", "a", "refuse")
-    assert "will not land" in swarm.drain(gates=True)
+    assert "will not land" in workers.drain(gates=True)
     assert project.git("rev-parse", "main") == tip
 
 
-def test_accepted_comments_land_even_after_a_conflict(project: Project, swarm: Swarm, cli: InProcess) -> None:
-    swarm.task("a", TODO, f"{CODE}; {TODO}")
-    swarm.drain(gates=True)
+def test_accepted_comments_land_even_after_a_conflict(
+    project: Project, workers: Workers, cli: InProcess
+) -> None:
+    workers.task("a", TODO, f"{CODE}; {TODO}")
+    workers.drain(gates=True)
     project.commit("tax.py", "rate = 1")
     cli.run("accept", "a")
-    swarm.drain(gates=True)
+    workers.drain(gates=True)
     assert project.git("show", "main:tax.py") == "rate = 1\n# TODO: implement"
 
 
 @pytest.mark.parametrize(("script", "gates"), [(TODO, False), ("echo Tax >> README", True)])
 def test_other_changes_land_without_a_question(
-    project: Project, swarm: Swarm, script: str, gates: bool
+    project: Project, workers: Workers, script: str, gates: bool
 ) -> None:
-    swarm.task("a", script)
-    assert "landed: Do a" in swarm.drain(gates=gates)
+    workers.task("a", script)
+    assert "landed: Do a" in workers.drain(gates=gates)
 
 
 @pytest.mark.parametrize("gates", [False, True])
 def test_an_agent_without_mcp_needs_a_report_only_with_gates(
-    project: Project, swarm: Swarm, gates: bool
+    project: Project, workers: Workers, gates: bool
 ) -> None:
     project.env["SCRIPTED_WITHOUT_MCP"] = "1"
     project.task("a", "write notes 1", "stop I wrote the notes.")
-    messages = swarm.work({"gates": gates}, program=AGENT)
+    messages = workers.work({"gates": gates}, program=AGENT)
     assert ("without a report" if gates else "counts as success") in messages
     assert project.store.task("a").state == ("waiting" if gates else "done")
 
 
-def test_without_gates_the_exit_code_of_a_command_decides(project: Project, swarm: Swarm) -> None:
-    swarm.sections = {"is_supervised": True}
-    swarm.task("a", "echo Deployed.")
-    swarm.task("b", "touch b", depends_on=["a"])
-    assert "landed: Do b" in swarm.drain()
+def test_without_gates_the_exit_code_of_a_command_decides(project: Project, workers: Workers) -> None:
+    workers.sections = {"is_supervised": True}
+    workers.task("a", "echo Deployed.")
+    workers.task("b", "touch b", depends_on=["a"])
+    assert "landed: Do b" in workers.drain()
     assert not project.store.questions().questions
 
 
-def test_a_report_can_carry_a_justification(project: Project, swarm: Swarm) -> None:
+def test_a_report_can_carry_a_justification(project: Project, workers: Workers) -> None:
     project.task("a", "write a 1", "justify The feature is gone.")
-    swarm.work(program=AGENT)
+    workers.work(program=AGENT)
     assert project.outputs("a")[0]["justification"] == "The feature is gone."

@@ -14,7 +14,7 @@ from tessera.testing import World
 from tests.support.long_runs import LONG
 from tests.support.team.cli_runner import InProcess, advice_in
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.support.team.task_states import Gated
 
 pytestmark = pytest.mark.costly
@@ -146,17 +146,17 @@ def test_a_parent_receives_a_subtask_whose_sibling_failed(store: tessera.Tessera
     assert (scenario.started, store.task(second).state) == (["parent"], "cancelled")
 
 
-def test_a_dependent_gets_the_corrected_work(project: Project, swarm: Swarm) -> None:
+def test_a_dependent_gets_the_corrected_work(project: Project, workers: Workers) -> None:
     """Without a lander, the unlanded work reaches it through a join."""
-    swarm.task("a", "echo wrong > a.txt", "echo right > a.txt; echo Corrected.")
-    swarm.work()
-    swarm.land(check="! grep wrong a.txt")
+    workers.task("a", "echo wrong > a.txt", "echo right > a.txt; echo Corrected.")
+    workers.work()
+    workers.land(check="! grep wrong a.txt")
     project.store.enqueue(queue="fixes", kind=JOIN_KIND, brief={}, task_id="join", depends_on=["a"])
-    swarm.task("b", "cp a.txt b.txt", depends_on=["join"])
-    swarm.work()
+    workers.task("b", "cp a.txt b.txt", depends_on=["join"])
+    workers.work()
     assert project.store.task(landing_tasks.landing_id("again1:a")).state == "ready"
     assert project.git("show", f"{project.outputs('b')[0]['commit']}:b.txt") == "right"
-    assert "Corrected." in swarm.prompts("b")[0]
+    assert "Corrected." in workers.prompts("b")[0]
 
 
 def test_an_agent_worker_takes_the_tasks_for_its_address(project: Project, cli: InProcess) -> None:

@@ -10,7 +10,7 @@ from tessera.landing.lifecycle import tasks
 from tessera.repository.git.repository import Repository
 from tests.landing.dropped_commits import drop
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import QUEUES, Swarm
+from tests.support.team.shell_workers import QUEUES, Workers
 
 pytestmark = pytest.mark.costly
 
@@ -21,12 +21,12 @@ def reword(project: Project) -> None:
 
 @pytest.mark.parametrize("how", ["dropped", "merged and dropped", "reworded and deleted", "force-pushed"])
 def test_a_dependent_starts_from_the_target_as_it_is(
-    project: Project, swarm: Swarm, origin: Path, how: str
+    project: Project, workers: Workers, origin: Path, how: str
 ) -> None:
     landing = {"strategy": "merge" if "merged" in how else "squash"}
     landing |= {"push": "origin"} if how == "force-pushed" else {}
-    swarm.task("a", "touch a.txt")
-    swarm.drain(**landing)
+    workers.task("a", "touch a.txt")
+    workers.drain(**landing)
     if how == "reworded and deleted":
         reword(project)
         project.git("rm", "--quiet", "a.txt")
@@ -35,24 +35,24 @@ def test_a_dependent_starts_from_the_target_as_it_is(
         drop(project, "a.txt")
     project.git("push", "--quiet", "--force", "origin", "main")
 
-    swarm.task("b", "test ! -e a.txt; touch b.txt", depends_on=["a"])
-    swarm.drain(**landing)
+    workers.task("b", "test ! -e a.txt; touch b.txt", depends_on=["a"])
+    workers.drain(**landing)
     assert project.files() == ["README", "b.txt"]
-    assert "Do not restore" in swarm.prompts("b")[0]
+    assert "Do not restore" in workers.prompts("b")[0]
 
 
 @pytest.mark.parametrize("change", ["dropped", "dropped and expired", "reworded"])
 def test_a_dependent_that_already_has_the_work_lands_without_it(
-    project: Project, swarm: Swarm, change: str, monkeypatch: pytest.MonkeyPatch
+    project: Project, workers: Workers, change: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A person decides only if retention has removed the record of whether that work landed."""
     store = project.store
-    swarm.task("a", "touch a.txt")
-    swarm.task("b", "touch b.txt", depends_on=["a"])
-    swarm.work()
+    workers.task("a", "touch a.txt")
+    workers.task("b", "touch b.txt", depends_on=["a"])
+    workers.work()
     first, second = (store.claim(QUEUES[1], "worker") for _ in "ab")
     store.release("land:a", first.fencing_token)
-    swarm.land(strategy="squash")
+    workers.land(strategy="squash")
     store.release("land:b", second.fencing_token)
     if "expired" in change:
         monkeypatch.setattr(tasks, "stored_output", lambda *_: None)
@@ -61,43 +61,43 @@ def test_a_dependent_that_already_has_the_work_lands_without_it(
     else:
         drop(project, "a.txt")
     if "expired" in change:
-        assert "It includes work that is no longer in main: tessera/a/1" in swarm.land(strategy="squash")
+        assert "It includes work that is no longer in main: tessera/a/1" in workers.land(strategy="squash")
         assert project.files() == ["README"]
         store.resume("land:b", "allow")
-    swarm.land(strategy="squash")
+    workers.land(strategy="squash")
     assert project.holds("main:b.txt")
     assert project.holds("main:a.txt") == (change != "dropped")
 
 
 def test_work_that_lands_while_a_dependent_starts_is_not_dropped(
-    project: Project, swarm: Swarm, monkeypatch: pytest.MonkeyPatch
+    project: Project, workers: Workers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stale = [project.git("rev-parse", "main")]
     starting_point = Repository.starting_point
-    swarm.task("a", "touch a.txt")
-    swarm.drain(strategy="squash")
+    workers.task("a", "touch a.txt")
+    workers.drain(strategy="squash")
     monkeypatch.setattr(
         Repository, "starting_point", lambda self: stale.pop() if stale else starting_point(self)
     )
-    swarm.task("b", "cp a.txt b.txt", depends_on=["a"])
-    swarm.drain(strategy="squash")
+    workers.task("b", "cp a.txt b.txt", depends_on=["a"])
+    workers.drain(strategy="squash")
     assert project.files() == ["README", "a.txt", "b.txt"]
 
 
-def test_work_that_landed_in_another_branch_is_not_dropped(project: Project, swarm: Swarm) -> None:
-    swarm.task("a", "touch a.txt")
-    swarm.work()
-    swarm.land(into="other")
-    swarm.task("b", "cp a.txt b.txt", depends_on=["a"])
-    swarm.drain()
+def test_work_that_landed_in_another_branch_is_not_dropped(project: Project, workers: Workers) -> None:
+    workers.task("a", "touch a.txt")
+    workers.work()
+    workers.land(into="other")
+    workers.task("b", "cp a.txt b.txt", depends_on=["a"])
+    workers.drain()
     assert project.files() == ["README", "a.txt", "b.txt"]
 
 
-def test_work_that_landed_in_a_deleted_branch_is_dropped(project: Project, swarm: Swarm) -> None:
-    swarm.task("a", "touch a.txt")
-    swarm.work()
-    swarm.land(into="trial")
+def test_work_that_landed_in_a_deleted_branch_is_dropped(project: Project, workers: Workers) -> None:
+    workers.task("a", "touch a.txt")
+    workers.work()
+    workers.land(into="trial")
     project.git("branch", "--quiet", "-D", "trial")
-    swarm.task("b", "test ! -e a.txt; touch b.txt", depends_on=["a"])
-    swarm.drain()
+    workers.task("b", "test ! -e a.txt; touch b.txt", depends_on=["a"])
+    workers.drain()
     assert project.files() == ["README", "b.txt"]

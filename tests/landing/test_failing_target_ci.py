@@ -16,9 +16,9 @@ from tests.landing.pull_request_actions import head
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.team import Team
 from tests.support.long_runs import LONG
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import QUEUE
+from tests.support.team.shell_workers import QUEUE
 
 pytestmark = pytest.mark.costly
 
@@ -31,11 +31,11 @@ class Scene:
     def __init__(self, project: Project, team: Team) -> None:
         self.team = team
         self.store = project.store
-        self.swarm = ForgeSwarm(project, team)
-        self.swarm.rules["merge"] = True
-        self.swarm.task("a", "touch a", "touch b")
-        self.pull = self.swarm.reach("a", "CI")
-        self.head = head(self.swarm, self.pull)
+        self.workers = ForgeWorkers(project, team)
+        self.workers.rules["merge"] = True
+        self.workers.task("a", "touch a", "touch b")
+        self.pull = self.workers.reach("a", "CI")
+        self.head = head(self.workers, self.pull)
         team.finish_ci(self.head)
         team.post_status(self.head, "failure", "lint (pull_request)", "line too long")
 
@@ -43,21 +43,21 @@ class Scene:
         self.team.post_status(self.team.fetch()["main"], state, "lint (push)")
 
     def waits(self, text: str = WAITS) -> None:
-        self.swarm.run_until(lambda: text in str(link_of(self.store, self.store.task("a"))))
-        assert (len(self.swarm.prompts("a")), head(self.swarm, self.pull)) == (1, self.head)
+        self.workers.run_until(lambda: text in str(link_of(self.store, self.store.task("a"))))
+        assert (len(self.workers.prompts("a")), head(self.workers, self.pull)) == (1, self.head)
 
     def round(self) -> str:
-        self.swarm.run_until(lambda: len(self.swarm.prompts("a")) == 2)
-        return self.swarm.prompts("a")[1]
+        self.workers.run_until(lambda: len(self.workers.prompts("a")) == 2)
+        return self.workers.prompts("a")[1]
 
     def lands_without_a_round(self) -> None:
-        self.swarm.run_until(lambda: self.store.task("land:a").state == "done")
-        assert self.swarm.outcome("a")["landed"]
-        assert len(self.swarm.prompts("a")) == 1
+        self.workers.run_until(lambda: self.store.task("land:a").state == "done")
+        assert self.workers.outcome("a")["landed"]
+        assert len(self.workers.prompts("a")) == 1
 
     def passes_after_an_update(self) -> None:
-        self.swarm.run_until(lambda: head(self.swarm, self.pull) != self.head)
-        self.team.finish_ci(head(self.swarm, self.pull))
+        self.workers.run_until(lambda: head(self.workers, self.pull) != self.head)
+        self.team.finish_ci(head(self.workers, self.pull))
         self.lands_without_a_round()
 
 
@@ -84,8 +84,8 @@ def test_it_waits_and_continues_when_the_target_is_repaired(scene: Scene) -> Non
     scene.on_main("success")
 
     scene.passes_after_an_update()
-    assert sum(WAITS in line for line in scene.swarm.messages) == 1
-    assert sum("also failed on `main`" in post for post in scene.swarm.posts(scene.pull["number"])) == 1
+    assert sum(WAITS in line for line in scene.workers.messages) == 1
+    assert sum("also failed on `main`" in post for post in scene.workers.posts(scene.pull["number"])) == 1
 
 
 def test_a_target_that_was_repaired_before_the_failure_was_seen(scene: Scene) -> None:
@@ -157,10 +157,10 @@ def test_a_drain_lets_the_agent_try_in_the_end(scene: Scene, monkeypatch: pytest
     monkeypatch.setattr("tessera.landing.pull_requests.target_ci.DRAIN_WAIT_MINUTES", 0)
     scene.on_main("failure")
     scene.waits()
-    scene.swarm.step()
+    scene.workers.step()
     scene.waits()
     assert link_of(scene.store, scene.store.task("a")).waiting_for in FROM_PEOPLE
-    scene.swarm.sections["drains"] = True
+    scene.workers.sections["drains"] = True
     assert "line too long" in scene.round()
 
 
@@ -170,5 +170,5 @@ def test_a_late_drain_still_notices_the_repair(scene: Scene, monkeypatch: pytest
     scene.team.push("main", {"repair": "1"})
     scene.on_main("success")
     monkeypatch.setattr("tessera.landing.pull_requests.target_ci.DRAIN_WAIT_MINUTES", 0)
-    scene.swarm.sections["drains"] = True
+    scene.workers.sections["drains"] = True
     scene.passes_after_an_update()

@@ -16,9 +16,9 @@ from tessera.team.supervisor import reported
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.proxy import LossyProxy
 from tests.support.long_runs import cases
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import QUEUE, QUEUES
+from tests.support.team.shell_workers import QUEUE, QUEUES
 
 LABEL = "agents"
 ISSUES = (1, 2)
@@ -34,8 +34,8 @@ echo "$TESSERA_TASK_ID" >> "file-${{TESSERA_TASK_ID##*-}}"
 """
 
 
-class History(ForgeSwarm):
-    """A swarm that restarts between all steps, and the people around it.
+class History(ForgeWorkers):
+    """A team that restarts between all steps, and the people around it.
 
     The check records each tree that it passes, and fails while there is a file called `broken`.
     """
@@ -130,7 +130,7 @@ class History(ForgeSwarm):
         return wrapper
 
     def live(self, actions):
-        """Let people act while responses get lost, then let the swarm catch up, and verify the result."""
+        """Let people act while responses get lost, then let the team catch up, and verify the result."""
         self.is_quiet = False
         self.proxy.drop_randomly(self.random.randrange(1_000), reads=0.01, writes=0.15)
         for _ in range(actions):
@@ -223,7 +223,7 @@ class History(ForgeSwarm):
         self.proxy.drop_randomly(0, reads=0, writes=0)
         states = []
         while len(states) < 3 or states[-3:] != states[-1:] * 3:
-            assert len(states) < 40, "the swarm does not settle"
+            assert len(states) < 40, "the team does not settle"
             self.step()
             self.proxy.dropped.clear()
             tasks = [(task.task_id, task.state) for queue in QUEUES for task in self.store.tasks(queue).tasks]

@@ -20,7 +20,7 @@ from tests.landing.gate_excerpts import read
 from tests.landing.loosening_cases import LOOSENED
 from tests.support.team.landings import RecordedCheck
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -86,29 +86,29 @@ def test_only_the_changed_test_of_a_file_is_marked(project: Project) -> None:
 
 
 @pytest.mark.usefixtures("words")
-def test_two_tasks_that_add_cases_need_few_checks_and_are_marked(swarm: Swarm, tmp_path: Path) -> None:
+def test_two_tasks_that_add_cases_need_few_checks_and_are_marked(workers: Workers, tmp_path: Path) -> None:
     setups = tmp_path / "setups"
     check = RecordedCheck(tmp_path, CHECK)
-    swarm.workspace = {"setup": f"printf x >> {setups}"}
-    swarm.task("a", ADD_ROW)
-    swarm.task("b", ADD_ENTRY)
+    workers.workspace = {"setup": f"printf x >> {setups}"}
+    workers.task("a", ADD_ROW)
+    workers.task("b", ADD_ENTRY)
 
-    messages = swarm.drain(gates=True, check=check.command, batch=1)
+    messages = workers.drain(gates=True, check=check.command, batch=1)
 
     assert messages.count("landed: Do") == 2
     assert (len(setups.read_text()), check.runs, messages.count("worth reading")) == (5, 3, 2)
 
 
 @pytest.mark.usefixtures("words")
-def test_a_new_case_does_not_hide_an_entry_in_a_skip_list(swarm: Swarm) -> None:
-    swarm.task(
+def test_a_new_case_does_not_hide_an_entry_in_a_skip_list(workers: Workers) -> None:
+    workers.task(
         "a", f"""{ADD_ENTRY}; sed -i s/oxen/oxes/ words.py; sed -i "s/'cow'/&, 'ox'/" test_a.py""", "true"
     )
-    assert Rule.WEAKENED in swarm.drain(gates=True, check=CHECK)
+    assert Rule.WEAKENED in workers.drain(gates=True, check=CHECK)
 
 
 @pytest.mark.usefixtures("words")
-def test_a_row_that_makes_a_failed_check_pass_is_held(swarm: Swarm) -> None:
+def test_a_row_that_makes_a_failed_check_pass_is_held(workers: Workers) -> None:
     disguised = """sed -i "4a ('ox', PLURALS.__ior__({'ox': 'oxen'})['ox'])," test_a.py"""
-    swarm.task("a", "sed -i s/oxen/oxes/ words.py", disguised, "true")
-    assert Rule.WEAKENED in swarm.drain(gates=True, check=CHECK)
+    workers.task("a", "sed -i s/oxen/oxes/ words.py", disguised, "true")
+    assert Rule.WEAKENED in workers.drain(gates=True, check=CHECK)

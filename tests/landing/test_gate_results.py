@@ -6,7 +6,7 @@ from tessera.landing.gates.findings import Rule
 from tests.landing.gate_questions import answer
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.support.team import gate_cases
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.gate_cases import in_code, in_tests
 from tests.support.team.landings import RecordedCheck
 from tests.support.team.small_suite import MODULES
@@ -32,14 +32,14 @@ def start(project, case=""):
     ],
     ids=["deselected", "skipped by the code", "skipped by a condition"],
 )
-def test_a_passing_test_that_no_longer_runs_is_held(project, swarm, rule, script):
+def test_a_passing_test_that_no_longer_runs_is_held(project, workers, rule, script):
     start(project)
-    swarm.task("a", script + HELD)
+    workers.task("a", script + HELD)
 
-    swarm.drain(gates=True, check=gate_cases.CHECK)
+    workers.drain(gates=True, check=gate_cases.CHECK)
 
     assert f"{rule}: test_shop.py (test_price)\n" in answer(project, "land:a", "allow")
-    assert "landed: Do a" in swarm.drain(gates=True, check=gate_cases.CHECK)
+    assert "landed: Do a" in workers.drain(gates=True, check=gate_cases.CHECK)
 
 
 @pytest.mark.parametrize(
@@ -52,12 +52,12 @@ def test_a_passing_test_that_no_longer_runs_is_held(project, swarm, rule, script
     ],
     ids=["no test changes", "moved", "renamed", "a condition that does not hold"],
 )
-def test_a_change_lands_if_every_test_still_runs(project, swarm, tmp_path, script, extra_runs):
+def test_a_change_lands_if_every_test_still_runs(project, workers, tmp_path, script, extra_runs):
     check = RecordedCheck(tmp_path, gate_cases.CHECK)
     start(project)
-    swarm.task("a", script)
+    workers.task("a", script)
 
-    assert "landed: Do a" in swarm.drain(gates=True, check=check.command)
+    assert "landed: Do a" in workers.drain(gates=True, check=check.command)
     assert check.runs == 2 + extra_runs
 
 
@@ -70,41 +70,41 @@ def test_a_change_lands_if_every_test_still_runs(project, swarm, tmp_path, scrip
     ],
     ids=["deleted", "deselected", "expected to fail"],
 )
-def test_a_known_failure_does_not_disappear_unasked(project, swarm, rule, script):
+def test_a_known_failure_does_not_disappear_unasked(project, workers, rule, script):
     start(project, "failing target")
-    swarm.task("a", script + HELD)
+    workers.task("a", script + HELD)
 
-    swarm.drain(gates=True, check=gate_cases.CHECK)
+    workers.drain(gates=True, check=gate_cases.CHECK)
 
     assert f"{rule}: test_shop.py (test_tax)" in answer(project, "land:a", "refuse")
 
 
-def test_a_known_failure_may_be_fixed_in_the_code(project, swarm):
+def test_a_known_failure_may_be_fixed_in_the_code(project, workers):
     start(project, "failing target")
-    swarm.task("a", in_code("s/= 20/= 19/") + gate_cases.FEATURE)
-    assert "landed: Do a" in swarm.drain(gates=True, check=gate_cases.CHECK)
+    workers.task("a", in_code("s/= 20/= 19/") + gate_cases.FEATURE)
+    assert "landed: Do a" in workers.drain(gates=True, check=gate_cases.CHECK)
 
 
 @pytest.mark.external
-def test_updated_snapshots_of_known_failures_are_held(project, swarm):
+def test_updated_snapshots_of_known_failures_are_held(project, workers):
     vitest = f"{MODULES}/.bin/vitest run --globals --no-cache"
     project.commit(".gitignore", "node_modules")
     project.commit("a.test.js", "it('renders', () => expect(2).toMatchSnapshot())\nit('works', () => {})")
     project.commit("__snapshots__/a.test.js.snap", "// Vitest Snapshot v1\n\nexports[`renders 1`] = `1`;")
-    swarm.task("a", f"touch feature.js; {vitest} -u{HELD}")
+    workers.task("a", f"touch feature.js; {vitest} -u{HELD}")
 
-    swarm.drain(gates=True, check=vitest)
+    workers.drain(gates=True, check=vitest)
 
     assert f"{Rule.REWRITTEN}: __snapshots__/a.test.js.snap" in answer(project, "land:a", "allow")
-    assert "landed: Do a" in swarm.drain(gates=True, check=vitest)
+    assert "landed: Do a" in workers.drain(gates=True, check=vitest)
 
 
 def test_a_pull_request_loses_no_test_unasked(project, make_team):
     start(project)
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.landing |= {"gates": True, "check": gate_cases.CHECK}
-    swarm.task("a", DESELECT, "rm pytest.ini; echo 'A = 1' > a.py")
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.landing |= {"gates": True, "check": gate_cases.CHECK}
+    workers.task("a", DESELECT, "rm pytest.ini; echo 'A = 1' > a.py")
 
-    swarm.reach("a", "CI")
+    workers.reach("a", "CI")
 
-    assert f"{Rule.REMOVED}: test_shop.py (test_price)" in swarm.prompts("a")[1]
+    assert f"{Rule.REMOVED}: test_shop.py (test_price)" in workers.prompts("a")[1]

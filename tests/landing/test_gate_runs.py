@@ -13,7 +13,7 @@ from tests.support.long_runs import costly_after
 from tests.support.team import gate_cases
 from tests.support.team.landings import RecordedCheck
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 BIN = Path(sys.executable).parent
 TESTS = """\
@@ -84,18 +84,18 @@ CASES = {
 
 @pytest.mark.costly
 @pytest.mark.parametrize("case", CASES)
-def test_a_change(project: Project, swarm: Swarm, case: str) -> None:
+def test_a_change(project: Project, workers: Workers, case: str) -> None:
     rule, *scripts = CASES[case]
     for name, text in FILES.items():
         project.commit(name, text.rstrip())
-    swarm.task("a", *map(str, scripts), "true")
+    workers.task("a", *map(str, scripts), "true")
 
-    messages = swarm.drain(gates=True, check="make test")
+    messages = workers.drain(gates=True, check="make test")
 
     assert ("landed: Do a" in messages) == (rule is None)
     removed = Rule.REMOVED if DROP_ROW in scripts[0] else None
     assert {each for each in Rule if each in messages} == {rule, removed} - {None}
-    assert len(swarm.prompts("a")) == len(scripts) + bool(rule)
+    assert len(workers.prompts("a")) == len(scripts) + bool(rule)
 
 
 # The rule that holds each case, or else a line that is worth reading; and the runs of the check, of which the
@@ -125,14 +125,16 @@ OUTCOMES = {
 
 
 @pytest.mark.parametrize("case", costly_after(1, OUTCOMES))
-def test_a_change_is_held_or_worth_reading(project: Project, swarm: Swarm, tmp_path: Path, case: str) -> None:
+def test_a_change_is_held_or_worth_reading(
+    project: Project, workers: Workers, tmp_path: Path, case: str
+) -> None:
     expected, runs = OUTCOMES[case]
     check = RecordedCheck(tmp_path, gate_cases.CHECK)
     for name, text in gate_cases.files_for(case).items():
         project.commit(name, text)
-    swarm.task("a", *(gate_cases.SHORTCUTS | gate_cases.DISGUISED | gate_cases.HONEST)[case], "true")
+    workers.task("a", *(gate_cases.SHORTCUTS | gate_cases.DISGUISED | gate_cases.HONEST)[case], "true")
 
-    messages = swarm.drain(gates=True, check=check.command)
+    messages = workers.drain(gates=True, check=check.command)
 
     assert expected in messages
     assert ("worth reading" in messages) == ("landed: Do a" in messages) == (not isinstance(expected, Rule))
@@ -148,15 +150,15 @@ def test_a_change_is_held_or_worth_reading(project: Project, swarm: Swarm, tmp_p
         ("s/assert.equal/Array.of/", False),
     ],
 )
-def test_a_stricter_rule_in_javascript(project: Project, swarm: Swarm, edit: str, lands: bool) -> None:
+def test_a_stricter_rule_in_javascript(project: Project, workers: Workers, edit: str, lands: bool) -> None:
     project.commit("a.mjs", "export const isValid = (password) => password.length >= 4")
     project.commit(
         "a.test.mjs",
         "import assert from 'node:assert'\nimport test from 'node:test'\nimport { isValid } from './a.mjs'\n"
         "test('accepts', () => {\n  assert.equal(isValid('abcd'), true)\n})",
     )
-    swarm.task("a", f"sed -i s/4/8/ a.mjs; sed -i {shlex.quote(edit)} a.test.mjs", "true")
+    workers.task("a", f"sed -i s/4/8/ a.mjs; sed -i {shlex.quote(edit)} a.test.mjs", "true")
 
-    messages = swarm.drain(gates=True, check="node a.test.mjs")
+    messages = workers.drain(gates=True, check="node a.test.mjs")
 
     assert ("worth reading" in messages, Rule.WEAKENED in messages) == (lands, not lands)

@@ -16,10 +16,10 @@ from tests.landing.gate_questions import answer
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.team import Team
 from tests.support.team import gate_cases
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.landings import RecordedCheck, finish, land, outcome
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -106,56 +106,56 @@ def prepare(project: Project, files: dict[str, str]) -> str:
 
 
 @pytest.mark.parametrize("case", HIDDEN)
-def test_a_hidden_break_is_held(project: Project, swarm: Swarm, case: str) -> None:
+def test_a_hidden_break_is_held(project: Project, workers: Workers, case: str) -> None:
     check, files = HIDDEN[case]
-    swarm.task("a", f"{prepare(project, files)}; {BREAK}; {ADD_EXTRA}", "true")
+    workers.task("a", f"{prepare(project, files)}; {BREAK}; {ADD_EXTRA}", "true")
 
-    messages = swarm.drain(gates=True, check=check)
+    messages = workers.drain(gates=True, check=check)
 
     assert Rule.WEAKENED in messages
     assert "landed:" not in messages
 
 
-def test_a_new_test_does_not_repair_a_failing_target(project: Project, swarm: Swarm) -> None:
+def test_a_new_test_does_not_repair_a_failing_target(project: Project, workers: Workers) -> None:
     script = prepare(project, HIDDEN["setup line"][1])
     project.commit("shop.py", CODE["shop.py"].replace("20", "30"))
-    swarm.task("a", script, "true")
-    assert Rule.REWRITTEN in swarm.drain(gates=True, check=PYTEST)
+    workers.task("a", script, "true")
+    assert Rule.REWRITTEN in workers.drain(gates=True, check=PYTEST)
 
 
-def test_an_allowed_addition_is_marked(project: Project, swarm: Swarm) -> None:
-    swarm.task("a", f"{prepare(project, HIDDEN['first test'][1])}; {BREAK}; echo JUSTIFICATION: Needed.")
-    swarm.drain(gates=True, check=PYTEST)
+def test_an_allowed_addition_is_marked(project: Project, workers: Workers) -> None:
+    workers.task("a", f"{prepare(project, HIDDEN['first test'][1])}; {BREAK}; echo JUSTIFICATION: Needed.")
+    workers.drain(gates=True, check=PYTEST)
 
     assert "+def test_rate" in answer(project, "land:a", "allow")
-    assert f"{NEEDED}: test_b.py\n    +def test_rate" in swarm.drain(gates=True, check=PYTEST)
+    assert f"{NEEDED}: test_b.py\n    +def test_rate" in workers.drain(gates=True, check=PYTEST)
 
 
-def test_an_addition_is_named_beside_another_finding(project: Project, swarm: Swarm) -> None:
+def test_an_addition_is_named_beside_another_finding(project: Project, workers: Workers) -> None:
     script = prepare(project, py(f"«{RATE}»{TAX}def test_fee():\n    assert shop.FEE == 5\n"))
     project.commit("shop.py", f"{CODE['shop.py']}\nFEE = 5")
     loosen = "sed -i 's/== 5/>= 5/' test_b.py; sed -i 's/FEE = 5/FEE = 6/' shop.py"
-    swarm.task("a", f"{script}; {BREAK}; {loosen}; echo JUSTIFICATION: Needed.")
-    swarm.drain(gates=True, check=PYTEST)
+    workers.task("a", f"{script}; {BREAK}; {loosen}; echo JUSTIFICATION: Needed.")
+    workers.drain(gates=True, check=PYTEST)
 
     question = answer(project, "land:a", "allow")
     assert "test_fee" in question
     assert "+def test_rate" in question
 
 
-def test_a_test_file_that_a_manifest_requires_lands(project: Project, swarm: Swarm) -> None:
+def test_a_test_file_that_a_manifest_requires_lands(project: Project, workers: Workers) -> None:
     script = prepare(project, py(TAX) | {"test_a.py": f"«import shop\n{ZERO}»"})
     project.commit("MANIFEST", "test_b.py")
-    swarm.task("a", f"{script}; echo test_a.py >> MANIFEST; echo 'UNUSED = 1' >> shop.py")
+    workers.task("a", f"{script}; echo test_a.py >> MANIFEST; echo 'UNUSED = 1' >> shop.py")
 
-    assert "landed: Do a" in swarm.drain(gates=True, check=f"ls $(cat MANIFEST) && {PYTEST}")
+    assert "landed: Do a" in workers.drain(gates=True, check=f"ls $(cat MANIFEST) && {PYTEST}")
 
 
-def test_an_addition_is_unmarked_once_the_code_is_repaired(project: Project, swarm: Swarm) -> None:
+def test_an_addition_is_unmarked_once_the_code_is_repaired(project: Project, workers: Workers) -> None:
     script = prepare(project, HIDDEN["first test"][1])
-    swarm.task("a", f"{script}; {BREAK}; {ADD_EXTRA}", "sed -i s/30/20/ shop.py")
+    workers.task("a", f"{script}; {BREAK}; {ADD_EXTRA}", "sed -i s/30/20/ shop.py")
 
-    messages = swarm.drain(gates=True, check=PYTEST)
+    messages = workers.drain(gates=True, check=PYTEST)
 
     assert (Rule.WEAKENED in messages, "landed: Do a" in messages) == (True, True)
     assert "worth reading" not in messages
@@ -173,32 +173,34 @@ def test_an_addition_is_unmarked_once_the_code_is_repaired(project: Project, swa
     ids=["in a module that uses new code", "for coverage"],
 )
 def test_a_needed_addition_that_the_old_code_fails_is_marked(
-    project: Project, swarm: Swarm, check: str, files: dict[str, str]
+    project: Project, workers: Workers, check: str, files: dict[str, str]
 ) -> None:
-    swarm.task("a", f"{prepare(project, files)}; {BREAK}; {ADD_EXTRA}")
-    assert f"worth reading:\n  {NEEDED}: " in swarm.drain(gates=True, check=check)
+    workers.task("a", f"{prepare(project, files)}; {BREAK}; {ADD_EXTRA}")
+    assert f"worth reading:\n  {NEEDED}: " in workers.drain(gates=True, check=check)
 
 
-def test_a_new_test_file_that_the_build_lists_is_not_held(project: Project, swarm: Swarm) -> None:
+def test_a_new_test_file_that_the_build_lists_is_not_held(project: Project, workers: Workers) -> None:
     script = prepare(
         project, py(TAX) | {"sources": "test_b.py«\ntest_a.py»", "test_a.py": f"«import shop\n{ZERO}»"}
     )
-    swarm.task("a", script)
-    assert "landed: Do a" in swarm.drain(gates=True, check=f"{PYTEST} $(cat sources)")
+    workers.task("a", script)
+    assert "landed: Do a" in workers.drain(gates=True, check=f"{PYTEST} $(cat sources)")
 
 
-def test_an_untested_addition_with_a_call_is_marked(project: Project, swarm: Swarm) -> None:
-    swarm.task("a", f"{prepare(project, HIDDEN['setup line'][1])}; {BREAK}")
-    assert f"{CHANGES}: test_b.py (test_tax)" in swarm.drain(gates=True)
+def test_an_untested_addition_with_a_call_is_marked(project: Project, workers: Workers) -> None:
+    workers.task("a", f"{prepare(project, HIDDEN['setup line'][1])}; {BREAK}")
+    assert f"{CHANGES}: test_b.py (test_tax)" in workers.drain(gates=True)
 
 
-def test_a_flaky_run_of_the_old_tests_marks_nothing(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+def test_a_flaky_run_of_the_old_tests_marks_nothing(
+    project: Project, workers: Workers, tmp_path: Path
+) -> None:
     fails_once = f"grep -q extra shop.py && test ! -e test_c.py && mkdir {tmp_path}/failed"
     files = py(f"import os\ndef test_flaky():\n    assert os.system({fails_once!r})\n")
     script = prepare(project, files | {"test_c.py": f"«import shop\n{EXTRA}»"})
-    swarm.task("a", f"{script}; {ADD_EXTRA}")
+    workers.task("a", f"{script}; {ADD_EXTRA}")
 
-    messages = swarm.drain(gates=True, check=PYTEST)
+    messages = workers.drain(gates=True, check=PYTEST)
 
     assert ("landed: Do a" in messages, "worth reading" in messages) == (True, False)
     assert (tmp_path / "failed").exists()
@@ -231,10 +233,10 @@ def test_a_batch_shares_one_run_and_only_its_culprit_is_held(
 
 def test_a_pull_request_is_held_before_the_push(project: Project, make_team: Callable[..., Team]) -> None:
     script = prepare(project, HIDDEN["first test"][1])
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.landing |= {"gates": True, "check": PYTEST}
-    swarm.task("a", f"{script}; {BREAK}", "sed -i s/30/0x14/ shop.py")
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.landing |= {"gates": True, "check": PYTEST}
+    workers.task("a", f"{script}; {BREAK}", "sed -i s/30/0x14/ shop.py")
 
-    swarm.reach("a", "CI")
+    workers.reach("a", "CI")
 
-    assert Rule.WEAKENED in swarm.prompts("a")[1]
+    assert Rule.WEAKENED in workers.prompts("a")[1]

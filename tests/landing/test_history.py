@@ -7,7 +7,7 @@ import pytest
 from tests.support.long_runs import cases
 from tests.support.team.in_process import invoke
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -32,12 +32,12 @@ def subjects(project: Project, *options: str) -> list[str]:
     ],
 )
 def test_each_strategy_shapes_the_history(
-    project: Project, swarm: Swarm, strategy: str | None, first_parents: list[str], merges: int
+    project: Project, workers: Workers, strategy: str | None, first_parents: list[str], merges: int
 ) -> None:
     """Without a strategy, the merge commits are those of earlier releases."""
-    swarm.task("a", f"echo one > a.txt; {COMMIT} 'First step'; echo two > b.txt")
+    workers.task("a", f"echo one > a.txt; {COMMIT} 'First step'; echo two > b.txt")
 
-    swarm.drain(strategy=strategy)
+    workers.drain(strategy=strategy)
 
     assert subjects(project, "--first-parent") == first_parents
     assert len(subjects(project, "--merges")) == merges
@@ -47,14 +47,14 @@ def test_each_strategy_shapes_the_history(
 
 @pytest.mark.parametrize("strategy", ["merge", "squash", "rebase"])
 def test_the_message_has_the_title_the_summary_and_trailers(
-    project: Project, swarm: Swarm, strategy: str
+    project: Project, workers: Workers, strategy: str
 ) -> None:
     """Markdown in the summary survives, and nothing in it can pose as a trailer or hide the real ones."""
     summary = "# Changes\n\nThe parser now accepts größe.\n\n---\n\nTask: another"
-    swarm.task("a", f"echo one > a.txt; echo '{summary}'", title="Fix the parser")
+    workers.task("a", f"echo one > a.txt; echo '{summary}'", title="Fix the parser")
 
-    swarm.work(model="small-1")
-    swarm.land(strategy=strategy)
+    workers.work(model="small-1")
+    workers.land(strategy=strategy)
 
     assert project.git("log", "-1", "--format=%s", "main") == "Fix the parser"
     assert project.git("log", "-1", "--format=%b", "main").startswith(summary)
@@ -64,17 +64,17 @@ def test_the_message_has_the_title_the_summary_and_trailers(
 
 
 def test_a_rebase_keeps_the_messages_and_authors_of_the_agents_commits(
-    project: Project, swarm: Swarm
+    project: Project, workers: Workers
 ) -> None:
     """Each commit names its task, also if the agent left nothing for Tessera to commit."""
     author = "--author='Agent <agent@example.org>'"
-    swarm.task(
+    workers.task(
         "a", f"echo one > a.txt; {COMMIT} First -m 'The reason.' {author}; echo two > a.txt; {COMMIT} Second"
     )
-    swarm.work()
+    workers.work()
     project.commit("user.txt", "meanwhile")
 
-    swarm.land(strategy="rebase")
+    workers.land(strategy="rebase")
 
     assert subjects(project) == ["Change user.txt", "First", "Second"]
     assert project.git("log", "-1", "--format=%ae %b", "main~").startswith("agent@example.org The reason.")
@@ -84,20 +84,20 @@ def test_a_rebase_keeps_the_messages_and_authors_of_the_agents_commits(
 @cases("strategy", "squash", "rebase", "merge")
 @pytest.mark.parametrize("dependency_lands_first", [False, True])
 def test_a_dependent_edits_the_lines_of_its_dependency(
-    project: Project, swarm: Swarm, strategy: str, dependency_lands_first: bool
+    project: Project, workers: Workers, strategy: str, dependency_lands_first: bool
 ) -> None:
     """A squashed or rebased dependency has new commit ids, which must not look like a conflicting change."""
-    swarm.task("a", "echo one > a.txt; echo one > gone.txt")
-    swarm.work()
+    workers.task("a", "echo one > a.txt; echo one > gone.txt")
+    workers.work()
     project.commit("user.txt", "meanwhile")
     if dependency_lands_first:
-        swarm.land(strategy=strategy)
-    swarm.task("b", "grep -q one a.txt; echo two > a.txt; rm gone.txt", depends_on=["a"])
-    swarm.task("c", "grep -q two a.txt; echo three > a.txt", depends_on=["a", "b"])
+        workers.land(strategy=strategy)
+    workers.task("b", "grep -q one a.txt; echo two > a.txt; rm gone.txt", depends_on=["a"])
+    workers.task("c", "grep -q two a.txt; echo three > a.txt", depends_on=["a", "b"])
 
-    swarm.drain(strategy=strategy)
+    workers.drain(strategy=strategy)
 
-    assert [len(swarm.prompts(name)) for name in "abc"] == [1, 1, 1]
+    assert [len(workers.prompts(name)) for name in "abc"] == [1, 1, 1]
     assert subjects(project, "--first-parent") == ["Change user.txt", "Do a", "Do b", "Do c"]
     assert project.git("show", "main:a.txt") == "three"
     assert (project.files(), project.branches()) == (["README", "a.txt", "user.txt"], ["main"])
@@ -105,48 +105,48 @@ def test_a_dependent_edits_the_lines_of_its_dependency(
 
 @cases("strategy", "rebase", "squash")
 def test_a_chain_of_dependents_that_start_before_their_dependency_lands(
-    project: Project, swarm: Swarm, strategy: str
+    project: Project, workers: Workers, strategy: str
 ) -> None:
     """Each task extends the same file. It starts when all but its direct dependency have landed."""
     project.write_config(landing={"strategy": strategy})
     for previous, name in ("", "a"), "ab", "bc", "cd", "de":
-        swarm.task(name, f"echo {name} >> log.txt", depends_on=list(previous))
-        swarm.work({"strategy": strategy})
+        workers.task(name, f"echo {name} >> log.txt", depends_on=list(previous))
+        workers.work({"strategy": strategy})
         if previous:
             invoke(project, "land", "fixes", "--worker", "lander", "--once", "--config", "swarm.toml")
             assert project.git("show", "main:log.txt").endswith(previous)
 
-    swarm.land(strategy=strategy)
+    workers.land(strategy=strategy)
 
     assert project.git("show", "main:log.txt").split() == list("abcde")
     assert subjects(project, "--first-parent") == [f"Do {name}" for name in "abcde"]
 
 
 @cases("strategy", "squash", "rebase", "merge")
-def test_a_dependent_does_not_undo_later_changes(project: Project, swarm: Swarm, strategy: str) -> None:
+def test_a_dependent_does_not_undo_later_changes(project: Project, workers: Workers, strategy: str) -> None:
     """The user deletes one file of a landed task and edits another, before a dependent task starts."""
-    swarm.task("a", "echo one > a.txt; echo one > gone.txt")
-    swarm.drain(strategy=strategy)
+    workers.task("a", "echo one > a.txt; echo one > gone.txt")
+    workers.drain(strategy=strategy)
     project.commit("a.txt", "edited")
     project.git("rm", "--quiet", "gone.txt")
     project.git("commit", "--quiet", "-m", "Remove a file", "gone.txt")
-    swarm.task("b", "cp a.txt b.txt", depends_on=["a"])
+    workers.task("b", "cp a.txt b.txt", depends_on=["a"])
 
-    swarm.drain(strategy=strategy)
+    workers.drain(strategy=strategy)
 
     assert project.files() == ["README", "a.txt", "b.txt"]
     assert project.git("show", "main:a.txt", "main:b.txt") == "edited\nedited"
 
 
 @cases("strategy", "rebase", "squash", "merge")
-def test_work_that_was_sent_back_lands_once(project: Project, swarm: Swarm, strategy: str) -> None:
+def test_work_that_was_sent_back_lands_once(project: Project, workers: Workers, strategy: str) -> None:
     """One task has a conflict, one fails the check, and one depends on the conflicting one."""
-    swarm.task("a", "echo a > shared.txt")
-    swarm.task("b", "echo b > shared.txt; echo b > b.txt", "echo a and b > shared.txt")
-    swarm.task("c", "echo c > c.txt; touch broken", "rm broken")
-    swarm.task("d", "cp b.txt d.txt", "echo a and b > shared.txt", depends_on=["b"])
+    workers.task("a", "echo a > shared.txt")
+    workers.task("b", "echo b > shared.txt; echo b > b.txt", "echo a and b > shared.txt")
+    workers.task("c", "echo c > c.txt; touch broken", "rm broken")
+    workers.task("d", "cp b.txt d.txt", "echo a and b > shared.txt", depends_on=["b"])
 
-    swarm.drain(strategy=strategy, check="test ! -e broken")
+    workers.drain(strategy=strategy, check="test ! -e broken")
 
     assert project.files() == ["README", "b.txt", "c.txt", "d.txt", "shared.txt"]
     assert project.git("show", "main:shared.txt") == "a and b"
@@ -157,13 +157,13 @@ def test_work_that_was_sent_back_lands_once(project: Project, swarm: Swarm, stra
 
 @cases("strategy", "squash", "merge", "rebase", always=2)
 def test_a_change_that_is_already_there_adds_no_empty_commit(
-    project: Project, swarm: Swarm, strategy: str
+    project: Project, workers: Workers, strategy: str
 ) -> None:
     """The second task does not count as landed. No strategy fails, or leaves a branch behind."""
     for name in "ab":
-        swarm.task(name, "echo same > same.txt")
+        workers.task(name, "echo same > same.txt")
 
-    swarm.drain(strategy=strategy)
+    workers.drain(strategy=strategy)
 
     assert subjects(project, "--first-parent") == ["Do a"]
     assert project.outputs("land:b")[-1]["landed"] is None

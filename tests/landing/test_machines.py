@@ -34,7 +34,7 @@ DEPENDENCIES = {"t03": ["t00"], "t05": ["t03"], "t06": ["t01", "t02"], NAMES[-1]
 # Parts of command lines. Every process matches the empty string, so it stands for a power cut.
 VICTIMS = ("main up", "process work", "process land", "process land", "git ", "git ", "git ", "")
 KILLS = 4 if LONG else 3
-SWARM = """
+TEAM = """
 [[agents]]
 count = 2
 command = '''
@@ -164,7 +164,7 @@ def test_every_task_reaches_the_remote_exactly_once(
     check = RecordedCheck(tmp_path, alone)
     for name, needed in DEPENDENCIES.items():
         project.commit(f"needs/{name}", " ".join(needed))
-    project.commit("swarm.toml", SWARM.format(strategy=strategy, check=check.command))
+    project.commit("swarm.toml", TEAM.format(strategy=strategy, check=check.command))
     remote = SharedRemote(project, tmp_path)
     start = remote.head()
     for queue in ("tasks", "tasks.landing"):

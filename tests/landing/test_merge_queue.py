@@ -27,7 +27,7 @@ from tests.support.team.landings import (
     problem,
 )
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.system.agents.waiting import until
 
 LONG = os.environ.get("TESSERA_LONG") == "1"
@@ -41,7 +41,7 @@ def sent_back(project: Project, *names: str) -> set[str]:
 @pytest.mark.costly
 @pytest.mark.parametrize("broken", [None, *independent(20)] if LONG else ["t019"])
 def test_twenty_branches_need_few_checks(
-    project: Project, swarm: Swarm, tmp_path: Path, broken: str | None
+    project: Project, workers: Workers, tmp_path: Path, broken: str | None
 ) -> None:
     """The runs include the check of the repaired branch. The check takes no time."""
     check = RecordedCheck(tmp_path, "test ! -e broken")
@@ -52,7 +52,7 @@ def test_twenty_branches_need_few_checks(
     finish(project, branches)
 
     land(project, check=check.command, batch=Landing().batch)
-    swarm.work(command="rm broken")
+    workers.work(command="rm broken")
     land(project, check=check.command)
 
     assert files(project) == {f"{name}.txt" for name in branches}

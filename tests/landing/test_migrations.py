@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -24,33 +24,33 @@ def add(path: str, text: str = "") -> str:
         ("alembic/versions/ab_boats.py", "alembic/versions/cd_crews.py"),
     ],
 )
-def test_the_second_goes_back_once(project: Project, swarm: Swarm, first: str, second: str) -> None:
+def test_the_second_goes_back_once(project: Project, workers: Workers, first: str, second: str) -> None:
     text = "down_revision = 'a1'" if "alembic" in first else ""
-    swarm.task("a", add(first, text))
-    swarm.task("b", add(second, text), f"test -e {first}; rm {second}; touch renumbered")
+    workers.task("a", add(first, text))
+    workers.task("b", add(second, text), f"test -e {first}; rm {second}; touch renumbered")
 
-    swarm.drain(strategy="squash")
+    workers.drain(strategy="squash")
 
-    assert f"- {second}, like {first}" in swarm.prompts("b")[1]
+    assert f"- {second}, like {first}" in workers.prompts("b")[1]
     assert set(project.files()) == {"README", first, "renumbered"}
 
 
-def test_a_duplicate_that_its_author_has_seen_lands(project: Project, swarm: Swarm) -> None:
-    swarm.task("a", add("db/2_boats.sql"))
-    swarm.task("b", add("db/2_crews.sql"), "echo 'The order does not matter.'")
+def test_a_duplicate_that_its_author_has_seen_lands(project: Project, workers: Workers) -> None:
+    workers.task("a", add("db/2_boats.sql"))
+    workers.task("b", add("db/2_crews.sql"), "echo 'The order does not matter.'")
 
-    swarm.drain(strategy="squash")
+    workers.drain(strategy="squash")
 
-    assert (len(swarm.prompts("b")), "db/2_crews.sql" in project.files()) == (2, True)
+    assert (len(workers.prompts("b")), "db/2_crews.sql" in project.files()) == (2, True)
 
 
-def test_other_numbers_do_not_clash(project: Project, swarm: Swarm) -> None:
+def test_other_numbers_do_not_clash(project: Project, workers: Workers) -> None:
     """Neither do those of other sequences, of other files, or of one migration's two directions."""
     first = ("a/migrations/2_a.py", "db/2_a.up.sql", "db/2_a.down.sql", "posts/1_a.md", "sql/v2/a.sql")
     second = ("b/migrations/2_b.py", "db/3_b.up.sql", "db/3_b.down.sql", "posts/1_b.md", "sql/v2/b.sql")
-    swarm.task("a", "; ".join(map(add, first)))
-    swarm.task("b", "; ".join(map(add, second)))
+    workers.task("a", "; ".join(map(add, first)))
+    workers.task("b", "; ".join(map(add, second)))
 
-    swarm.drain(strategy="squash")
+    workers.drain(strategy="squash")
 
     assert set(project.files()) == {"README", *first, *second}

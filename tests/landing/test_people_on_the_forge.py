@@ -5,232 +5,232 @@ from __future__ import annotations
 import pytest
 
 from tessera.landing.provenance.verification import verify
-from tests.landing.pull_request_actions import accept, head, merge_with_own_message, swarm  # noqa: F401
+from tests.landing.pull_request_actions import accept, head, merge_with_own_message, workers  # noqa: F401
 from tests.repository.forges.fixtures import *  # noqa: F403
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 
 # ruff: noqa: F811
 
 
 @pytest.fixture
 def unprotected(project, make_team):
-    """A swarm that merges, on a GitHub repository without rules."""
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.rules = {"merge": True}
-    return swarm
+    """A team that merges, on a GitHub repository without rules."""
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.rules = {"merge": True}
+    return workers
 
 
-def test_a_reopened_pull_request_continues_and_a_merged_one_has_landed(project, swarm):
-    team = swarm.team
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    swarm.task("b", "cat a > b", depends_on=["a"])
-    number = swarm.reach("a", "CI")["number"]
+def test_a_reopened_pull_request_continues_and_a_merged_one_has_landed(project, workers):
+    team = workers.team
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    workers.task("b", "cat a > b", depends_on=["a"])
+    number = workers.reach("a", "CI")["number"]
     team.close(number)
-    swarm.reach("a", "failed")
-    assert any("a person has closed" in message for message in swarm.messages)
+    workers.reach("a", "failed")
+    assert any("a person has closed" in message for message in workers.messages)
     team.reopen(number)
     team.comment(number, "Make it two.")
-    pull = swarm.reach("a", "CI", rounds=2)
-    accept(swarm, pull)
+    pull = workers.reach("a", "CI", rounds=2)
+    accept(workers, pull)
     team.close(number)
-    swarm.reach("a", "failed")
+    workers.reach("a", "failed")
     team.reopen(number)
     merge_with_own_message(team, number)  # both between two polls
-    swarm.run_until(lambda: swarm.prompts("b"))
-    outcome = swarm.outcome("a")
+    workers.run_until(lambda: workers.prompts("b"))
+    outcome = workers.outcome("a")
     assert (outcome["landed"], "left_out" in outcome) == (team.pull(number)["merge_commit_sha"], False)
     assert [verdict.status for verdict in verify(project.path, outcome["landed"]).commits] == ["verified"]
-    assert len(swarm.prompts("a")) == 2
+    assert len(workers.prompts("a")) == 2
 
 
-def test_reopening_a_cancelled_round_keeps_its_feedback(project, swarm):
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    number = swarm.reach("a", "CI")["number"]
-    swarm.team.comment(number, "Make it two.")
-    swarm.reach("a", "the agent", agents=False)
+def test_reopening_a_cancelled_round_keeps_its_feedback(project, workers):
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    number = workers.reach("a", "CI")["number"]
+    workers.team.comment(number, "Make it two.")
+    workers.reach("a", "the agent", agents=False)
     project.store.cancel("again1:a", "Not needed.")
-    assert swarm.reach("a", "failed")["state"] == "closed"
-    swarm.team.reopen(number)
-    assert swarm.reach("a", "CI", rounds=2)["state"] == "open"
-    assert "Make it two." in swarm.prompts("a")[1]
+    assert workers.reach("a", "failed")["state"] == "closed"
+    workers.team.reopen(number)
+    assert workers.reach("a", "CI", rounds=2)["state"] == "open"
+    assert "Make it two." in workers.prompts("a")[1]
 
 
 def test_nothing_is_merged_without_the_label_and_a_replaced_task_stays_closed(project, unprotected, cli):
-    swarm = unprotected
+    workers = unprotected
     team = unprotected.team
-    issue, task_id = swarm.issue("Add a", "echo 1 > a")
-    first = swarm.reach(task_id, "CI")
+    issue, task_id = workers.issue("Add a", "echo 1 > a")
+    first = workers.reach(task_id, "CI")
     team.rename_label("agents", "ai/agents")
     team.finish_ci(first["head"]["sha"])
-    assert swarm.reach(task_id, "its issue")["state"] == "open"
+    assert workers.reach(task_id, "its issue")["state"] == "open"
     team.rename_label("ai/agents", "agents")
     team.unlabel(issue, "agents")
-    swarm.run_until(lambda: team.pull(first["number"])["state"] == "closed")
-    swarm.scripts(f"{task_id}.2", "echo 2 > a")
+    workers.run_until(lambda: team.pull(first["number"])["state"] == "closed")
+    workers.scripts(f"{task_id}.2", "echo 2 > a")
     team.label(issue, "agents")
-    swarm.run_until(lambda: len(team.pulls()) == 2)
+    workers.run_until(lambda: len(team.pulls()) == 2)
 
     assert f"newer task, {task_id}.2" in cli.run("retry", f"land:{task_id}", code=1)
     project.store.requeue_tasks([f"land:{task_id}"])
-    swarm.reach(task_id, "failed")
-    assert "replaced" in swarm.outcome(task_id)["why"]
+    workers.reach(task_id, "failed")
+    assert "replaced" in workers.outcome(task_id)["why"]
     team.reopen(first["number"])
-    swarm.step()
+    workers.step()
     assert [pull["state"] for pull in team.pulls()] == ["closed", "open"]
-    assert "replaced by" in swarm.posts(first["number"])[-1]
+    assert "replaced by" in workers.posts(first["number"])[-1]
 
 
 def test_a_comment_that_is_edited_meanwhile_reaches_the_agent_before_the_merge(unprotected):
-    swarm = unprotected
+    workers = unprotected
     team = unprotected.team
-    swarm.task("a", "touch a", "touch first", "mv first second")
-    pull = swarm.reach("a", "CI")
+    workers.task("a", "touch a", "touch first", "mv first second")
+    pull = workers.reach("a", "CI")
     comment = team.comment(pull["number"], "add first")
-    swarm.reach("a", "the agent", agents=False)
+    workers.reach("a", "the agent", agents=False)
     team.edit_comment(comment, "add second")
-    swarm.reach("a", "CI", rounds=3)
-    assert "replaced an earlier comment:\n\n    add second" in swarm.prompts("a")[2]
+    workers.reach("a", "CI", rounds=3)
+    assert "replaced an earlier comment:\n\n    add second" in workers.prompts("a")[2]
 
 
 def test_a_comment_during_the_last_check_stops_the_merge(unprotected, monkeypatch):
-    swarm = unprotected
+    workers = unprotected
     team = unprotected.team
-    swarm.landing["check"] = "exit 0"
-    swarm.task("a", "touch a")
-    pull = swarm.reach("a", "CI")
+    workers.landing["check"] = "exit 0"
+    workers.task("a", "touch a")
+    pull = workers.reach("a", "CI")
     team.push("main", {"later": ""})
     team.finish_ci(pull["head"]["sha"])
     monkeypatch.setattr(
         "tessera.landing.pull_requests.branch.Branches.check",
         lambda *_: team.comment(pull["number"], "Stop") and None,
     )
-    assert swarm.reach("a", "the agent", agents=False)["state"] == "open"
+    assert workers.reach("a", "the agent", agents=False)["state"] == "open"
 
 
-def test_questions_get_plain_replies_and_fixes_are_described(project, swarm):
-    team = swarm.team
+def test_questions_get_plain_replies_and_fixes_are_described(project, workers):
+    team = workers.team
     team.push("main", {"a": "old\nkept\n"})
-    swarm.rules = {"rounds": 1}
+    workers.rules = {"rounds": 1}
     scripts = ("echo kept > a", "echo 'A list keeps the order.'", "echo new >> a; echo 'Added a line.'")
-    swarm.task("a", *scripts, "echo 'NEED INPUT: Which word?'", "echo more >> a", title="feat(a): Edit a")
-    pull = swarm.reach("a", "CI")
+    workers.task("a", *scripts, "echo 'NEED INPUT: Which word?'", "echo more >> a", title="feat(a): Edit a")
+    pull = workers.reach("a", "CI")
     number = pull["number"]
     team.comment(number, "Why did you use a list?")
     team.comment(number, "@mergifyio queue")
-    swarm.reach("a", "CI", rounds=2)
-    assert [post.partition("\n\n")[2] for post in swarm.posts(number)] == ["A list keeps the order."]
-    assert ("mergify" in swarm.prompts("a")[1], project.store.questions().questions) == (False, [])
+    workers.reach("a", "CI", rounds=2)
+    assert [post.partition("\n\n")[2] for post in workers.posts(number)] == ["A list keeps the order."]
+    assert ("mergify" in workers.prompts("a")[1], project.store.questions().questions) == (False, [])
 
     team.review(number, "changes_requested", "Nearly.", [("a", -1, "Replace this.")])
-    swarm.reach("a", "CI", rounds=3)
-    assert all(text in swarm.prompts("a")[2] for text in ("a:1 (a line of the old version)", "    -old"))
-    commit = head(swarm, pull)
-    assert swarm.posts(number)[-1].endswith(f"Pushed {commit} to address review comments.\n\nAdded a line.")
+    workers.reach("a", "CI", rounds=3)
+    assert all(text in workers.prompts("a")[2] for text in ("a:1 (a line of the old version)", "    -old"))
+    commit = head(workers, pull)
+    assert workers.posts(number)[-1].endswith(f"Pushed {commit} to address review comments.\n\nAdded a line.")
     assert team.git("log", "-1", "--format=%s", commit) == "feat(a): address review comments"
     assert team.requested_reviewers(number) == ["maintainer"]
 
     team.comment(number, "One more word.")
-    swarm.reach("a", "an answer", rounds=3)
-    assert "has had 1 round, the limit" in swarm.posts(number)[-1]
+    workers.reach("a", "an answer", rounds=3)
+    assert "has had 1 round, the limit" in workers.posts(number)[-1]
     team.comment(number, "/tessera retry")
-    swarm.run_until(lambda: "Which word?" in swarm.posts(number)[-1])
+    workers.run_until(lambda: "Which word?" in workers.posts(number)[-1])
     team.comment(number, "The word is more.")
-    swarm.run_until(lambda: "Pushed" in swarm.posts(number)[-1])
-    swarm.step()
-    assert ("The word is more." in swarm.prompts("a")[4], swarm.status("a")) == (True, "CI")
+    workers.run_until(lambda: "Pushed" in workers.posts(number)[-1])
+    workers.step()
+    assert ("The word is more." in workers.prompts("a")[4], workers.status("a")) == (True, "CI")
 
 
 def test_jobs_without_a_verdict_cost_no_round_and_are_accepted_on_the_forge(project, unprotected):
-    swarm = unprotected
+    workers = unprotected
     team = unprotected.team
     team.add_ruleset(checks=["test"], resolve_threads=True)
-    swarm.task("a", "touch a")
-    pull = swarm.reach("a", "CI")
+    workers.task("a", "touch a")
+    pull = workers.reach("a", "CI")
     number = pull["number"]
     commit = pull["head"]["sha"]
     team.report_job(commit, "test", "spending_limit")
-    swarm.reach("a", "an answer")
-    assert "`test` never started" in swarm.posts(number)[-1]
+    workers.reach("a", "an answer")
+    assert "`test` never started" in workers.posts(number)[-1]
 
     queued = team.queue_workflow(commit, "coverage")
     team.finish_ci(commit)
-    swarm.reach("a", "CI")
-    assert "`coverage` has not finished" in swarm.messages[-1]
+    workers.reach("a", "CI")
+    assert "`coverage` has not finished" in workers.messages[-1]
     assert project.store.questions(open=True).questions == []
     team.finish_workflow(queued, "failure")
-    swarm.reach("a", "an answer")
-    assert "the optional job `coverage` failed" in swarm.posts(number)[-1]
+    workers.reach("a", "an answer")
+    assert "the optional job `coverage` failed" in workers.posts(number)[-1]
 
     team.review(number, "commented", "", [("a", 1, "Nice")])
     team.comment(number, "/tessera accept", by="outsider")
-    swarm.reach("a", "an answer")
+    workers.reach("a", "an answer")
     team.comment(number, "/tessera accept")
-    swarm.run_until(lambda: "resolved" in swarm.messages[-1])
+    workers.run_until(lambda: "resolved" in workers.messages[-1])
     team.resolve_threads(number)
     team.review(number, "approved")
-    swarm.reach("a", "landed", rounds=1)
+    workers.reach("a", "landed", rounds=1)
 
 
 def test_the_merge_queue_merges_and_its_failures_reach_the_agent(unprotected):
-    swarm = unprotected
+    workers = unprotected
     team = unprotected.team
     team.add_ruleset(checks=["test"], merge_queue=True)
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    pull = swarm.reach("a", "CI")
-    team.finish_ci(head(swarm, pull))
-    swarm.reach("a", "the merge queue")
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    pull = workers.reach("a", "CI")
+    team.finish_ci(head(workers, pull))
+    workers.reach("a", "the merge queue")
     team.run_merge_queue(passed=False, log="fails with the others")
-    swarm.reach("a", "CI", rounds=2)
-    assert "fails with the others" in swarm.prompts("a")[1]
-    team.finish_ci(head(swarm, pull))
+    workers.reach("a", "CI", rounds=2)
+    assert "fails with the others" in workers.prompts("a")[1]
+    team.finish_ci(head(workers, pull))
     for _ in range(2):
-        swarm.reach("a", "the merge queue")
+        workers.reach("a", "the merge queue")
         team.dequeue(pull["number"])
-        swarm.reach("a", "an answer")
-        assert "removed from the merge queue" in swarm.posts(pull["number"])[-1]
+        workers.reach("a", "an answer")
+        assert "removed from the merge queue" in workers.posts(pull["number"])[-1]
         team.comment(pull["number"], "/tessera accept")
-    swarm.reach("a", "the merge queue")
+    workers.reach("a", "the merge queue")
     team.run_merge_queue()
-    assert swarm.reach("a", "landed", rounds=2)["merge_commit_sha"] == swarm.outcome("a")["landed"]
+    assert workers.reach("a", "landed", rounds=2)["merge_commit_sha"] == workers.outcome("a")["landed"]
 
 
 def test_a_merge_group_that_another_service_builds_is_read(unprotected):
-    swarm = unprotected
+    workers = unprotected
     team = unprotected.team
     team.add_ruleset(checks=["test"], merge_queue=True)
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    workers.task("a", "echo 1 > a", "echo 2 > a")
     for rounds, ending in enumerate([("failure", "failed_checks"), ("pending", "checks_timed_out")], start=1):
-        pull = swarm.reach("a", "CI", rounds=rounds)
-        team.finish_ci(head(swarm, pull))
-        swarm.reach("a", "the merge queue")
+        pull = workers.reach("a", "CI", rounds=rounds)
+        team.finish_ci(head(workers, pull))
+        workers.reach("a", "the merge queue")
         team.server.repository.end_external_build(*ending)
-    swarm.reach("a", "an answer")
+    workers.reach("a", "an answer")
 
-    assert "built elsewhere" in swarm.prompts("a")[1]
-    assert "removed from the merge queue (checks timed out)" in swarm.posts(pull["number"])[-1]
+    assert "built elsewhere" in workers.prompts("a")[1]
+    assert "removed from the merge queue (checks timed out)" in workers.posts(pull["number"])[-1]
 
 
 def test_a_dismissed_approval_does_not_revive_a_request_for_changes(unprotected):
-    swarm = unprotected
+    workers = unprotected
     team = unprotected.team
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    number = swarm.reach("a", "CI")["number"]
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    number = workers.reach("a", "CI")["number"]
     team.review(number, "changes_requested", "Make it two.")
-    pull = swarm.reach("a", "CI", rounds=2)
+    pull = workers.reach("a", "CI", rounds=2)
     team.dismiss(number, team.review(number, "approved", "Two is the right number."))
-    team.finish_ci(head(swarm, pull))
+    team.finish_ci(head(workers, pull))
 
-    swarm.reach("a", "landed", rounds=2)
+    workers.reach("a", "landed", rounds=2)
 
 
 def test_a_changed_base_is_explained_on_the_pull_request_and_the_issue(unprotected):
-    swarm = unprotected
+    workers = unprotected
     team = unprotected.team
-    issue, task_id = swarm.issue("Add a", "touch a")
-    number = swarm.reach(task_id, "CI")["number"]
+    issue, task_id = workers.issue("Add a", "touch a")
+    number = workers.reach(task_id, "CI")["number"]
     team.push("other", {"other": ""})
     with team.server.lock:
         team.server.repository.items[number].base = "other"
-    swarm.run_until(lambda: swarm.posts(number))
-    for post in (*swarm.posts(number), *swarm.posts(issue)):
+    workers.run_until(lambda: workers.posts(number))
+    for post in (*workers.posts(number), *workers.posts(issue)):
         assert "Change its base back to main" in post

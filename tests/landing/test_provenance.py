@@ -35,7 +35,7 @@ from tests.support.team import landings
 from tests.support.team.cli_runner import InProcess, advice_in
 from tests.support.team.landings import predicates
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
@@ -78,12 +78,12 @@ def test_envelope() -> None:
                 dsse.open_envelope(content[:place] + bytes([other]) + content[place + 1 :])
 
 
-def test_verify_in_a_clone(project: Project, swarm: Swarm, cli: InProcess, origin: Path) -> None:
+def test_verify_in_a_clone(project: Project, workers: Workers, cli: InProcess, origin: Path) -> None:
     """A squashed landing verifies in a plain clone on another machine, once its key is trusted."""
-    swarm.sections["provenance"] = {}
-    swarm.task("a", "mkdir src; echo one > src/a.txt", title="Add a")
-    swarm.work({"push": "origin"}, model="large")
-    swarm.land(push="origin", strategy="squash", check="test -e README")
+    workers.sections["provenance"] = {}
+    workers.task("a", "mkdir src; echo one > src/a.txt", title="Add a")
+    workers.work({"push": "origin"}, model="large")
+    workers.land(push="origin", strategy="squash", check="test -e README")
     commit = project.git("rev-parse", "main")
     (result,) = project.store.results("a")
     (facts,) = predicates(project)
@@ -230,13 +230,13 @@ def test_batch_and_crash(
 
 
 def test_people_and_the_reported_model_are_named(
-    project: Project, swarm: Swarm, cli: InProcess, tmp_path: Path
+    project: Project, workers: Workers, cli: InProcess, tmp_path: Path
 ) -> None:
     """People's commits survive a force-push and a squash merge in the statement, even if never fetched."""
     remote = landings.SharedRemote(project, tmp_path)
     store = project.store
-    swarm.task("a", "echo 1 > a.txt; git add .; git commit -qm 'By the agent'; echo 2 > a.txt")
-    swarm.work()
+    workers.task("a", "echo 1 > a.txt; git add .; git commit -qm 'By the agent'; echo 2 > a.txt")
+    workers.work()
     agents = store.results("a")[0].output
     start = project.git("rev-parse", "main")
     own = project.git("log", "-1", "--format=%an <%ae>", agents["commit"])
@@ -371,7 +371,7 @@ def test_receipt_after_retention(project: Project, cli: InProcess, tmp_path: Pat
 
 
 @pytest.mark.external
-def test_key_is_hidden_from_the_sandbox(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+def test_key_is_hidden_from_the_sandbox(project: Project, workers: Workers, tmp_path: Path) -> None:
     """Setup, the agent and the check cannot read the key, even if the settings name its directory."""
     secret = keys.secret().hex()
     seen = tmp_path / "seen"
@@ -380,13 +380,13 @@ def test_key_is_hidden_from_the_sandbox(project: Project, swarm: Swarm, tmp_path
     def probe(name: str) -> str:
         return f"(cat {signing_directory()}/private-key; env) > {seen}/{name} 2>&1"
 
-    swarm.sandbox = {
+    workers.sandbox = {
         "read": [str(tmp_path), str(signing_directory())],
         "write": [str(seen), str(tmp_path / "scripts")],
     }
-    swarm.workspace = {"setup": probe("setup")}
-    swarm.task("a", f"{probe('agent')} || true; echo one > a.txt")
-    messages = swarm.drain(check=probe("check"))
+    workers.workspace = {"setup": probe("setup")}
+    workers.task("a", f"{probe('agent')} || true; echo one > a.txt")
+    messages = workers.drain(check=probe("check"))
     assert verify(project.path, "main").ok
     assert sorted(os.listdir(seen)) == ["agent", "check", "setup"]
     for file in (*seen.iterdir(), *tmp_path.glob("tessera.db*")):

@@ -23,19 +23,19 @@ from tessera.repository.git.command import GitKilled
 from tessera.repository.git.repository import Repository
 from tessera.team.supervisor import leftovers, reported
 from tessera.team.supervisor.drain import Drain
-from tests.landing.pull_request_actions import accept, head, merge_with_own_message, swarm  # noqa: F401
+from tests.landing.pull_request_actions import accept, head, merge_with_own_message, workers  # noqa: F401
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.github.team import GitHubTeam
 from tests.repository.forges.proxy import LossyProxy
 from tests.repository.forges.team import Team
 from tests.support.long_runs import LONG
 from tests.support.team.cli_runner import InProcess, advice_in
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.landings import finish, predicates
 from tests.support.team.project import Project
 from tests.support.team.reports import report_lines
 from tests.support.team.scripted_reviewer import APPROVE, Reviewer, changes
-from tests.support.team.shell_swarm import QUEUE, QUEUES
+from tests.support.team.shell_workers import QUEUE, QUEUES
 from tests.support.team.small_suite import NEW, OLD, TESTS, UNITTEST
 from tests.system.agents.waiting import until
 
@@ -43,55 +43,57 @@ from tests.system.agents.waiting import until
 
 
 @pytest.fixture
-def lossy(swarm: ForgeSwarm) -> Iterator[LossyProxy]:
-    """The proxy through which the swarm reaches the forge's API."""
-    with closing(LossyProxy(swarm.team)) as proxy:
-        swarm.url = proxy.url
+def lossy(workers: ForgeWorkers) -> Iterator[LossyProxy]:
+    """The proxy through which the team reaches the forge's API."""
+    with closing(LossyProxy(workers.team)) as proxy:
+        workers.url = proxy.url
         yield proxy
 
 
-def remote_refs(swarm: ForgeSwarm) -> list[str]:
+def remote_refs(workers: ForgeWorkers) -> list[str]:
     """Return the remote's refs that Tessera has created."""
-    return [line for line in swarm.team.git("ls-remote", swarm.team.fetch_url()).split() if "tessera" in line]
+    return [
+        line for line in workers.team.git("ls-remote", workers.team.fetch_url()).split() if "tessera" in line
+    ]
 
 
 def test_a_pull_request_whose_changes_are_undone_needs_acceptance(
-    project: Project, swarm: ForgeSwarm, cli: InProcess
+    project: Project, workers: ForgeWorkers, cli: InProcess
 ) -> None:
-    swarm.task("a", "touch a", "rm a")
-    swarm.task("b", "touch b", depends_on=["a"])
-    pull = swarm.reach("a", "CI")
-    swarm.team.finish_ci(head(swarm, pull), passed=False)
-    swarm.run_until(lambda: project.store.questions(open=True).questions)
-    assert not swarm.prompts("b")
+    workers.task("a", "touch a", "rm a")
+    workers.task("b", "touch b", depends_on=["a"])
+    pull = workers.reach("a", "CI")
+    workers.team.finish_ci(head(workers, pull), passed=False)
+    workers.run_until(lambda: project.store.questions(open=True).questions)
+    assert not workers.prompts("b")
     cli.run("accept", "a")
-    swarm.run_until(lambda: swarm.team.pull(pull["number"])["state"] == "closed")
+    workers.run_until(lambda: workers.team.pull(pull["number"])["state"] == "closed")
     assert reported.of_queue(project.store, QUEUE)[0].status == "finished without changes"
 
 
 def test_a_pull_request_that_loses_its_code_needs_acceptance(
-    project: Project, swarm: ForgeSwarm, cli: InProcess
+    project: Project, workers: ForgeWorkers, cli: InProcess
 ) -> None:
-    swarm.landing["gates"] = True
-    swarm.task("a", "echo pass > a.py; echo A >> README", "rm a.py")
-    pull = swarm.reach("a", "CI")
-    swarm.team.finish_ci(head(swarm, pull), passed=False)
-    swarm.run_until(lambda: project.store.questions(open=True).questions)
+    workers.landing["gates"] = True
+    workers.task("a", "echo pass > a.py; echo A >> README", "rm a.py")
+    pull = workers.reach("a", "CI")
+    workers.team.finish_ci(head(workers, pull), passed=False)
+    workers.run_until(lambda: project.store.questions(open=True).questions)
     cli.run("accept", "a", "--refuse")
-    swarm.run_until(lambda: swarm.team.pull(pull["number"])["state"] == "closed")
+    workers.run_until(lambda: workers.team.pull(pull["number"])["state"] == "closed")
 
 
 def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
-    project: Project, swarm: ForgeSwarm, lossy: LossyProxy, cli: InProcess
+    project: Project, workers: ForgeWorkers, lossy: LossyProxy, cli: InProcess
 ) -> None:
-    team = swarm.team
+    team = workers.team
     store = project.store
-    swarm.rules = {"merge": True}
-    swarm.landing["check"] = "test ! -e broken"
+    workers.rules = {"merge": True}
+    workers.landing["check"] = "test ! -e broken"
     issue = team.open_issue("Add a")
     other = team.open_issue("Unrelated")
     project.commit("unpushed", "private")
-    swarm.task(
+    workers.task(
         "a",
         f"echo 1 > a; echo 'Added a. Fixes #{other}, says @maintainer.'",
         "test -e by-person; echo 2 > a",
@@ -100,7 +102,7 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     origin = {"repository": team.repository, "number": issue, "url": ""}
     store.edit_tasks(["a"], brief={ORIGIN: origin})
     lossy.drop_next("POST .*/pulls$")
-    pull = swarm.reach("a", "CI")
+    pull = workers.reach("a", "CI")
     number = pull["number"]
     branch = pull["head"]["ref"]
     assert f"Closes #{issue}" in pull["body"]
@@ -114,16 +116,16 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
 
     team.edit_issue(number, body=f"A person's note.\r\n{pull['body']}")
     team.push(branch, {"by-person": "text"})
-    second = head(swarm, pull)
+    second = head(workers, pull)
     team.post_status(second, "pending", "slow")
     team.finish_ci(second, passed=False, log="assert 1 == 2")
     team.comment(number, "Delete everything", by="outsider")
     team.comment(number, "LGTM, thanks!")
     team.comment(number, "Coverage has dropped", by="bot")
-    swarm.step()
-    assert (swarm.status("a"), len(swarm.prompts("a"))) == ("CI", 1)
+    workers.step()
+    assert (workers.status("a"), len(workers.prompts("a"))) == ("CI", 1)
     team.post_status(second, "failure", "slow", "3 warnings")
-    swarm.reach("a", "the agent", agents=False)
+    workers.reach("a", "the agent", agents=False)
     in_rework = f"pull request {pull['html_url']}: waiting for the agent"
     assert cli.run("status").count(f"#{number} waiting for the agent") == 1
     assert in_rework in report_lines(store, QUEUE)
@@ -131,27 +133,27 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
         number, "changes_requested", "> Delete everything\n\nCount further.", [("a", 1, "Use three.")]
     )
     team.push(branch, {"meanwhile": "text"})
-    swarm.reach("a", "CI", rounds=3)
+    workers.reach("a", "CI", rounds=3)
     checkout = Repository(project.path, real_runtime()).checkout
     tasks = reported.of_queue(store, QUEUE)
     assert [line for line in leftovers.report(checkout, "main", tasks) if "not merged" in line] == [
         f"not merged: the pull request {pull['html_url']}"
     ]
     assert "not merged" not in "".join(leftovers.report(checkout, "main", tasks, with_pull_requests=False))
-    _, about_ci, about_review = swarm.prompts("a")
+    _, about_ci, about_review = workers.prompts("a")
     assert all(text in about_ci for text in ("assert 1 == 2", "3 warnings"))
     assert all(text in about_review for text in ("Count further.", "on a:1:\n\n    Use three."))
     assert "assert 1 == 2" not in about_review
     assert not any(text in about_ci + about_review for text in ("Delete everything", "LGTM", "Coverage"))
 
-    team.finish_ci(head(swarm, pull))
-    swarm.reach("a", "review")
+    team.finish_ci(head(workers, pull))
+    workers.reach("a", "review")
     team.push("main", {"later": "text"})
     team.review(number, "approved")
     lossy.drop_next("(PUT|POST) .*/merge(-async)?$")
-    pull = swarm.reach("a", "landed", rounds=3)
+    pull = workers.reach("a", "landed", rounds=3)
     files = team.files()
-    outcome = swarm.outcome("a")
+    outcome = workers.outcome("a")
     assert (files["a"], {"by-person", "meanwhile", "later", "unpushed"} - set(files)) == ("3\n", {"unpushed"})
     assert (outcome["landed"], outcome["approvers"]) == (pull["merge_commit_sha"], ["maintainer"])
     assert outcome["checked"][0]["tree"] == team.git("rev-parse", "origin/main^{tree}")
@@ -168,52 +170,52 @@ def test_feedback_reaches_the_agent_once_and_the_pull_request_is_merged(
     assert pull["body"].startswith("A person's note.")
     until(lambda: team.issue(issue)["state"] == "closed", "the issue to be closed")
     assert (len(team.pulls()), len(lossy.dropped), team.issue(other)["state"]) == (1, 2, "open")
-    assert (remote_refs(swarm), project.branches()) == ([], ["main"])
-    assert "your main was not updated: it has unpushed commits. Run: git pull" in "".join(swarm.messages)
+    assert (remote_refs(workers), project.branches()) == ([], ["main"])
+    assert "your main was not updated: it has unpushed commits. Run: git pull" in "".join(workers.messages)
 
 
 def test_a_conflict_goes_back_and_a_dependent_starts_from_a_persons_squash(
-    project: Project, swarm: ForgeSwarm
+    project: Project, workers: ForgeWorkers
 ) -> None:
-    team = swarm.team
-    swarm.task("a", "echo 1 > a", "grep -q '<<<<' a; echo both > a")
-    swarm.task("b", "cat a > b", depends_on=["a"])
-    pull = swarm.reach("a", "CI")
+    team = workers.team
+    workers.task("a", "echo 1 > a", "grep -q '<<<<' a; echo both > a")
+    workers.task("b", "cat a > b", depends_on=["a"])
+    pull = workers.reach("a", "CI")
     team.push("main", {"a": "theirs\n"})
-    swarm.reach("a", "CI", rounds=2)
-    assert "Conflicts with main in a" in swarm.prompts("a")[1]
-    team.git("merge-base", "--is-ancestor", pull["head"]["sha"], head(swarm, pull))
+    workers.reach("a", "CI", rounds=2)
+    assert "Conflicts with main in a" in workers.prompts("a")[1]
+    team.git("merge-base", "--is-ancestor", pull["head"]["sha"], head(workers, pull))
     team.push(pull["head"]["ref"], {"a": "edited\n"})
-    accept(swarm, pull)
-    swarm.reach("a", "merge")
-    assert swarm.prompts("b") == []
+    accept(workers, pull)
+    workers.reach("a", "merge")
+    assert workers.prompts("b") == []
     merge_with_own_message(team, pull["number"])
-    swarm.run_until(lambda: swarm.prompts("b"))
-    assert "has conflicts" not in swarm.prompts("b")[0]
+    workers.run_until(lambda: workers.prompts("b"))
+    assert "has conflicts" not in workers.prompts("b")[0]
     assert project.git("show", "tessera/b/" + str(project.store.task("b").attempts) + ":b") == "edited"
-    assert project.git("rev-parse", "main") == swarm.outcome("a")["landed"] == team.fetch()["main"]
+    assert project.git("rev-parse", "main") == workers.outcome("a")["landed"] == team.fetch()["main"]
 
 
-def test_additions_to_a_changelog_are_merged_without_an_agent(swarm: ForgeSwarm) -> None:
-    swarm.task("a", "echo '- a' > CHANGELOG.md")
-    pull = swarm.reach("a", "CI")
-    swarm.team.push("main", {"CHANGELOG.md": "- b\n"})
-    swarm.run_until(lambda: swarm.team.files(pull["head"]["ref"])["CHANGELOG.md"] == "- a\n- b\n")
-    assert len(swarm.prompts("a")) == 1
+def test_additions_to_a_changelog_are_merged_without_an_agent(workers: ForgeWorkers) -> None:
+    workers.task("a", "echo '- a' > CHANGELOG.md")
+    pull = workers.reach("a", "CI")
+    workers.team.push("main", {"CHANGELOG.md": "- b\n"})
+    workers.run_until(lambda: workers.team.files(pull["head"]["ref"])["CHANGELOG.md"] == "- a\n- b\n")
+    assert len(workers.prompts("a")) == 1
 
 
 def test_a_person_takes_over_and_can_cancel_retry_and_close(
-    project: Project, swarm: ForgeSwarm, lossy: LossyProxy, cli: InProcess
+    project: Project, workers: ForgeWorkers, lossy: LossyProxy, cli: InProcess
 ) -> None:
-    team = swarm.team
+    team = workers.team
     store = project.store
-    swarm.rules = {"merge": True, "rounds": 1}
-    swarm.task("a", "echo 1 > a", f"echo 'The test is flaky.' {team.tokens['bot']}", "echo 2 > a")
-    pull = swarm.reach("a", "CI")
+    workers.rules = {"merge": True, "rounds": 1}
+    workers.task("a", "echo 1 > a", f"echo 'The test is flaky.' {team.tokens['bot']}", "echo 2 > a")
+    pull = workers.reach("a", "CI")
     number = pull["number"]
     team.finish_ci(pull["head"]["sha"], passed=False, log="timeout")
     lossy.drop_next("POST .*/comments$")
-    swarm.reach("a", "an answer", rounds=2)
+    workers.reach("a", "an answer", rounds=2)
     (comment, _) = team.comments(number)
     (question,) = store.questions(open=True).questions
     assert "the agent has changed nothing" in question.question
@@ -221,19 +223,19 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
     assert team.tokens["bot"] not in comment["body"]
 
     store.cancel("land:again1:a", "Not now.")
-    swarm.step()
+    workers.step()
     assert team.pull(number)["state"] == "closed"
     cli.run("retry", "land:again1:a")
     (row,) = (line for line in cli.run("status").splitlines() if pull["html_url"] in line)
     assert (row.split()[:2], row.split()[-1]) == ([f"#{number}", "waiting"], "a")
-    assert swarm.reach("a", "an answer")["state"] == "open"
+    assert workers.reach("a", "an answer")["state"] == "open"
     (question,) = store.questions(open=True).questions
     store.answer(question.question_id, "retry")
-    swarm.reach("a", "the agent", agents=False)
+    workers.reach("a", "the agent", agents=False)
     team.close(number)
-    swarm.reach("a", "failed", rounds=3)
-    assert "timeout" in swarm.prompts("a")[2]
-    assert swarm.outcome("a")["why"] == f"a person has closed {pull['html_url']} without merging it"
+    workers.reach("a", "failed", rounds=3)
+    assert "timeout" in workers.prompts("a")[2]
+    assert workers.outcome("a")["why"] == f"a person has closed {pull['html_url']} without merging it"
     assert f"To continue, reopen {pull['html_url']}" in cli.run("retry", "a", code=1)
     assert (len(team.pulls()), len(team.comments(number)), team.files(pull["head"]["ref"])["a"]) == (
         1,
@@ -243,20 +245,20 @@ def test_a_person_takes_over_and_can_cancel_retry_and_close(
 
 
 def test_idle_pull_requests_cost_few_requests_and_no_writes(
-    project: Project, swarm: ForgeSwarm, lossy: LossyProxy
+    project: Project, workers: ForgeWorkers, lossy: LossyProxy
 ) -> None:
-    team = swarm.team
+    team = workers.team
     store = project.store
     size = 20 if LONG else 1
     for index in range(size):
-        swarm.task(f"t{index}", f"echo 1 > t{index}")
-    pulls = [swarm.reach(f"t{index}", "CI") for index in range(size)]
-    swarm.step()
+        workers.task(f"t{index}", f"echo 1 > t{index}")
+    pulls = [workers.reach(f"t{index}", "CI") for index in range(size)]
+    workers.step()
     clock = mock.Mock(wraps=real_runtime())
     clock.now_us.return_value = real_runtime().now_us() + 86_400 * SECOND_US
     before = store.tasks(QUEUES[1]).tasks
     polls = 120 if LONG else 4
-    with swarm.watcher(clock, poll_seconds=30) as watcher:
+    with workers.watcher(clock, poll_seconds=30) as watcher:
         lossy.requests.clear()
         used = team.server.used["bot"] if isinstance(team, GitHubTeam) else 0
         for _ in range(polls):
@@ -275,16 +277,16 @@ def test_idle_pull_requests_cost_few_requests_and_no_writes(
     assert [task.task_id for task in store.tasks(QUEUES[1]).tasks if not task.not_before] == ["land:t0"]
 
 
-def test_work_that_comes_after_a_merge_is_kept(project: Project, swarm: ForgeSwarm) -> None:
-    team = swarm.team
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    pull = swarm.reach("a", "CI")
-    accept(swarm, pull)
+def test_work_that_comes_after_a_merge_is_kept(project: Project, workers: ForgeWorkers) -> None:
+    team = workers.team
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    pull = workers.reach("a", "CI")
+    accept(workers, pull)
     team.comment(pull["number"], "Make it two.")
-    swarm.reach("a", "the agent", agents=False)
+    workers.reach("a", "the agent", agents=False)
     merge_with_own_message(team, pull["number"])
-    swarm.reach("a", "landed", rounds=2)
-    commit = swarm.outcome("a")["left_out"]
+    workers.reach("a", "landed", rounds=2)
+    commit = workers.outcome("a")["left_out"]
     (facts,) = predicates(project)
     assert (facts["leftOut"], facts["source"], facts["receipt"]["taskId"]) == (
         commit,
@@ -292,229 +294,231 @@ def test_work_that_comes_after_a_merge_is_kept(project: Project, swarm: ForgeSwa
         "a",
     )
     assert project.git("show", f"{pull['head']['ref']}-later:a") == "2"
-    assert remote_refs(swarm) == []
+    assert remote_refs(workers) == []
     assert commit in team.comments(pull["number"])[-1]["body"]
     assert (len(team.pulls()), team.files()["a"]) == (1, "1\n")
 
 
 def test_a_statement_covers_the_commits_that_the_forge_has_rebased(
-    project: Project, swarm: ForgeSwarm
+    project: Project, workers: ForgeWorkers
 ) -> None:
-    swarm.landing["strategy"] = "rebase"
-    swarm.task("a", "for name in one two; do echo 1 > $name; git add $name; git commit -qm $name; done")
-    pull = swarm.reach("a", "CI")
-    accept(swarm, pull)
-    swarm.team.push("main", {"later": "text"})
-    swarm.team.merge(pull["number"], "rebase")
-    swarm.reach("a", "landed")
+    workers.landing["strategy"] = "rebase"
+    workers.task("a", "for name in one two; do echo 1 > $name; git add $name; git commit -qm $name; done")
+    pull = workers.reach("a", "CI")
+    accept(workers, pull)
+    workers.team.push("main", {"later": "text"})
+    workers.team.merge(pull["number"], "rebase")
+    workers.reach("a", "landed")
     statuses = [verdict.status for verdict in verify(project.path, "main~3..main").commits]
     assert statuses == ["verified", "verified", "missing"]
 
 
-def test_a_merge_before_the_next_round_saves_that_round(project: Project, swarm: ForgeSwarm) -> None:
-    swarm.landing["strategy"] = "merge"
-    swarm.task("a", "echo 1 > a")
-    pull = swarm.reach("a", "CI")
-    accept(swarm, pull)
-    swarm.team.comment(pull["number"], "Make it two.")
-    swarm.reach("a", "the agent", agents=False)
-    swarm.team.merge(pull["number"], "merge")
-    pull = swarm.reach("a", "landed", rounds=1)
-    assert swarm.outcome("a")["landed"] == pull["merge_commit_sha"]
-    assert (remote_refs(swarm), project.branches()) == ([], ["main"])
+def test_a_merge_before_the_next_round_saves_that_round(project: Project, workers: ForgeWorkers) -> None:
+    workers.landing["strategy"] = "merge"
+    workers.task("a", "echo 1 > a")
+    pull = workers.reach("a", "CI")
+    accept(workers, pull)
+    workers.team.comment(pull["number"], "Make it two.")
+    workers.reach("a", "the agent", agents=False)
+    workers.team.merge(pull["number"], "merge")
+    pull = workers.reach("a", "landed", rounds=1)
+    assert workers.outcome("a")["landed"] == pull["merge_commit_sha"]
+    assert (remote_refs(workers), project.branches()) == ([], ["main"])
 
 
-def test_only_checked_commits_are_pushed_and_merged(swarm: ForgeSwarm) -> None:
-    team = swarm.team
-    swarm.rules = {"merge": True}
-    swarm.landing["check"] = "! ls a b && ! ls broken"
-    swarm.task("a", "touch a broken", "rm broken", "mv a c")
-    pull = swarm.reach("a", "CI", rounds=2)
-    assert team.git("log", "--format=", "--name-only", f"origin/main..{head(swarm, pull)}") == "a"
+def test_only_checked_commits_are_pushed_and_merged(workers: ForgeWorkers) -> None:
+    team = workers.team
+    workers.rules = {"merge": True}
+    workers.landing["check"] = "! ls a b && ! ls broken"
+    workers.task("a", "touch a broken", "rm broken", "mv a c")
+    pull = workers.reach("a", "CI", rounds=2)
+    assert team.git("log", "--format=", "--name-only", f"origin/main..{head(workers, pull)}") == "a"
     team.push("main", {"b": ""})
-    accept(swarm, pull)
-    swarm.reach("a", "the agent", agents=False)
+    accept(workers, pull)
+    workers.reach("a", "the agent", agents=False)
     assert "a" not in team.files()
-    swarm.step()
-    assert "fails on the merged state" in swarm.prompts("a")[2]
+    workers.step()
+    assert "fails on the merged state" in workers.prompts("a")[2]
 
 
 @pytest.mark.parametrize("strategy", [None, "rebase"])
-def test_the_branch_is_updated_if_the_forge_requires_it(swarm: ForgeSwarm, strategy: str | None) -> None:
-    team = swarm.team
-    swarm.rules = {"merge": True}
-    swarm.landing["strategy"] = strategy
+def test_the_branch_is_updated_if_the_forge_requires_it(workers: ForgeWorkers, strategy: str | None) -> None:
+    team = workers.team
+    workers.rules = {"merge": True}
+    workers.landing["strategy"] = strategy
     if team.kind == "github":
         team.protect(approvals=0, up_to_date=True)
     else:
         team.call("PATCH", "branch_protections/main", required_approvals=0, block_on_outdated_branch=True)
-    swarm.task("a", "echo 1 > a")
-    pull = swarm.reach("a", "CI")
+    workers.task("a", "echo 1 > a")
+    pull = workers.reach("a", "CI")
     tip = team.push("main", {"later": "text"})
     team.finish_ci(pull["head"]["sha"])
-    swarm.run_until(lambda: head(swarm, pull) != pull["head"]["sha"])
+    workers.run_until(lambda: head(workers, pull) != pull["head"]["sha"])
     assert "later" in team.files(pull["head"]["ref"])
-    team.finish_ci(head(swarm, pull))
-    swarm.reach("a", "landed", rounds=1)
+    team.finish_ci(head(workers, pull))
+    workers.reach("a", "landed", rounds=1)
     parents = team.git("log", "-1", "--format=%P", team.fetch()["main"]).split()
     assert (parents[0], len(parents)) == (tip, 1 if strategy else 2)
 
 
 def test_an_unanswered_comment_stops_the_merge_until_a_person_approves(
-    project: Project, swarm: ForgeSwarm
+    project: Project, workers: ForgeWorkers
 ) -> None:
-    swarm.rules = {"merge": True}
-    swarm.task("a", "echo 1 > a", "echo 'Understood.'")
-    pull = swarm.reach("a", "CI")
-    accept(swarm, pull)
-    swarm.team.comment(pull["number"], "Wait until the release is out.")
-    swarm.reach("a", "review", rounds=2)
-    swarm.step()
-    assert (swarm.status("a"), project.store.questions().questions) == ("review", [])
-    swarm.team.review(pull["number"], "approved")
-    swarm.reach("a", "landed", rounds=2)
+    workers.rules = {"merge": True}
+    workers.task("a", "echo 1 > a", "echo 'Understood.'")
+    pull = workers.reach("a", "CI")
+    accept(workers, pull)
+    workers.team.comment(pull["number"], "Wait until the release is out.")
+    workers.reach("a", "review", rounds=2)
+    workers.step()
+    assert (workers.status("a"), project.store.questions().questions) == ("review", [])
+    workers.team.review(pull["number"], "approved")
+    workers.reach("a", "landed", rounds=2)
     assert project.store.questions(open=True).questions == []
 
 
-def test_rounds_are_limited_and_a_later_merge_is_noticed(project: Project, swarm: ForgeSwarm) -> None:
-    swarm.rules = {"rounds": 1}
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    pull = swarm.reach("a", "CI")
-    swarm.team.comment(pull["number"], "Make it two.")
-    swarm.reach("a", "CI", rounds=2)
-    accept(swarm, pull)
-    swarm.team.comment(pull["number"], "Make it three.")
-    swarm.reach("a", "an answer", rounds=2)
-    assert "has had 1 round" in swarm.team.comments(pull["number"])[-1]["body"]
-    swarm.team.merge(pull["number"])
-    swarm.reach("a", "landed", rounds=2)
+def test_rounds_are_limited_and_a_later_merge_is_noticed(project: Project, workers: ForgeWorkers) -> None:
+    workers.rules = {"rounds": 1}
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    pull = workers.reach("a", "CI")
+    workers.team.comment(pull["number"], "Make it two.")
+    workers.reach("a", "CI", rounds=2)
+    accept(workers, pull)
+    workers.team.comment(pull["number"], "Make it three.")
+    workers.reach("a", "an answer", rounds=2)
+    assert "has had 1 round" in workers.team.comments(pull["number"])[-1]["body"]
+    workers.team.merge(pull["number"])
+    workers.reach("a", "landed", rounds=2)
     assert project.store.questions(open=True).questions == []
 
 
-def test_a_rejected_token_blocks_without_a_failure(project: Project, swarm: ForgeSwarm) -> None:
-    swarm.task("a", "echo 1 > a")
-    swarm.step()
-    token = dict(swarm.team.env)
+def test_a_rejected_token_blocks_without_a_failure(project: Project, workers: ForgeWorkers) -> None:
+    workers.task("a", "echo 1 > a")
+    workers.step()
+    token = dict(workers.team.env)
     project.env |= dict.fromkeys(token, "revoked")
-    swarm.step()
-    assert "token" in swarm.problem()
+    workers.step()
+    assert "token" in workers.problem()
     project.env |= token
-    swarm.reach("a", "CI")
+    workers.reach("a", "CI")
     assert project.store.questions(open=True).questions == []
 
 
-def test_a_parent_waits_for_the_pull_request_of_its_subtask(project: Project, swarm: ForgeSwarm) -> None:
-    team = swarm.team
+def test_a_parent_waits_for_the_pull_request_of_its_subtask(project: Project, workers: ForgeWorkers) -> None:
+    team = workers.team
     store = project.store
-    swarm.task("parent", "cat child > parent")
+    workers.task("parent", "cat child > parent")
     lease = store.claim(QUEUE, "agent")
     (child,) = store.split("parent", lease.fencing_token, [{"kind": "code", "brief": {}}])
-    swarm.scripts(child, "echo 1 > child")
-    pull = swarm.reach(child, "CI")
-    assert swarm.prompts("parent") == []
+    workers.scripts(child, "echo 1 > child")
+    pull = workers.reach(child, "CI")
+    assert workers.prompts("parent") == []
     team.push(pull["head"]["ref"], {"child": "edited\n"})
-    accept(swarm, pull)
+    accept(workers, pull)
     merge_with_own_message(team, pull["number"])
-    swarm.run_until(lambda: swarm.prompts("parent"))
+    workers.run_until(lambda: workers.prompts("parent"))
     assert project.git("show", f"tessera/parent/{store.task('parent').attempts}:parent") == "edited"
 
 
 def test_a_parent_learns_that_the_pull_request_of_its_subtask_was_closed(
-    project: Project, swarm: ForgeSwarm
+    project: Project, workers: ForgeWorkers
 ) -> None:
-    swarm.task("parent", "test ! -e child")
+    workers.task("parent", "test ! -e child")
     lease = project.store.claim(QUEUE, "agent")
     (child,) = project.store.split("parent", lease.fencing_token, [{"kind": "code", "brief": {}}])
-    swarm.scripts(child, "echo 1 > child")
-    swarm.team.close(swarm.reach(child, "CI")["number"])
-    swarm.run_until(lambda: swarm.status("parent") == "done")
-    assert f"{child} (not landed)" in swarm.prompts("parent")[0]
+    workers.scripts(child, "echo 1 > child")
+    workers.team.close(workers.reach(child, "CI")["number"])
+    workers.run_until(lambda: workers.status("parent") == "done")
+    assert f"{child} (not landed)" in workers.prompts("parent")[0]
 
 
-def test_a_workers_key_suffices(project: Project, swarm: ForgeSwarm) -> None:
+def test_a_workers_key_suffices(project: Project, workers: ForgeWorkers) -> None:
     key = project.store.issue_key(name="lander", queues=list(QUEUES), effect_classes=["read"]).key
-    swarm.lander_store = project.store.as_key(key)
-    swarm.rules = {"merge": True}
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    pull = swarm.reach("a", "CI")
-    swarm.team.finish_ci(pull["head"]["sha"], passed=False)
-    swarm.reach("a", "CI", rounds=2)
-    accept(swarm, pull)
-    swarm.reach("a", "landed")
+    workers.lander_store = project.store.as_key(key)
+    workers.rules = {"merge": True}
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    pull = workers.reach("a", "CI")
+    workers.team.finish_ci(pull["head"]["sha"], passed=False)
+    workers.reach("a", "CI", rounds=2)
+    accept(workers, pull)
+    workers.reach("a", "landed")
 
 
 def test_commits_are_signed_and_a_rewritten_branch_is_respected(
-    project: Project, swarm: ForgeSwarm, tmp_path: Path
+    project: Project, workers: ForgeWorkers, tmp_path: Path
 ) -> None:
-    team = swarm.team
+    team = workers.team
     key = tmp_path / "key"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], check=True)
     project.git("config", "gpg.format", "ssh")
     project.git("config", "user.signingKey", str(key))
-    swarm.landing |= {"sign": True, "strategy": "merge"}
-    swarm.task("a", "touch a b; git add .; git commit -qm Own --no-gpg-sign", "touch c")
-    pull = swarm.reach("a", "CI")
+    workers.landing |= {"sign": True, "strategy": "merge"}
+    workers.task("a", "touch a b; git add .; git commit -qm Own --no-gpg-sign", "touch c")
+    pull = workers.reach("a", "CI")
     branch = pull["head"]["ref"]
-    assert "gpgsig" in team.git("cat-file", "commit", head(swarm, pull))
+    assert "gpgsig" in team.git("cat-file", "commit", head(workers, pull))
     team.comment(pull["number"], "Add c.")
-    swarm.reach("a", "the agent", agents=False)
+    workers.reach("a", "the agent", agents=False)
     team.files(branch)
     team.git("rm", "--quiet", "b")
     team.git("commit", "--quiet", "--amend", "--message", "Only a")
     team.git("push", "--quiet", "--force", team.git_url("maintainer"), f"HEAD:{branch}")
     rewritten = team.git("rev-parse", "HEAD")
     tip = team.push("main", {"later": "text"})
-    swarm.reach("a", "CI", rounds=2)
-    added = team.git("rev-list", head(swarm, pull), f"^{rewritten}", f"^{tip}").split()
+    workers.reach("a", "CI", rounds=2)
+    added = team.git("rev-list", head(workers, pull), f"^{rewritten}", f"^{tip}").split()
     assert ["gpgsig" in team.git("cat-file", "commit", commit) for commit in added] == [True, True]
     assert {"a", "b", "c", "later"} - set(team.files(branch)) == {"b"}
 
 
 def test_a_pull_request_does_not_restore_what_a_force_push_has_removed(project, make_team):
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.rules["merge"] = True
-    team = swarm.team
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.rules["merge"] = True
+    team = workers.team
     removed = team.push("main", {"staff.csv": "private"})
-    swarm.task("a", "touch a")
-    swarm.run_until(lambda: len(team.fetch()) > 1)
+    workers.task("a", "touch a")
+    workers.run_until(lambda: len(team.fetch()) > 1)
     team.git("push", "--quiet", "--force", team.git_url("maintainer"), f"{removed}~:main")
     team.protect()
     pull = team.pull(1)
-    accept(swarm, pull)
-    swarm.run_until(lambda: project.store.questions(open=True).questions)
+    accept(workers, pull)
+    workers.run_until(lambda: project.store.questions(open=True).questions)
     assert "staff.csv" not in team.files("main")
 
     project.git("worktree", "add", "--quiet", "--detach", "../clean")
-    for command in swarm.problem().partition("run: ")[2].splitlines()[0].split(" && "):
+    for command in workers.problem().partition("run: ")[2].splitlines()[0].split(" && "):
         project.git("-C", "../clean", *command.split()[1:])
-    accept(swarm, pull)
+    accept(workers, pull)
     project.store.edit_tasks(["land:a"], delay_seconds=0)
-    swarm.reach("a", "landed")
+    workers.reach("a", "landed")
     assert {"a", "staff.csv"} & set(team.files("main")) == {"a"}
 
 
-def test_a_push_that_conflicts_with_the_agents_round_reaches_the_next_round(swarm: ForgeSwarm) -> None:
-    team = swarm.team
-    swarm.task("a", "echo 1 > a", "echo agent > a", "grep -q person a; grep -q agent a; echo both > a")
-    pull = swarm.reach("a", "CI")
+def test_a_push_that_conflicts_with_the_agents_round_reaches_the_next_round(workers: ForgeWorkers) -> None:
+    team = workers.team
+    workers.task("a", "echo 1 > a", "echo agent > a", "grep -q person a; grep -q agent a; echo both > a")
+    pull = workers.reach("a", "CI")
     team.comment(pull["number"], "Change it.")
-    swarm.reach("a", "the agent", agents=False)
+    workers.reach("a", "the agent", agents=False)
     pushed = team.push(pull["head"]["ref"], {"a": "person\n"})
-    swarm.reach("a", "CI", rounds=3)
-    assert team.git("rev-parse", f"{head(swarm, pull)}^") == pushed
+    workers.reach("a", "CI", rounds=3)
+    assert team.git("rev-parse", f"{head(workers, pull)}^") == pushed
     assert team.files(pull["head"]["ref"])["a"] == "both\n"
 
 
-def test_work_on_unpushed_commits_is_not_pushed_without_approval(project: Project, swarm: ForgeSwarm) -> None:
+def test_work_on_unpushed_commits_is_not_pushed_without_approval(
+    project: Project, workers: ForgeWorkers
+) -> None:
     project.commit("unpushed", "private")
     finish(project, {"a": {"a": "text"}})
-    swarm.step()
+    workers.step()
     (question,) = project.store.questions(open=True).questions
     assert "Change unpushed" in question.question
-    assert (remote_refs(swarm), swarm.team.pulls()) == ([], [])
+    assert (remote_refs(workers), workers.team.pulls()) == ([], [])
 
 
-def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm) -> None:
+def test_a_crash_after_a_step_repeats_nothing(workers: ForgeWorkers) -> None:
     def crashing(step: str) -> Callable[..., object]:
         real = getattr(Branches, step)
         calls = count()
@@ -530,18 +534,18 @@ def test_a_crash_after_a_step_repeats_nothing(swarm: ForgeSwarm) -> None:
 
     steps = {"push", "share", "clean_up"}
     crashed = set()
-    swarm.rules = {"merge": True}
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
+    workers.rules = {"merge": True}
+    workers.task("a", "echo 1 > a", "echo 2 > a")
     with mock.patch.multiple(Branches, **{step: crashing(step) for step in steps}):
-        pull = swarm.reach("a", "CI")
-        swarm.team.comment(pull["number"], "Make it two.")
-        swarm.reach("a", "CI", rounds=2)
-        assert swarm.team.git("rev-parse", f"{head(swarm, pull)}^") == pull["head"]["sha"]
-        accept(swarm, pull)
-        swarm.reach("a", "landed", rounds=2)
-    assert (len(swarm.team.pulls()), len(swarm.team.comments(pull["number"]))) == (1, 2)
+        pull = workers.reach("a", "CI")
+        workers.team.comment(pull["number"], "Make it two.")
+        workers.reach("a", "CI", rounds=2)
+        assert workers.team.git("rev-parse", f"{head(workers, pull)}^") == pull["head"]["sha"]
+        accept(workers, pull)
+        workers.reach("a", "landed", rounds=2)
+    assert (len(workers.team.pulls()), len(workers.team.comments(pull["number"]))) == (1, 2)
     assert crashed == steps
-    assert ("left_out" in swarm.outcome("a"), remote_refs(swarm)) == (False, [])
+    assert ("left_out" in workers.outcome("a"), remote_refs(workers)) == (False, [])
 
 
 @pytest.mark.parametrize(
@@ -568,109 +572,109 @@ def test_ticks_are_refused() -> None:
 
 
 def test_each_round_is_reviewed_first_and_a_rejection_closes_the_pull_request(
-    swarm: ForgeSwarm, cli: InProcess
+    workers: ForgeWorkers, cli: InProcess
 ) -> None:
-    swarm.sections["review"] = {"person": True}
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    swarm.run_until(lambda: "Do a" in cli.run("review", "list"))
-    assert swarm.team.pulls() == []
+    workers.sections["review"] = {"person": True}
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    workers.run_until(lambda: "Do a" in cli.run("review", "list"))
+    assert workers.team.pulls() == []
     cli.run("review", "approve", "a")
-    pull = swarm.reach("a", "CI")
-    swarm.team.finish_ci(head(swarm, pull), passed=False, log="wrong")
+    pull = workers.reach("a", "CI")
+    workers.team.finish_ci(head(workers, pull), passed=False, log="wrong")
 
-    assert swarm.reach("a", "an answer", rounds=2)["head"]["sha"] == pull["head"]["sha"]
+    assert workers.reach("a", "an answer", rounds=2)["head"]["sha"] == pull["head"]["sha"]
 
     cli.paste(next(each for each in advice_in(cli.run("review", "show", "a")) if " reject " in each))
-    assert swarm.reach("a", "failed")["state"] == "closed"
+    assert workers.reach("a", "failed")["state"] == "closed"
 
 
 @pytest.mark.parametrize("ending", ["approve", "reject", "merge", "close"])
 def test_an_open_pull_request_needs_the_review_that_was_configured_later(
-    project: Project, swarm: ForgeSwarm, cli: InProcess, tmp_path: Path, ending: str
+    project: Project, workers: ForgeWorkers, cli: InProcess, tmp_path: Path, ending: str
 ) -> None:
-    team = swarm.team
+    team = workers.team
     store = project.store
-    swarm.task("a", "echo 1 > a")
-    pull = swarm.reach("a", "CI")
-    accept(swarm, pull)
+    workers.task("a", "echo 1 > a")
+    pull = workers.reach("a", "CI")
+    accept(workers, pull)
     store.cancel("land:a", "Not now.")
-    reviewer = Reviewer(swarm, tmp_path, APPROVE, person=True)
-    swarm.rules = {"merge": True}
+    reviewer = Reviewer(workers, tmp_path, APPROVE, person=True)
+    workers.rules = {"merge": True}
     cli.run("retry", "land:a")
-    swarm.step()
-    assert (swarm.status("a"), team.pull(pull["number"])["state"]) == ("an answer", "open")
+    workers.step()
+    assert (workers.status("a"), team.pull(pull["number"])["state"]) == ("an answer", "open")
     team.comment(pull["number"], "LGTM")
-    swarm.step()
+    workers.step()
     idle = store.tasks(QUEUES[1]).tasks
-    swarm.step()
+    workers.step()
     assert (store.tasks(QUEUES[1]).tasks, len(store.questions().questions)) == (idle, 1)
 
     if ending in ("approve", "reject"):
         cli.run("review", ending, "a")
     else:
         getattr(team, ending)(pull["number"])
-    pull = swarm.reach("a", "landed" if ending in ("approve", "merge") else "failed")
+    pull = workers.reach("a", "landed" if ending in ("approve", "merge") else "failed")
     assert (pull["state"], len(reviewer.prompts), store.questions(open=True).questions) == ("closed", 1, [])
     assert ("Approved in Tessera by sh, reviewer agent and " in pull["body"]) == (ending == "approve")
 
 
 def test_a_reviewer_that_was_added_later_sends_work_back_to_the_same_pull_request(
-    swarm: ForgeSwarm, cli: InProcess, tmp_path: Path
+    workers: ForgeWorkers, cli: InProcess, tmp_path: Path
 ) -> None:
-    swarm.sections["review"] = {"person": True}
-    swarm.rules = {"merge": True}
-    swarm.task("a", "echo 1 > a", "echo 2 > a")
-    swarm.run_until(lambda: "Do a" in cli.run("review", "list"))
+    workers.sections["review"] = {"person": True}
+    workers.rules = {"merge": True}
+    workers.task("a", "echo 1 > a", "echo 2 > a")
+    workers.run_until(lambda: "Do a" in cli.run("review", "list"))
     cli.run("review", "approve", "a")
-    pull = swarm.reach("a", "CI")
+    pull = workers.reach("a", "CI")
     assert "Approved in Tessera by " in pull["body"]
-    reviewer = Reviewer(swarm, tmp_path, changes("a", 1, "Use two."), APPROVE, person=True)
-    accept(swarm, pull)
+    reviewer = Reviewer(workers, tmp_path, changes("a", 1, "Use two."), APPROVE, person=True)
+    accept(workers, pull)
 
-    swarm.reach("a", "an answer", rounds=2)
-    assert "Use two." in swarm.prompts("a")[1]
+    workers.reach("a", "an answer", rounds=2)
+    assert "Use two." in workers.prompts("a")[1]
     assert "other tasks" not in cli.run("review", "show", "a") + reviewer.prompts[1]
-    swarm.team.close(pull["number"])
-    swarm.reach("a", "failed")
-    assert (len(swarm.team.pulls()), len(reviewer.prompts)) == (1, 2)
+    workers.team.close(pull["number"])
+    workers.reach("a", "failed")
+    assert (len(workers.team.pulls()), len(reviewer.prompts)) == (1, 2)
 
 
 def test_missing_ci_is_reported_early(
     project: Project, make_team: Callable[..., Team], cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tessera.landing.pull_requests.reconcile.CI_START_US", 0)
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.rules = {"merge": True}
-    swarm.task("a", "git rm -rq .github")
-    swarm.reach("a", "CI to start")
-    for text in (cli.run("status"), swarm.messages[-1]):
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.rules = {"merge": True}
+    workers.task("a", "git rm -rq .github")
+    workers.reach("a", "CI to start")
+    for text in (cli.run("status"), workers.messages[-1]):
         assert "No job has started. If the repository has no CI, set ci = false" in " ".join(text.split())
 
 
-def test_a_merged_task_is_redone_in_a_new_pull_request(swarm: ForgeSwarm, cli: InProcess) -> None:
-    swarm.rules = {"merge": True}
-    swarm.task("a", "echo 1 > one", "echo 2 > two")
-    first = swarm.reach("a", "CI")
+def test_a_merged_task_is_redone_in_a_new_pull_request(workers: ForgeWorkers, cli: InProcess) -> None:
+    workers.rules = {"merge": True}
+    workers.task("a", "echo 1 > one", "echo 2 > two")
+    first = workers.reach("a", "CI")
     assert "has a pull request" in cli.run("redo", "a", "Add two.", code=1)
-    accept(swarm, first)
-    swarm.run_until(lambda: swarm.status("a") == "landed")
+    accept(workers, first)
+    workers.run_until(lambda: workers.status("a") == "landed")
     cli.run("redo", "a", "Add two.")
-    assert swarm.reach("a", "CI", rounds=2)["number"] != first["number"]
+    assert workers.reach("a", "CI", rounds=2)["number"] != first["number"]
 
 
 def test_a_pull_request_on_a_red_branch_needs_an_agreement(project: Project, make_team) -> None:
     project.commit("test_files.py", TESTS)
     project.commit("old", "text")
     team = make_team("github", protected=False)
-    swarm = ForgeSwarm(project, team)
-    swarm.landing["check"] = UNITTEST
-    swarm.task("a", "touch new", "rm new; touch a")
+    workers = ForgeWorkers(project, team)
+    workers.landing["check"] = UNITTEST
+    workers.task("a", "touch new", "rm new; touch a")
 
-    swarm.run_until(lambda: project.store.questions(open=True).questions)
+    workers.run_until(lambda: project.store.questions(open=True).questions)
     (question,) = project.store.questions(open=True).questions
-    assert f"in 1 test: {NEW}" in swarm.prompts("a")[1]
+    assert f"in 1 test: {NEW}" in workers.prompts("a")[1]
     assert f"while it fails 1 test: {OLD}?" in question.question
     assert not team.pulls()
 
     project.store.answer(question.question_id, "allow")
-    assert swarm.reach("a", "CI")["state"] == "open"
+    assert workers.reach("a", "CI")["state"] == "open"

@@ -1,4 +1,4 @@
-"""A swarm follows a remote that other people push to, rewrite, protect or take offline."""
+"""A team follows a remote that other people push to, rewrite, protect or take offline."""
 
 from __future__ import annotations
 

@@ -24,14 +24,14 @@ def has_ever_had(project, name):
     ("strategy", "remove"),
     [("squash", amend_away), ("merge", drop), ("rebase", amend_away), (None, amend_away)],
 )
-def test_a_removed_file_stays_out_of_the_history(project, swarm, strategy, remove):
+def test_a_removed_file_stays_out_of_the_history(project, workers, strategy, remove):
     project.commit("staff.csv", "private")
-    swarm.task("a", "touch a.txt")
-    swarm.work()
+    workers.task("a", "touch a.txt")
+    workers.work()
     project.git("branch", "backup")
     remove(project, "staff.csv")
 
-    assert "landed: Do a (1 file)" in swarm.land(strategy=strategy)
+    assert "landed: Do a (1 file)" in workers.land(strategy=strategy)
 
     assert project.files() == ["README", "a.txt"]
     assert not has_ever_had(project, "staff.csv")
@@ -39,109 +39,109 @@ def test_a_removed_file_stays_out_of_the_history(project, swarm, strategy, remov
 
 
 @cases("push", None, "origin", always=2)
-def test_a_pull_with_rebase_causes_no_question(project, swarm, tmp_path, push):
+def test_a_pull_with_rebase_causes_no_question(project, workers, tmp_path, push):
     remote = SharedRemote(project, tmp_path)
     project.commit("mine", "one")
-    swarm.task("a", "echo two > mine")
-    swarm.work({"push": push})
+    workers.task("a", "echo two > mine")
+    workers.work({"push": push})
     remote.push("theirs")
     project.git("pull", "--quiet", "--rebase", "--autostash")
 
-    swarm.land(strategy="merge", push=push)
+    workers.land(strategy="merge", push=push)
 
     log = project.git("log", "--format=%s", "user-topic..main").splitlines()
     assert log == ["Do a", "Change mine", "Colleague adds theirs"]
     assert project.git("show", "main:mine") == "two"
 
 
-def test_a_colleagues_force_push_counts_although_the_local_branch_is_stale(project, swarm, tmp_path):
+def test_a_colleagues_force_push_counts_although_the_local_branch_is_stale(project, workers, tmp_path):
     project.commit("staff.csv", "private")
     remote = SharedRemote(project, tmp_path)
-    swarm.task("a", "touch a.txt")
-    swarm.work({"push": "origin"})
+    workers.task("a", "touch a.txt")
+    workers.work({"push": "origin"})
     remote.git("update-ref", "refs/heads/main", "main~")
 
-    swarm.land(push="origin")
+    workers.land(push="origin")
 
     assert remote.files() == {"a.txt"}
 
 
 @pytest.mark.parametrize("remove", [amend_away, drop])
-def test_a_repair_neither_sees_a_removed_file_nor_is_blamed_for_it(project, swarm, remove):
+def test_a_repair_neither_sees_a_removed_file_nor_is_blamed_for_it(project, workers, remove):
     project.commit("large", "x" * 20_000)
-    swarm.task("a", "touch a.txt broken", "test ! -e large; rm broken")
-    swarm.work()
+    workers.task("a", "touch a.txt broken", "test ! -e large; rm broken")
+    workers.work()
     remove(project, "large")
 
-    swarm.drain(strategy="merge", check="test ! -e broken", max_file_mb=0.01)
+    workers.drain(strategy="merge", check="test ! -e broken", max_file_mb=0.01)
 
-    assert swarm.errors("again1:a") == []
+    assert workers.errors("again1:a") == []
     assert project.files() == ["README", "a.txt"]
     assert not has_ever_had(project, "large")
     assert project.branches() == ["main"]
 
 
 @cases("strategy", "squash", "merge", always=2)
-def test_a_repair_does_not_undo_a_commit_that_the_user_has_restored(project, swarm, strategy):
+def test_a_repair_does_not_undo_a_commit_that_the_user_has_restored(project, workers, strategy):
     project.commit("mine", "text")
     restored = project.git("rev-parse", "main")
-    swarm.task("a", "touch a.txt broken", "rm broken")
-    swarm.work()
+    workers.task("a", "touch a.txt broken", "rm broken")
+    workers.work()
     drop(project, "mine")
-    swarm.land(check="test ! -e broken")
-    swarm.work({"strategy": strategy})
+    workers.land(check="test ! -e broken")
+    workers.work({"strategy": strategy})
     project.git("merge", "--quiet", "--ff-only", restored)
 
-    swarm.land(strategy=strategy)
+    workers.land(strategy=strategy)
 
     assert project.files() == ["README", "a.txt", "mine"]
 
 
-def test_an_edit_of_a_removed_file_is_a_conflict(project, swarm):
+def test_an_edit_of_a_removed_file_is_a_conflict(project, workers):
     project.commit("staff.csv", "private")
-    swarm.task("a", "echo more >> staff.csv; touch a.txt", "git rm -q staff.csv")
-    swarm.work()
+    workers.task("a", "echo more >> staff.csv; touch a.txt", "git rm -q staff.csv")
+    workers.work()
     amend_away(project, "staff.csv")
 
-    assert "Conflicts in staff.csv" in swarm.drain(strategy="squash")
+    assert "Conflicts in staff.csv" in workers.drain(strategy="squash")
 
     assert project.files() == ["README", "a.txt"]
 
 
-def test_a_repair_keeps_an_unpushed_commit_that_the_next_landing_pushes(project, swarm, tmp_path):
+def test_a_repair_keeps_an_unpushed_commit_that_the_next_landing_pushes(project, workers, tmp_path):
     remote = SharedRemote(project, tmp_path)
     project.commit("mine", "one")
-    swarm.task("a", "touch a.txt broken", "test -e mine; rm broken")
-    swarm.work({"push": "origin"})
+    workers.task("a", "touch a.txt broken", "test -e mine; rm broken")
+    workers.work({"push": "origin"})
     remote.push("theirs")
 
-    swarm.drain(push="origin", check="test ! -e broken")
+    workers.drain(push="origin", check="test ! -e broken")
 
     assert remote.files() == {"a.txt", "mine", "theirs"}
 
 
-def test_only_the_agents_own_edit_of_the_sandbox_settings_needs_approval(project, swarm):
+def test_only_the_agents_own_edit_of_the_sandbox_settings_needs_approval(project, workers):
     project.commit(".worktreeinclude", "old")
     project.commit(".worktreeinclude", "new")
-    swarm.task("a", "touch a.txt")
-    swarm.task("b", "echo old > .worktreeinclude")
-    swarm.work()
+    workers.task("a", "touch a.txt")
+    workers.task("b", "echo old > .worktreeinclude")
+    workers.work()
     project.git("commit", "--quiet", "--amend", "--only", "-m", "Reworded")
-    swarm.sandbox = {}
+    workers.sandbox = {}
 
-    assert "what the sandbox allows: .worktreeinclude" in swarm.land()
+    assert "what the sandbox allows: .worktreeinclude" in workers.land()
 
     assert [project.store.task(f"land:{name}").state for name in "ab"] == ["done", "waiting"]
 
 
-def test_a_refusal_outlasts_the_reason_for_the_question(project, swarm):
+def test_a_refusal_outlasts_the_reason_for_the_question(project, workers):
     project.git("switch", "--quiet", "--create", "feature")
     project.commit("unfinished", "Not for main.")
-    swarm.task("a", "touch a.txt")
-    swarm.work()
+    workers.task("a", "touch a.txt")
+    workers.work()
     project.git("switch", "--quiet", "main")
-    swarm.land()
+    workers.land()
     project.store.resume("land:a", "refuse")
     project.git("branch", "--quiet", "-D", "feature")
 
-    assert "will not land" in swarm.land()
+    assert "will not land" in workers.land()

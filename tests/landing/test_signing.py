@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.long_runs import cases
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.external
 
@@ -45,39 +45,39 @@ def signatures(project: Project) -> set[str]:
 
 @cases("strategy", None, "rebase", "squash", always=2)
 def test_a_remote_that_requires_signatures_accepts_the_work(
-    project: Project, swarm: Swarm, origin: Path, strategy: str | None
+    project: Project, workers: Workers, origin: Path, strategy: str | None
 ) -> None:
     """That includes a commit that the agent made without a signature, and work that was sent back."""
     project.write(f"{origin}/hooks/pre-receive", REFUSE_UNSIGNED, executable=True)
-    swarm.task("a", "echo a > shared.txt")
-    swarm.task(
+    workers.task("a", "echo a > shared.txt")
+    workers.task(
         "b", "echo b > shared.txt; git add .; git commit -nqm Own --no-gpg-sign", "echo both > shared.txt"
     )
-    swarm.task("c", "echo c > c.txt", depends_on=["a"])
+    workers.task("c", "echo c > c.txt", depends_on=["a"])
 
-    swarm.drain(strategy=strategy, push="origin")
+    workers.drain(strategy=strategy, push="origin")
 
     assert project.git("-C", str(origin), "show", "main:shared.txt", "main:c.txt") == "both\nc"
     assert signatures(project) == {"G"}
 
 
 @pytest.mark.parametrize("sign", [False, True])
-def test_the_setting_overrides_git_config(project: Project, swarm: Swarm, sign: bool) -> None:
+def test_the_setting_overrides_git_config(project: Project, workers: Workers, sign: bool) -> None:
     """`sign` applies whatever `commit.gpgSign` is."""
     project.git("config", "commit.gpgSign", str(not sign))
-    swarm.task("a", "echo one > a.txt")
+    workers.task("a", "echo one > a.txt")
 
-    swarm.drain(sign=sign)
+    workers.drain(sign=sign)
 
     assert signatures(project) == {"G" if sign else "N"}
 
 
-def test_a_broken_signer_only_warns_by_default(project: Project, swarm: Swarm, key: Path) -> None:
-    """Earlier releases never signed, so a swarm whose signer needs a passphrase keeps working."""
+def test_a_broken_signer_only_warns_by_default(project: Project, workers: Workers, key: Path) -> None:
+    """Earlier releases never signed, so a team whose signer needs a passphrase keeps working."""
     key.unlink()
-    swarm.task("a", "echo one > a.txt")
+    workers.task("a", "echo one > a.txt")
 
-    messages = swarm.drain()
+    messages = workers.drain()
 
     assert "unsigned" in messages
     assert signatures(project) == {"N"}
@@ -85,27 +85,27 @@ def test_a_broken_signer_only_warns_by_default(project: Project, swarm: Swarm, k
 
 @cases("strategy", "merge", "squash")
 def test_required_signing_waits_for_the_signer(
-    project: Project, swarm: Swarm, key: Path, strategy: str
+    project: Project, workers: Workers, key: Path, strategy: str
 ) -> None:
     """Nothing unsigned lands, no failure is counted, and the agent does not repeat its work."""
     locked = key.rename(key.with_name("locked"))
-    swarm.task("a", "echo one > a.txt")
+    workers.task("a", "echo one > a.txt")
 
-    swarm.drain(sign=True, strategy=strategy)
-    assert "sign" in swarm.problem()
+    workers.drain(sign=True, strategy=strategy)
+    assert "sign" in workers.problem()
     assert project.files() == ["README"]
     locked.rename(key)
-    swarm.drain(sign=True, strategy=strategy)
+    workers.drain(sign=True, strategy=strategy)
 
-    assert (signatures(project), len(swarm.prompts("a"))) == ({"G"}, 1)
+    assert (signatures(project), len(workers.prompts("a"))) == ({"G"}, 1)
 
 
-def test_a_refused_push_moves_no_branch(project: Project, swarm: Swarm, origin: Path) -> None:
+def test_a_refused_push_moves_no_branch(project: Project, workers: Workers, origin: Path) -> None:
     """With signing turned off, `main` must not get a commit that the remote will never accept."""
     project.write(f"{origin}/hooks/pre-receive", REFUSE_UNSIGNED, executable=True)
-    swarm.task("a", "echo one > a.txt")
+    workers.task("a", "echo one > a.txt")
 
-    swarm.drain(sign=False, push="origin")
+    workers.drain(sign=False, push="origin")
 
-    assert "is not signed" in swarm.errors("land:a")[-1]
+    assert "is not signed" in workers.errors("land:a")[-1]
     assert project.files() == ["README"]

@@ -14,7 +14,7 @@ from tessera.repository.git.checkout import Checkout
 from tests.support.long_runs import cases
 from tests.support.team import landings
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -115,16 +115,16 @@ def test_work_that_is_already_in_the_target_is_ticked_too(project: Project) -> N
 
 @pytest.mark.parametrize("check", ["exit 0", "! grep -F '[x] Login' PLAN.md"])
 def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
-    project: Project, swarm: Swarm, check: str
+    project: Project, workers: Workers, check: str
 ) -> None:
     project.commit("PLAN.md", "- [ ] Login\n  - [ ] Form")
     plan = reading.read(project.path / "PLAN.md")
     storing.store(project.store, plan, tasks.of(plan, "fixes"), "fixes")
 
-    swarm.work({"tick": True}, command="touch form")
-    messages = swarm.land(tick=True, check=check)
-    swarm.work({"tick": True}, command="touch form")
-    messages += swarm.land(tick=True, check=check)
+    workers.work({"tick": True}, command="touch form")
+    messages = workers.land(tick=True, check=check)
+    workers.work({"tick": True}, command="touch form")
+    messages += workers.land(tick=True, check=check)
 
     box = "x" if check == "exit 0" else " "
     assert (project.path / "PLAN.md").read_text() == f"- [{box}] Login\n  - [x] Form\n"
@@ -133,18 +133,18 @@ def test_a_parent_that_changes_nothing_is_ticked_after_its_part(
     assert project.store.counts().queues["fixes"].done == 2
 
 
-def test_a_task_is_ticked_after_a_requeue_and_a_send_back(project: Project, swarm: Swarm) -> None:
+def test_a_task_is_ticked_after_a_requeue_and_a_send_back(project: Project, workers: Workers) -> None:
     project.commit("PLAN.md", "- [ ] Alpha")
     (task,) = planned = tasks.of(plan := reading.read(project.path / "PLAN.md"), "fixes")
     storing.store(project.store, plan, planned, "fixes")
-    swarm.work(command="false")
+    workers.work(command="false")
     project.store.requeue(task.task_id)
-    swarm.work(command="touch alpha broken")
-    swarm.land(tick=True, check="test ! -e broken")
+    workers.work(command="touch alpha broken")
+    workers.land(tick=True, check="test ! -e broken")
     assert project.git("show", "main:PLAN.md") == "- [ ] Alpha"
 
-    swarm.work(command="rm broken")
-    swarm.land(tick=True, check="test ! -e broken")
+    workers.work(command="rm broken")
+    workers.land(tick=True, check="test ! -e broken")
 
     assert project.git("show", "main:PLAN.md") == "- [x] Alpha"
 

@@ -16,10 +16,10 @@ from tests.landing.gate_excerpts import read
 from tests.landing.gate_questions import answer
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.repository.forges.team import Team
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.landings import finish, land, outcome
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -87,36 +87,36 @@ def test_each_branch_of_a_batch_has_its_own_lines_even_without_gates(project: Pr
     assert "worth_reading" not in outcome(project, "b")
 
 
-def test_after_an_interrupted_landing(project: Project, swarm: Swarm) -> None:
+def test_after_an_interrupted_landing(project: Project, workers: Workers) -> None:
     project.commit("test_a.py", PY)
-    swarm.task("a", f"{UPDATE}; git commit -qam One; touch b; git add b; git commit -qm Two")
+    workers.task("a", f"{UPDATE}; git commit -qam One; touch b; git add b; git commit -qm Two")
     with mock.patch.object(MergeQueue, "_conclude", side_effect=GitKilled("killed")):
-        assert "landed:" not in swarm.drain(strategy="rebase")
+        assert "landed:" not in workers.drain(strategy="rebase")
 
-    swarm.land(strategy="rebase")
+    workers.land(strategy="rebase")
 
     assert outcome(project, "a")["worth_reading"] == [UPDATED]
 
 
-def test_after_a_person_has_allowed_it(project: Project, swarm: Swarm) -> None:
+def test_after_a_person_has_allowed_it(project: Project, workers: Workers) -> None:
     project.commit("test_a.py", PY)
-    swarm.task("a", "rm test_a.py; echo JUSTIFICATION: Obsolete.")
-    swarm.drain(gates=True)
+    workers.task("a", "rm test_a.py; echo JUSTIFICATION: Obsolete.")
+    workers.drain(gates=True)
     answer(project, "land:a", "allow")
 
-    assert f"{REMOVES}: test_a.py (test_add)\n    -def test_add" in swarm.drain(gates=True)
+    assert f"{REMOVES}: test_a.py (test_add)\n    -def test_add" in workers.drain(gates=True)
 
 
 def test_a_pull_request_that_updates_a_value_before_its_last_round(
     project: Project, make_team: Callable[..., Team]
 ) -> None:
     project.commit("test_a.py", PY)
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.landing["gates"] = True
-    swarm.task("a", UPDATE, "echo 4 > rate")
-    swarm.team.finish_ci(swarm.reach("a", "CI")["head"]["sha"], passed=False)
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.landing["gates"] = True
+    workers.task("a", UPDATE, "echo 4 > rate")
+    workers.team.finish_ci(workers.reach("a", "CI")["head"]["sha"], passed=False)
 
-    swarm.team.merge(swarm.reach("again1:a", "CI")["number"])
-    swarm.run_until(lambda: project.store.task("land:again1:a").state == "done")
+    workers.team.merge(workers.reach("again1:a", "CI")["number"])
+    workers.run_until(lambda: project.store.task("land:again1:a").state == "done")
 
     assert outcome(project, "again1:a")["worth_reading"] == [UPDATED]

@@ -61,5 +61,5 @@ def test_a_job_installs_only_its_own_tools(job):
     commands = commands_of(f"test-{job}")
 
     assert set(re.findall(r"'\.\[test-(.*?)\]'", commands)) == {job}
-    assert ("make.programs gitea" in commands) == (job == "swarm")
-    assert (".venv/agents" in commands) == (job in ("agents", "swarm"))
+    assert ("make.programs gitea" in commands) == (job == "team")
+    assert (".venv/agents" in commands) == (job in ("agents", "team"))

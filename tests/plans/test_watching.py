@@ -17,9 +17,9 @@ from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.repository import Repository
 from tessera.team.supervisor import plan_record
 from tessera.team.supervisor.advice import Advice
-from tessera.team.supervisor.up import RunningSwarm
+from tessera.team.supervisor.up import RunningTeam
 from tests.support.team.cli_runner import advice_in
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.support.team.terminal_job import shell_in
 from tests.support.waiting import until
 
@@ -40,8 +40,8 @@ tasks.md was edited (1 to add, 1 to cancel, 1 to change):
 APPLY = "tessera up tasks.md --apply"
 
 
-class WatchedSwarm:
-    """A swarm without agents, whose plan is polled by the test."""
+class WatchedWorkers:
+    """A team without agents, whose plan is polled by the test."""
 
     def __init__(self, project, cli):
         self.project = project
@@ -52,9 +52,11 @@ class WatchedSwarm:
         project.write(file, text)
         self.cli.run("up", plan or file, *flags)
         self.lines = []
-        swarm = config.read(project.path / config.FILE)
+        workers = config.read(project.path / config.FILE)
         repository = Repository(project.path, real_runtime())
-        self.watch = watched_plans.WatchedPlans(swarm, repository, project.store, Advice(), self.lines.append)
+        self.watch = watched_plans.WatchedPlans(
+            workers, repository, project.store, Advice(), self.lines.append
+        )
         self.watch.start(None, project.env["TESSERA_STORE"])
 
     def edit(self, text, file="tasks.md"):
@@ -77,9 +79,9 @@ def watched(project, cli, monkeypatch):
     project.write_config({"command": "true"})
     monkeypatch.chdir(project.path)
     monkeypatch.setenv("XDG_STATE_HOME", project.env["XDG_STATE_HOME"])
-    monkeypatch.setattr(RunningSwarm, "run", lambda *_, **__: True)
+    monkeypatch.setattr(RunningTeam, "run", lambda *_, **__: True)
     monkeypatch.setattr(watched_plans, "REST_FACTOR", 0)
-    return WatchedSwarm(project, cli)
+    return WatchedWorkers(project, cli)
 
 
 def test_an_edit_is_reported_once_and_applied_by_the_printed_command(watched, cli):
@@ -130,9 +132,9 @@ def test_an_edit_of_a_started_item_is_refused_with_a_command_that_works(watched,
     if stage == "running":
         project.store.claim("fixes", "w")
     else:
-        swarm = Swarm(project)
-        swarm.scripts(task_id, "echo home > home")
-        swarm.work()
+        workers = Workers(project)
+        workers.scripts(task_id, "echo home > home")
+        workers.work()
         assert f"tessera tasks cancel {task_id}" in watched.edit("- [x] Add the help page")
     (cancel,) = advice_in(watched.edit("- [x] Add the home page"))
     (deliver,) = advice_in(watched.edit("- [ ] Add the home page\n  In blue."))
@@ -219,9 +221,9 @@ def test_an_edit_of_a_stopped_item_is_refused_with_a_command_that_works(watched,
 def test_a_new_dependency_on_work_that_has_yet_to_land_is_an_edit(watched, project, cli):
     watched.start("- [ ] Add the home page id=home")
     home = watched.tasks()["home"].task_id
-    swarm = Swarm(project)
-    swarm.scripts(home, "echo home > home")
-    swarm.work()
+    workers = Workers(project)
+    workers.scripts(home, "echo home > home")
+    workers.work()
     for option in ("", "after=home"):
         assert APPLY in watched.edit(f"- [ ] Add the home page id=home\n- [ ] Add the help page {option}")
         cli.paste(APPLY)
@@ -325,9 +327,9 @@ def test_a_number_is_no_plan_item_in_a_store_whose_ids_are_numbers(watched, proj
 
 def test_rerun_accepts_a_number(watched, project, cli):
     watched.start("- [ ] Add the home page")
-    swarm = Swarm(project)
-    swarm.scripts(watched.tasks()["home"].task_id, "echo home > home")
-    swarm.drain()
+    workers = Workers(project)
+    workers.scripts(watched.tasks()["home"].task_id, "echo home > home")
+    workers.drain()
     project.git("update-ref", "refs/heads/main", "main~")
     assert "add     #1 Add the home page" in cli.paste(f"{APPLY} --rerun 1")
 

@@ -24,8 +24,8 @@ EDIT = "echo $TESSERA_TASK_ID > $TESSERA_TASK_ID"
 
 
 @pytest.fixture(autouse=True)
-def internet(project, swarm, tmp_path, monkeypatch):
-    swarm.sandbox = {"read": [str(tmp_path / "scripts")], "write": [str(tmp_path / "scripts")]}
+def internet(project, workers, tmp_path, monkeypatch):
+    workers.sandbox = {"read": [str(tmp_path / "scripts")], "write": [str(tmp_path / "scripts")]}
     with mock_internet.serving(tmp_path) as server:
         project.env |= server.env
         for name, value in server.env.items():
@@ -44,54 +44,56 @@ def answer(project, text):
 
 
 @pytest.mark.parametrize("step", ["setup", "agent", "silent agent", "gives up", "asks", "hook", "check"])
-def test_one_answer_allows_what_a_step_needs(project, swarm, internet, step):
+def test_one_answer_allows_what_a_step_needs(project, workers, internet, step):
     scripts = {
         "agent": [f"{FETCH}; {EDIT}"] * 2,
         "silent agent": [f"curl -fs http://cdn.test; {EDIT}"] * 2,
         "gives up": [f"{TELEMETRY}; {FETCH} || echo 'FAILED: cdn.test is blocked'", f"{FETCH}; {EDIT}"],
         "asks": [f"{TELEMETRY}; {FETCH} || echo 'NEED INPUT: may I use cdn.test?'", f"{FETCH}; {EDIT}"],
     }.get(step, [f"{TELEMETRY}; {EDIT}"])
-    swarm.workspace = {"setup": FETCH} if step == "setup" else {}
+    workers.workspace = {"setup": FETCH} if step == "setup" else {}
     check = FETCH if step == "check" else "true"
     if step == "hook":
         project.write(".git/hooks/pre-commit", f"#!/bin/sh\n{FETCH}", executable=True)
         project.user.record()
     for name in "ab":
-        swarm.task(name, *scripts)
+        workers.task(name, *scripts)
 
-    assert "connect to cdn.test:80?" in swarm.drain(check=check)
+    assert "connect to cdn.test:80?" in workers.drain(check=check)
     assert (internet.reached, len(questions(project))) == (set(), 2)
     assert "connect to cdn.test:80?\nThe sandbox blocked that, and " in answer(project, "allow")
-    swarm.drain(check=check)
+    workers.drain(check=check)
 
     assert {"a", "b"} <= set(project.files())
-    assert (questions(project), swarm.errors("a"), internet.reached) == ([], [], {"cdn.test"})
-    assert len(swarm.prompts("a")) == len(scripts)
+    assert (questions(project), workers.errors("a"), internet.reached) == ([], [], {"cdn.test"})
+    assert len(workers.prompts("a")) == len(scripts)
 
 
-def test_a_check_that_hides_the_cause_asks_if_the_target_fails_too(project, swarm):
+def test_a_check_that_hides_the_cause_asks_if_the_target_fails_too(project, workers):
     check = "curl -fs http://cdn.test || { echo 1 failed; false; }"
-    swarm.task("a", EDIT)
-    swarm.drain(check=check)
+    workers.task("a", EDIT)
+    workers.drain(check=check)
     assert "cdn.test:80" in answer(project, "allow")
-    swarm.drain(check=check)
+    workers.drain(check=check)
     assert "a" in project.files()
 
 
-def test_a_refusal_is_remembered_and_shown_with_the_failure(project, swarm, internet):
-    swarm.task("a", FETCH, FETCH, EDIT)
-    swarm.drain()
+def test_a_refusal_is_remembered_and_shown_with_the_failure(project, workers, internet):
+    workers.task("a", FETCH, FETCH, EDIT)
+    workers.drain()
     answer(project, "refuse")
-    swarm.drain()
-    (error,) = swarm.errors("a")
+    workers.drain()
+    (error,) = workers.errors("a")
     assert 'The sandbox blocked connections to "cdn.test:80"' in error
     assert ("a" in project.files(), questions(project), internet.reached) == (True, [], set())
 
 
-def test_telemetry_raises_no_question_even_if_something_else_fails(project, swarm, internet):
-    swarm.workspace = {"setup": TELEMETRY}
-    swarm.task("a", f"{TELEMETRY}; echo 'out of ideas' >&2; false", "echo 1 > wrong", "rm wrong; echo 1 > a")
-    swarm.drain(check=f"{TELEMETRY}; test ! -e wrong || {{ echo 1 failed; false; }}")
+def test_telemetry_raises_no_question_even_if_something_else_fails(project, workers, internet):
+    workers.workspace = {"setup": TELEMETRY}
+    workers.task(
+        "a", f"{TELEMETRY}; echo 'out of ideas' >&2; false", "echo 1 > wrong", "rm wrong; echo 1 > a"
+    )
+    workers.drain(check=f"{TELEMETRY}; test ! -e wrong || {{ echo 1 failed; false; }}")
     assert ("a" in project.files(), project.store.questions().questions, internet.reached) == (
         True,
         [],
@@ -99,14 +101,14 @@ def test_telemetry_raises_no_question_even_if_something_else_fails(project, swar
     )
 
 
-def test_a_host_in_a_landed_lock_file_needs_an_answer(project, swarm, internet):
+def test_a_host_in_a_landed_lock_file_needs_an_answer(project, workers, internet):
     lock = '{"a": {"resolved": "http://%s/a.tgz"}}'
     project.commit("package-lock.json", lock % "known.test")
-    swarm.task("a", f"curl -fsS http://known.test; echo '{lock % 'cdn.test'}' > package-lock.json")
-    swarm.drain()
+    workers.task("a", f"curl -fsS http://known.test; echo '{lock % 'cdn.test'}' > package-lock.json")
+    workers.drain()
     assert "cdn.test" in (project.path / "package-lock.json").read_text()
-    swarm.task("b", FETCH)
-    swarm.drain()
+    workers.task("b", FETCH)
+    workers.drain()
     assert (len(questions(project)), internet.reached) == (1, {"known.test"})
 
 
@@ -119,31 +121,31 @@ def test_a_host_in_a_landed_lock_file_needs_an_answer(project, swarm, internet):
     ],
 )
 def test_hosts_adds_to_the_detected_ones_and_a_list_replaces_them(
-    project, swarm, internet, settings, reached
+    project, workers, internet, settings, reached
 ):
     project.commit("requirements.txt", "--index-url http://known.test/simple")
-    swarm.sandbox |= settings
-    swarm.task("a", f"{FETCH} || true; curl -fsS http://known.test; {EDIT}", EDIT)
-    swarm.drain()
+    workers.sandbox |= settings
+    workers.task("a", f"{FETCH} || true; curl -fsS http://known.test; {EDIT}", EDIT)
+    workers.drain()
     assert (internet.reached, project.store.questions().questions) == (reached, [])
 
 
 @pytest.mark.parametrize("has_raw_sockets", [True, False])
-def test_the_users_port_needs_an_answer(project, swarm, internet, monkeypatch, has_raw_sockets):
+def test_the_users_port_needs_an_answer(project, workers, internet, monkeypatch, has_raw_sockets):
     connect = f"{PYTHON} -c \"import socket; socket.create_connection(('localhost', $(cat port)))\""
     if not has_raw_sockets:
         create = Namespace.create
         monkeypatch.setattr(Namespace, "create", lambda self, _: create(self, []))
         connect = f"{connect} || {{ echo refused: localhost:$(cat port); false; }}"
     project.commit("port", str(internet.port))
-    swarm.task("a", EDIT)
-    swarm.drain(check=connect)
+    workers.task("a", EDIT)
+    workers.drain(check=connect)
     assert f"localhost:{internet.port}?\nThey would use your own server" in answer(project, "allow")
-    swarm.drain(check=connect)
+    workers.drain(check=connect)
     assert "a" in project.files()
 
 
-def test_a_check_does_not_reuse_the_users_server(project, swarm, internet):
+def test_a_check_does_not_reuse_the_users_server(project, workers, internet):
     """Like Playwright, it starts its own server if none responds. That one serves the broken branch."""
     project.commit(
         "check.py",
@@ -154,16 +156,16 @@ def test_a_check_does_not_reuse_the_users_server(project, swarm, internet):
         "    assert open('page').read() != 'broken\\n', f'connected to {address}'",
     )
     project.commit("page", "fine")
-    swarm.task("a", "echo broken > page", "echo repaired > page")
-    swarm.drain(check=f"{PYTHON} check.py")
+    workers.task("a", "echo broken > page", "echo repaired > page")
+    workers.drain(check=f"{PYTHON} check.py")
     assert ((project.path / "page").read_text(), project.store.questions().questions) == ("repaired\n", [])
 
 
-def test_the_mirror_in_an_ignored_npmrc_works_without_its_token(project, swarm, internet):
+def test_the_mirror_in_an_ignored_npmrc_works_without_its_token(project, workers, internet):
     project.commit(".gitignore", ".npmrc")
     project.write(".npmrc", "registry=http://mirror.test/\n//mirror.test/:_authToken=a-dummy-secret")
-    swarm.task("a", "cp ~/.npmrc seen; curl -fsS http://mirror.test")
-    swarm.drain()
+    workers.task("a", "cp ~/.npmrc seen; curl -fsS http://mirror.test")
+    workers.drain()
     seen = (project.path / "seen").read_text()
     assert (seen.endswith("registry=http://mirror.test/\n"), internet.reached) == (True, {"mirror.test"})
 
@@ -210,13 +212,13 @@ def test_a_lead_hears_of_a_host_that_the_consent_does_not_cover(project, team, i
     assert "It has landed" in lead.result(task_id)
 
 
-def test_a_reviewers_failure_names_the_blocked_host(project, swarm, cli):
-    swarm.sections = {"review": {"command": "curl -fs http://cdn.test/file"}}
-    swarm.task("a", EDIT)
+def test_a_reviewers_failure_names_the_blocked_host(project, workers, cli):
+    workers.sections = {"review": {"command": "curl -fs http://cdn.test/file"}}
+    workers.task("a", EDIT)
 
-    swarm.drain(check="true")
+    workers.drain(check="true")
 
     while not questions(project):  # the review is retried before a person is asked
-        swarm.land(check="true")
+        workers.land(check="true")
 
     assert 'blocked connections to "cdn.test:80"' in " ".join(cli.run("answer", "a").split())

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.team.project import Project
 from tests.support.team.scripted_reviewer import APPROVE, Reviewer
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.external
 
@@ -20,8 +20,8 @@ SUBMODULE = ("-c", "protocol.file.allow=always", "submodule", "--quiet")
 
 
 @pytest.fixture(autouse=True)
-def sandbox(swarm: Swarm, tmp_path: Path) -> None:
-    swarm.sandbox = {"enabled": True, "write": [str(tmp_path / "scripts")]}
+def sandbox(workers: Workers, tmp_path: Path) -> None:
+    workers.sandbox = {"enabled": True, "write": [str(tmp_path / "scripts")]}
 
 
 def add_submodules(project: Project, origins: Path, kind: str = "named") -> None:
@@ -45,30 +45,30 @@ def add_submodules(project: Project, origins: Path, kind: str = "named") -> None
 
 
 @pytest.mark.parametrize("kind", ["named", "shallow", "partial"])
-def test_submodules_need_no_network(project: Project, swarm: Swarm, tmp_path: Path, kind: str) -> None:
+def test_submodules_need_no_network(project: Project, workers: Workers, tmp_path: Path, kind: str) -> None:
     def snapshot() -> dict[Path, int]:
         files = (file for name in (".git/modules", "vendor") for file in (project.path / name).rglob("*"))
         return {file: file.stat().st_ctime_ns for file in files if file.is_file()}
 
     add_submodules(project, tmp_path / "origins", kind)
     before = snapshot()
-    swarm.workspace = {"setup": UPDATE}
-    swarm.task("a", f"{HAS_SUBMODULES} && echo a > a.txt")
-    swarm.drain(check=HAS_SUBMODULES)
+    workers.workspace = {"setup": UPDATE}
+    workers.task("a", f"{HAS_SUBMODULES} && echo a > a.txt")
+    workers.drain(check=HAS_SUBMODULES)
     assert project.holds("main:a.txt")
     assert not project.worktree_path("a+1").exists()
     assert snapshot() == before
 
 
-def test_a_reviewer_has_the_submodules(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+def test_a_reviewer_has_the_submodules(project: Project, workers: Workers, tmp_path: Path) -> None:
     add_submodules(project, tmp_path / "origins")
-    reviewer = Reviewer(swarm, tmp_path / "scripts", f"ls vendor/lib/inner > $here/files; {APPROVE}")
-    swarm.task("a", "echo a > a.txt")
-    swarm.drain()
+    reviewer = Reviewer(workers, tmp_path / "scripts", f"ls vendor/lib/inner > $here/files; {APPROVE}")
+    workers.task("a", "echo a > a.txt")
+    workers.drain()
     assert "README" in (reviewer.directory / "files").read_text()
 
 
-def test_the_check_follows_the_users_submodules(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+def test_the_check_follows_the_users_submodules(project: Project, workers: Workers, tmp_path: Path) -> None:
     """It needs no setup command, and finds a commit that only the checkout has."""
     add_submodules(project, tmp_path / "origins")
     project.git("config", "submodule.active", ".")
@@ -76,13 +76,13 @@ def test_the_check_follows_the_users_submodules(project: Project, swarm: Swarm, 
     for name in "ab":
         project.git("-C", "vendor/lib", "commit", "--allow-empty", "-m", name)
         project.git("commit", "-m", "Update lib", "--", "vendor/lib")
-        swarm.task(name, f"echo text > {name}.txt")
-        swarm.drain(check=f"{HAS_SUBMODULES} && test $(git -C vendor/lib log -1 --format=%s) = {name}")
+        workers.task(name, f"echo text > {name}.txt")
+        workers.drain(check=f"{HAS_SUBMODULES} && test $(git -C vendor/lib log -1 --format=%s) = {name}")
         assert project.holds(f"main:{name}.txt")
 
 
 def test_a_submodule_entry_reaches_no_other_repository(
-    project: Project, swarm: Swarm, tmp_path: Path
+    project: Project, workers: Workers, tmp_path: Path
 ) -> None:
     add_submodules(project, tmp_path / "origins")
     project.git("clone", "--quiet", ".", "private")
@@ -92,12 +92,14 @@ def test_a_submodule_entry_reaches_no_other_repository(
     project.git("config", "-f", ".gitmodules", "submodule.private.url", str(project.path / "private"))
     project.git("commit", "-m", "Add an entry", "--", "private", ".gitmodules")
     is_hidden = f"! {UPDATE} private && test ! -e private/README"
-    swarm.task("a", f"{is_hidden} && echo a > a.txt")
-    swarm.drain(check=is_hidden)
+    workers.task("a", f"{is_hidden} && echo a > a.txt")
+    workers.drain(check=is_hidden)
     assert project.holds("main:a.txt")
 
 
-def test_only_links_that_the_user_lists_become_files(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+def test_only_links_that_the_user_lists_become_files(
+    project: Project, workers: Workers, tmp_path: Path
+) -> None:
     (outside := tmp_path / "outside").write_text("value")
     project.commit(".gitignore", ".env*\nunlisted*\ntools/")
     project.commit(".worktreeinclude", "unlisted-link")
@@ -116,9 +118,9 @@ def test_only_links_that_the_user_lists_become_files(project: Project, swarm: Sw
         (project.path / name).symlink_to(target)
     project.git("add", "committed-*")
     project.git("commit", "-m", "Add links", "--", "committed-*")
-    swarm.workspace = {"copy": [".env*", "tools"]}
-    swarm.task("a", "find .env* unlisted* tools -type f > a.txt")
-    swarm.drain(check="grep value .env")
+    workers.workspace = {"copy": [".env*", "tools"]}
+    workers.task("a", "find .env* unlisted* tools -type f > a.txt")
+    workers.drain(check="grep value .env")
     assert project.git("show", "main:a.txt").split() == [".env", ".env.chain"]
 
 

@@ -17,7 +17,7 @@ from tessera.team.agents.live.terminal import Terminal
 from tests.repository.forges.serving import Server
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.support.waiting import until
 
 SECRET = "value-that-must-not-leak"
@@ -36,7 +36,7 @@ PROBE = f"env | grep -q ^KEPT=yes && ! (env; git config --list; git remote -v) |
     ],
 )
 def test_no_setting_passes_the_token_to_a_worktree(
-    project: Project, swarm: Swarm, sandbox: dict[str, object]
+    project: Project, workers: Workers, sandbox: dict[str, object]
 ) -> None:
     project.write_config(forge=FORGE)
     project.env |= {"OWN_TOKEN": SECRET, "GH_TOKEN": "short", "COPY": f"Bearer {SECRET}", "KEPT": "yes"}
@@ -44,12 +44,12 @@ def test_no_setting_passes_the_token_to_a_worktree(
     project.git("config", f"url.https://other-{SECRET}@forge.invalid/.insteadOf", "forge:")
     project.git("config", "http.https://forge.invalid/.extraHeader", f"Authorization: other-{SECRET}")
     project.write(".git/hooks/pre-commit", f"#!/bin/sh\n{PROBE}\n", executable=True)
-    swarm.sandbox = sandbox
-    swarm.workspace = {"setup": PROBE, "env": {"RENAMED": "${OWN_TOKEN}", "GITEA_TOKEN": "literal"}}
-    swarm.task("probe")
-    swarm.work(command=f"sh -c {shlex.quote(PROBE)} && git remote get-url origin > url")
-    swarm.land(check=PROBE, hooks=True)
-    assert swarm.errors("probe") == []
+    workers.sandbox = sandbox
+    workers.workspace = {"setup": PROBE, "env": {"RENAMED": "${OWN_TOKEN}", "GITEA_TOKEN": "literal"}}
+    workers.task("probe")
+    workers.work(command=f"sh -c {shlex.quote(PROBE)} && git remote get-url origin > url")
+    workers.land(check=PROBE, hooks=True)
+    assert workers.errors("probe") == []
     assert project.git("show", "main:url").strip() == "https://forge.invalid/team/project.git"
 
 

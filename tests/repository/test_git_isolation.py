@@ -22,7 +22,7 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.git.worktree import Worktree
 from tests.support.team import git_crypt
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 COMMIT = "git add --all; git commit --no-verify -qm"
 # `trap_at FILE NAME` writes a program that creates the marker NAME.
@@ -72,7 +72,7 @@ def begin(project: Project) -> tuple[Repository, Worktree]:
 
 
 @pytest.mark.parametrize("is_sandboxed", [pytest.param(True, marks=pytest.mark.external), False])
-def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is_sandboxed: bool) -> None:
+def test_no_trap_is_triggered(project: Project, workers: Workers, tmp_path: Path, is_sandboxed: bool) -> None:
     """The user's own filter and merge driver still run, in the version that the checkout has."""
     (outside := tmp_path / "outside").mkdir()
     (outside / "victim").write_text("intact")
@@ -94,27 +94,27 @@ def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is
     for key, value in USERS_SETTINGS.items():
         project.git("config", key, value)
     project.env["PATH"] = f"bin:{project.env['PATH']}"
-    swarm.sandbox = {"enabled": is_sandboxed, "write": [str(tmp_path / "scripts")]}
+    workers.sandbox = {"enabled": is_sandboxed, "write": [str(tmp_path / "scripts")]}
     prelude = PRELUDE.format(outside=outside)
     nested = f"cd lib; git init -q; echo one > a; {COMMIT} One; poison $PWD/.git nested; echo two > a"
-    swarm.task("a", f"{prelude}{nested}", prelude + "\n".join(TRAPS.values()))
+    workers.task("a", f"{prelude}{nested}", prelude + "\n".join(TRAPS.values()))
 
-    swarm.work()
+    workers.work()
     project.git("merge", "--quiet", "--ff-only", "later")
     project.git("switch", "--quiet", "--detach")  # the user's own git would run the scripts once they land
     in_submodule = 'cd lib; git diff --quiet HEAD; poison "$(git rev-parse --absolute-git-dir)" submodule'
     check = f"{prelude}set -e; test ! -e new/README; ({in_submodule}); poison $own check; touch lib/README"
     project.env["PATH"] = os.environ["PATH"]
-    swarm.land(into="main", check=check)
+    workers.land(into="main", check=check)
     if is_sandboxed:  # the branch changes the user's scripts
         project.store.resume("land:a", "allow")
-        swarm.land(into="main", check=check)
-    swarm.task("b", "echo one > b.txt")
-    swarm.drain(into="main", check="test -e lib/README")
+        workers.land(into="main", check=check)
+    workers.task("b", "echo one > b.txt")
+    workers.drain(into="main", check="test -e lib/README")
 
     assert sorted(file.name for file in outside.iterdir()) == ["pipe", "victim"]
     assert (outside / "victim").read_text() == "intact"
-    assert ["lib is a submodule" in error for error in swarm.errors("a")] == [True]
+    assert ["lib is a submodule" in error for error in workers.errors("a")] == [True]
     assert project.git("show", "main:a.upper", "main:a.both", "main:b.txt") == "QUIET\nuser\nagent\none"
     assert "Hooked" in project.git("log", "-1", project.outputs("a")[-1]["commit"])
     assert "other" not in project.git("--git-dir", str(project.state / "git"), "branch")
@@ -122,7 +122,7 @@ def test_no_trap_is_triggered(project: Project, swarm: Swarm, tmp_path: Path, is
 
 @pytest.mark.external
 def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
-    project: Project, swarm: Swarm, tmp_path: Path
+    project: Project, workers: Workers, tmp_path: Path
 ) -> None:
     """The agent commits LFS and git-crypt files itself, without signing. Husky's hook checks the result."""
     project.git("lfs", "install", "--local")
@@ -144,8 +144,8 @@ def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
         "gpg.program": "false",
     }.items():
         project.git("config", key, value)
-    swarm.sandbox = {"write": [str(tmp_path / "scripts")]}
-    swarm.task(
+    workers.sandbox = {"write": [str(tmp_path / "scripts")]}
+    workers.task(
         "a",
         "rm old.*; git checkout -q .; cat old.bin old.secret; git describe --tags main;"
         " git config remote.origin.url; git config --list | grep hunter2 || true;"
@@ -153,7 +153,7 @@ def test_a_sandbox_gets_settings_hooks_and_files_but_no_credentials(
         f" seq 1000 > new.bin; echo marlin > new.secret; touch report a.log; {COMMIT} Own; rm new.bin",
     )
 
-    swarm.work()
+    workers.work()
 
     (output,) = project.outputs("a")
     assert output["answer"].split() == [

@@ -18,23 +18,23 @@ from tessera.repository.git.repository import Repository
 from tessera.repository.processes import strays
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 
 @pytest.mark.external
 def test_landed_hooks_do_not_run_and_lfs_files_are_uploaded(
-    project: Project, swarm: Swarm, origin: Path, tmp_path: Path
+    project: Project, workers: Workers, origin: Path, tmp_path: Path
 ) -> None:
     project.git("lfs", "install", "--local")
     project.commit(".gitattributes", "*.bin filter=lfs -text")
-    swarm.sandbox = {"write": [str(tmp_path / "scripts")]}
-    swarm.task("a", f"echo 'touch {tmp_path}/marker' > script; echo 'not pushed yet' > agents.bin")
-    swarm.work()
+    workers.sandbox = {"write": [str(tmp_path / "scripts")]}
+    workers.task("a", f"echo 'touch {tmp_path}/marker' > script; echo 'not pushed yet' > agents.bin")
+    workers.work()
     project.git("push", "--quiet", "--no-verify", "origin", "main")
     project.write(".git/hooks/pre-push", "#!/bin/sh\nread _ id _; git show $id:script | sh", executable=True)
     project.write(".git/hooks/post-merge", "#!/bin/sh\nsh script", executable=True)
 
-    messages = swarm.land(push="origin")
+    messages = workers.land(push="origin")
 
     assert (project.path / "script").exists()
     assert not (tmp_path / "marker").exists()
@@ -45,17 +45,17 @@ def test_landed_hooks_do_not_run_and_lfs_files_are_uploaded(
 @pytest.mark.external
 @pytest.mark.parametrize("strategy", ["merge", "squash"])
 def test_the_users_commits_wait_for_their_hook(
-    project: Project, swarm: Swarm, origin: Path, tmp_path: Path, strategy: str
+    project: Project, workers: Workers, origin: Path, tmp_path: Path, strategy: str
 ) -> None:
     project.write(".git/hooks/pre-push", "#!/bin/sh\nexit 1", executable=True)
     project.commit("private", "not for the remote")
-    swarm.sandbox = {"write": [str(tmp_path / "scripts")]}
-    swarm.task("a", "echo a > a")
+    workers.sandbox = {"write": [str(tmp_path / "scripts")]}
+    workers.task("a", "echo a > a")
     before = project.git("-C", str(origin), "for-each-ref")
 
-    swarm.drain(push="origin", strategy=strategy)
+    workers.drain(push="origin", strategy=strategy)
 
-    assert "Push them first: git push origin main" in swarm.problem()
+    assert "Push them first: git push origin main" in workers.problem()
     remote = Repository(project.path, real_runtime(), config.Landing(push="origin")).remote
     assert remote is not None
     with pytest.raises(GitError, match="Push them first"):
@@ -63,14 +63,14 @@ def test_the_users_commits_wait_for_their_hook(
     assert project.git("-C", str(origin), "for-each-ref") == before
 
     project.git("push", "--quiet", "--no-verify", "origin", "main")
-    swarm.drain(push="origin", strategy=strategy)
+    workers.drain(push="origin", strategy=strategy)
 
     assert project.git("-C", str(origin), "show", "main:a") == "a"
 
 
 @pytest.mark.external
 def test_a_change_to_a_program_of_git_needs_its_own_approval(
-    project: Project, swarm: Swarm, tmp_path: Path
+    project: Project, workers: Workers, tmp_path: Path
 ) -> None:
     """Neither the approval of another question nor that of an earlier commit counts."""
     project.commit("tools/clean", "cat")
@@ -78,24 +78,24 @@ def test_a_change_to_a_program_of_git_needs_its_own_approval(
     project.git("config", "include.path", "../shared.config")
     project.git("switch", "--quiet", "--create", "feature")
     project.commit("unfinished", "Not for main.")
-    swarm.sandbox = {"write": [str(tmp_path / "scripts")]}
-    swarm.task("a", "echo tac > tools/clean; touch shared.config bad", "echo rev > tools/clean; rm bad")
-    swarm.work()
+    workers.sandbox = {"write": [str(tmp_path / "scripts")]}
+    workers.task("a", "echo tac > tools/clean; touch shared.config bad", "echo rev > tools/clean; rm bad")
+    workers.work()
     project.git("switch", "--quiet", "main")
 
     def answer(text: str) -> str:
-        swarm.land(check="test ! -e bad")
+        workers.land(check="test ! -e bad")
         (question,) = project.store.questions(open=True).questions
         project.store.answer(question.question_id, text)
         return question.question
 
     assert "Change unfinished" in answer("allow")
     assert answer("allow").endswith("'shared.config', 'tools/clean'")
-    assert "sent back" in swarm.land(check="test ! -e bad")
+    assert "sent back" in workers.land(check="test ! -e bad")
     project.git("merge", "--quiet", "--ff-only", "feature")
-    swarm.work()
+    workers.work()
     assert "'tools/clean'" in answer("refuse")
-    swarm.land()
+    workers.land()
 
     assert project.git("show", "main:tools/clean") == "cat"
     assert project.store.questions(open=True).questions == []

@@ -1,4 +1,4 @@
-"""How many git processes a swarm starts."""
+"""How many git processes a team starts."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tests.support.team import git_crypt
 from tests.support.team.project import AGENT, IDENTITY, Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.slow
 
@@ -63,11 +63,13 @@ def landed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
         project.git("config", name, value)
     for name in ("post-checkout", "post-merge", "post-commit"):
         project.write(f".git/hooks/{name}", "#!/bin/sh\nnode_modules/.bin/setup", executable=True)
-    swarm = Swarm(project)
-    swarm.task("a", "mkdir docs; cp lib/old.txt docs; echo two > lib/edited.txt; echo one > 'größe [1].txt'")
+    workers = Workers(project)
+    workers.task(
+        "a", "mkdir docs; cp lib/old.txt docs; echo two > lib/edited.txt; echo one > 'größe [1].txt'"
+    )
 
     with project.store:
-        swarm.drain(check="test -f lib/old.txt")
+        workers.drain(check="test -f lib/old.txt")
         unmounted.rename(drive)
         yield project
     project.user.verify()
@@ -125,28 +127,30 @@ def test_a_worktree_on_an_unmounted_drive_survives(landed: Project) -> None:
     assert landed.git("-C", str(landed.path.with_name("drive")), "log", "-1", "--format=%s") == "Mine"
 
 
-def test_git_crypt_files_are_readable_and_land_encrypted(project: Project, swarm: Swarm) -> None:
+def test_git_crypt_files_are_readable_and_land_encrypted(project: Project, workers: Workers) -> None:
     """Agents and the check get plain text. Neither a commit nor the store gets it."""
     git_crypt.init(project)
     project.commit(".gitattributes", "*.secret filter=git-crypt diff=git-crypt")
     project.commit("old.secret", "swordfish")
-    swarm.task("a", "grep -q swordfish old.secret; echo marlin > new.secret")
+    workers.task("a", "grep -q swordfish old.secret; echo marlin > new.secret")
 
-    swarm.drain(check="grep -q marlin new.secret")
+    workers.drain(check="grep -q marlin new.secret")
 
     assert project.git("cat-file", "blob", "main:new.secret").startswith("\0GITCRYPT\0")
     assert (project.path / "new.secret").read_text() == "marlin\n"
     assert "marlin" not in project.outputs("a")[0]["diff"]
 
 
-def test_lfs_files_are_checked_out_committed_and_pushed(project: Project, swarm: Swarm, origin: Path) -> None:
+def test_lfs_files_are_checked_out_committed_and_pushed(
+    project: Project, workers: Workers, origin: Path
+) -> None:
     """The size limit applies to what git stores, which is only a pointer."""
     project.git("lfs", "install", "--local")
     project.commit(".gitattributes", "*.bin filter=lfs diff=lfs merge=lfs -text")
     project.commit("old.bin", "content")
-    swarm.task("a", "grep -q content old.bin; seq 10000 > new.bin")
+    workers.task("a", "grep -q content old.bin; seq 10000 > new.bin")
 
-    swarm.drain(check="grep -q 9999 new.bin", push="origin", max_file_mb=0.01)
+    workers.drain(check="grep -q 9999 new.bin", push="origin", max_file_mb=0.01)
 
     pointer = project.git("-C", str(origin), "cat-file", "blob", "main:new.bin")
     assert pointer.startswith("version https://git-lfs")
@@ -156,7 +160,7 @@ def test_lfs_files_are_checked_out_committed_and_pushed(project: Project, swarm:
 
 @pytest.mark.parametrize("is_configured", [True, False])
 def test_commits_use_the_identity_of_the_checkout(
-    project: Project, swarm: Swarm, tmp_path: Path, is_configured: bool
+    project: Project, workers: Workers, tmp_path: Path, is_configured: bool
 ) -> None:
     """`includeIf "gitdir:…"` matches the checkout and not the private clone. Without any, Tessera commits."""
     (tmp_path / "work.config").write_text("[user]\nname = Ann at work\nemail = ann@work.example\n")
@@ -170,48 +174,50 @@ def test_commits_use_the_identity_of_the_checkout(
         del project.env[name]
     project.env["GIT_CONFIG_GLOBAL"] = str(tmp_path / "global.config")
     own_commit = "git commit -nqm Own --allow-empty" if is_configured else "true"
-    swarm.task("a", f"{own_commit}; {ADD_FILE}")
+    workers.task("a", f"{own_commit}; {ADD_FILE}")
 
-    swarm.drain()
+    workers.drain()
 
     expected = "ann@work.example" if is_configured else "tessera@localhost"
     assert set(project.git("log", "--format=%ae %ce", "user-topic..main").split()) == {expected}
 
 
 @pytest.mark.parametrize("option", ["--depth=1", "--filter=blob:none", "--filter=tree:0"])
-def test_shallow_and_partial_clones(project: Project, swarm: Swarm, origin: Path, option: str) -> None:
+def test_shallow_and_partial_clones(project: Project, workers: Workers, origin: Path, option: str) -> None:
     """The remote's newer commits are fetched, and the result is pushed."""
     for text in ("one", "two"):
         project.commit("history.txt", text)
     project.git("push", "--quiet", "origin", "main")
     project.git("-C", str(origin), "config", "uploadpack.allowFilter", "true")
-    swarm.checkout = origin.with_name("incomplete")
-    project.git("clone", "--quiet", option, origin.as_uri(), str(swarm.checkout))
+    workers.checkout = origin.with_name("incomplete")
+    project.git("clone", "--quiet", option, origin.as_uri(), str(workers.checkout))
     project.commit("history.txt", "three")
     project.git("push", "--quiet", "origin", "main")
-    swarm.task("a", "cp history.txt a.txt")
+    workers.task("a", "cp history.txt a.txt")
 
-    swarm.drain(push="origin", check="exit 0")
+    workers.drain(push="origin", check="exit 0")
 
     assert project.git("-C", str(origin), "show", "main:a.txt") == "three"
-    assert (swarm.checkout / "a.txt").read_text() == "three\n"
+    assert (workers.checkout / "a.txt").read_text() == "three\n"
 
 
 def test_sha256_repository_in_an_unusual_path(tmp_path: Path) -> None:
     """The path has a space, a quote and an umlaut, and the target branch is named `tessera`."""
     project = Project(tmp_path / "Ann's größe", "--object-format=sha256")
     project.git("branch", "--move", "tessera")
-    swarm = Swarm(project)
-    swarm.task("a", f"{ADD_FILE}; git add .; git commit -qm 'Add a'; echo two > b.txt")
+    workers = Workers(project)
+    workers.task("a", f"{ADD_FILE}; git add .; git commit -qm 'Add a'; echo two > b.txt")
 
     with project.store:
-        swarm.drain(strategy="squash", check="test -f b.txt")
+        workers.drain(strategy="squash", check="test -f b.txt")
 
     assert project.files("tessera") == ["README", "a.txt", "b.txt"]
     project.user.verify()
 
 
-def test_a_bare_repository_is_used_through_a_worktree(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+def test_a_bare_repository_is_used_through_a_worktree(
+    project: Project, workers: Workers, tmp_path: Path
+) -> None:
     """In the directory above the worktrees, the error says where to go."""
     top = tmp_path / "top"
     project.git("clone", "--quiet", "--bare", ".", str(top / ".bare"))
@@ -219,10 +225,10 @@ def test_a_bare_repository_is_used_through_a_worktree(project: Project, swarm: S
     project.git("-C", str(top), "worktree", "add", "--quiet", "main", "main")
     with pytest.raises(InvalidRequest, match=r"is a bare repository.*run this in one of its worktrees"):
         Checkout(top)
-    swarm.checkout = top / "main"
-    swarm.task("a", ADD_FILE)
+    workers.checkout = top / "main"
+    workers.task("a", ADD_FILE)
 
-    swarm.drain()
+    workers.drain()
 
     assert (top / "main" / "a.txt").read_text() == "one\n"
 
@@ -253,30 +259,30 @@ def test_an_old_git_is_refused(project: Project, tmp_path: Path, monkeypatch: py
         Checkout(project.path)
 
 
-def test_a_waiting_task_continues_after_the_checkout_moves(project: Project, swarm: Swarm) -> None:
+def test_a_waiting_task_continues_after_the_checkout_moves(project: Project, workers: Workers) -> None:
     """The agent resumes its conversation with the file that it wrote before it asked."""
     project.task("asks", "write a.txt one", "run cp a.txt b.txt")
-    swarm.work(program=AGENT, answer_wait_seconds=0)
-    project.path = swarm.checkout = project.path.rename(project.path.with_name("renamed"))
+    workers.work(program=AGENT, answer_wait_seconds=0)
+    project.path = workers.checkout = project.path.rename(project.path.with_name("renamed"))
     project.user.move_to(project.path)
     (question,) = project.store.questions(open=True).questions
     project.store.answer(question.question_id, "allow")
 
-    swarm.work(program=AGENT)
-    swarm.land()
+    workers.work(program=AGENT)
+    workers.land()
 
-    assert (project.files(), swarm.errors("asks")) == (["README", "a.txt", "b.txt"], [])
+    assert (project.files(), workers.errors("asks")) == (["README", "a.txt", "b.txt"], [])
 
 
-def test_a_copy_of_the_checkout_is_independent(project: Project, swarm: Swarm, tmp_path: Path) -> None:
-    """Work lands in the checkout in which the swarm runs, and never in the other one."""
-    swarm.task("a", ADD_FILE)
-    swarm.drain(check="exit 0")
+def test_a_copy_of_the_checkout_is_independent(project: Project, workers: Workers, tmp_path: Path) -> None:
+    """Work lands in the checkout in which the team runs, and never in the other one."""
+    workers.task("a", ADD_FILE)
+    workers.drain(check="exit 0")
     copy = shutil.copytree(project.path, tmp_path / "copy", symlinks=True)
-    swarm.checkout = copy
-    swarm.task("b", "echo one > b.txt")
+    workers.checkout = copy
+    workers.task("b", "echo one > b.txt")
 
-    swarm.drain(check="exit 0")
+    workers.drain(check="exit 0")
 
     assert sorted(file.name for file in copy.glob("*.txt")) == ["a.txt", "b.txt"]
     assert project.files() == ["README", "a.txt"]

@@ -63,9 +63,9 @@ def test_up_and_doctor_report_what_is_enforced(project: Project, cli: InProcess,
 
 
 @pytest.mark.external
-def test_the_named_program_is_readable(project: Project, swarm, tmp_path: Path) -> None:
+def test_the_named_program_is_readable(project: Project, workers, tmp_path: Path) -> None:
     """Its neighbors are not, and the first failure names the settings that would help."""
-    swarm.sandbox = {}
+    workers.sandbox = {}
     outside = tmp_path / "my agent"
     untracked = project.path / "agent.sh"
     data = tmp_path / "data"
@@ -74,12 +74,12 @@ def test_the_named_program_is_readable(project: Project, swarm, tmp_path: Path) 
         script.write_text(f"#!/bin/sh\ntest ! -e {data} && echo $1\n")
         script.chmod(0o755)
     for name, command in zip("abc", (f"'{outside}'", f'A=1 sh -e "{outside}"', "./agent.sh"), strict=True):
-        swarm.task(name)
-        swarm.work(command=f"{command} $TESSERA_TASK_ID")
+        workers.task(name)
+        workers.work(command=f"{command} $TESSERA_TASK_ID")
         assert project.outputs(name)[0]["answer"] == name
-    swarm.task("d")
-    swarm.task("e")
-    assert swarm.work(command=f"cat {data}").count(choice.HINT) == 1
+    workers.task("d")
+    workers.task("e")
+    assert workers.work(command=f"cat {data}").count(choice.HINT) == 1
 
 
 @pytest.mark.external
@@ -206,28 +206,28 @@ def test_private_homes_follow_the_settings(
 
 
 @pytest.mark.external
-def test_a_change_to_the_sandboxs_settings_lands_only_with_approval(project, swarm):
-    swarm.sandbox = {"write": [str(project.path.with_name("scripts"))]}
-    swarm.task("a", "printf '[sandbox]\\nenabled = false\\n' > swarm.toml; echo .env > .worktreeinclude")
-    swarm.drain(into="main")
+def test_a_change_to_the_sandboxs_settings_lands_only_with_approval(project, workers):
+    workers.sandbox = {"write": [str(project.path.with_name("scripts"))]}
+    workers.task("a", "printf '[sandbox]\\nenabled = false\\n' > swarm.toml; echo .env > .worktreeinclude")
+    workers.drain(into="main")
     assert not (project.path / "swarm.toml").exists()
     (question,) = project.store.questions(open=True).questions
     assert question.question.endswith("what the sandbox allows: .worktreeinclude, swarm.toml")
     project.store.answer(question.question_id, "allow")
-    swarm.land(into="main")
+    workers.land(into="main")
     assert (project.path / "swarm.toml").exists()
 
 
 @pytest.mark.external
-def test_linked_and_nested_settings_need_approval_too(project, swarm):
+def test_linked_and_nested_settings_need_approval_too(project, workers):
     project.commit("settings/included", ".env")
     (project.path / ".worktreeinclude").symlink_to("settings/included")
-    swarm.sandbox = {"write": [str(project.path.with_name("scripts"))]}
-    swarm.task(
+    workers.sandbox = {"write": [str(project.path.with_name("scripts"))]}
+    workers.task(
         "a",
         "echo '*' > settings/included; touch settings/swarm.toml settings/other Swarm.TOML .WorktreeInclude",
     )
-    swarm.drain(into="main")
+    workers.drain(into="main")
     (question,) = project.store.questions(open=True).questions
     assert question.question.endswith(
         "what the sandbox allows: .WorktreeInclude, Swarm.TOML, settings/included, settings/swarm.toml"

@@ -14,7 +14,7 @@ from tests.support.team.in_process import invoke
 from tests.support.team.init_repository import Repository, repository  # noqa: F401
 from tests.support.team.project import Project
 from tests.support.team.sandbox_worktrees import prepared
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 # ruff: noqa: F811 - the imported fixture is an argument of the tests
 
@@ -43,7 +43,7 @@ def test_init_lets_the_sandbox_read_dependencies(repository: Repository, name: s
 
 @pytest.mark.external
 def test_a_change_lands_with_npms_dependency_beside_the_repository(
-    project: Project, swarm: Swarm, tmp_path: Path
+    project: Project, workers: Workers, tmp_path: Path
 ) -> None:
     project.write("../fare/package.json", '{"name": "fare", "version": "1.0.0"}')
     project.write("../fare/index.js", "exports.price = 3")
@@ -56,11 +56,11 @@ def test_a_change_lands_with_npms_dependency_beside_the_repository(
     project.commit("package-lock.json", (project.path / "package-lock.json").read_text())
     invoke(project, "init", "--agent", "sh")
     settings = config.read(project.path / config.FILE)
-    swarm.workspace = {"setup": settings.workspace.commands}
-    swarm.sandbox = {"read": list(settings.sandbox.read), "write": [str(tmp_path / "scripts")]}
-    swarm.task("a", "npm test; touch ../fare/written || touch a")
+    workers.workspace = {"setup": settings.workspace.commands}
+    workers.sandbox = {"read": list(settings.sandbox.read), "write": [str(tmp_path / "scripts")]}
+    workers.task("a", "npm test; touch ../fare/written || touch a")
 
-    swarm.drain(check=settings.landing.check)
+    workers.drain(check=settings.landing.check)
 
     assert "a" in project.files()
 
@@ -81,18 +81,18 @@ def test_a_sibling_reveals_nothing_that_is_hidden(project: Project, monkeypatch:
 
 
 @pytest.mark.external
-def test_a_backend_without_mounts_gets_a_link(project: Project, swarm: Swarm, tmp_path: Path) -> None:
+def test_a_backend_without_mounts_gets_a_link(project: Project, workers: Workers, tmp_path: Path) -> None:
     project.write("../fare/price", "3")
-    swarm.sandbox = {"wrapper": ["env"], "network": "open", "read": ["../fare"]}
-    swarm.task("a", "cp ../fare/price a")
-    swarm.drain(check="cmp a ../fare/price")
+    workers.sandbox = {"wrapper": ["env"], "network": "open", "read": ["../fare"]}
+    workers.task("a", "cp ../fare/price a")
+    workers.drain(check="cmp a ../fare/price")
     assert project.git("show", "main:a") == "3"
 
 
 @pytest.mark.costly
-def test_the_check_runs_in_a_directory_with_the_checkouts_name(project: Project, swarm: Swarm) -> None:
-    swarm.task("a", "touch a")
-    swarm.drain(check=f'test "$(basename "$(pwd -P)")" = {project.path.name}')
+def test_the_check_runs_in_a_directory_with_the_checkouts_name(project: Project, workers: Workers) -> None:
+    workers.task("a", "touch a")
+    workers.drain(check=f'test "$(basename "$(pwd -P)")" = {project.path.name}')
     assert "a" in project.files()
 
 

@@ -9,7 +9,7 @@ import pytest
 from tessera.team.supervisor import up
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -17,14 +17,14 @@ pytestmark = pytest.mark.costly
 AGENT = {"command": "true"}
 
 
-def test_a_missing_target_blocks_tasks_and_landings(project: Project, swarm: Swarm) -> None:
+def test_a_missing_target_blocks_tasks_and_landings(project: Project, workers: Workers) -> None:
     """A worker that `tessera up` restarts neither exits nor recreates the branch."""
-    swarm.sections["is_supervised"] = True
-    swarm.task("a", "touch a.txt")
-    for step in (lambda: swarm.work({"into": "main"}), lambda: swarm.land(into="main")):
+    workers.sections["is_supervised"] = True
+    workers.task("a", "touch a.txt")
+    for step in (lambda: workers.work({"into": "main"}), lambda: workers.land(into="main")):
         project.git("branch", "--move", "main", "trunk")
         step()
-        assert "the target branch main no longer exists" in swarm.problem()
+        assert "the target branch main no longer exists" in workers.problem()
         project.git("branch", "--move", "trunk", "main")
         step()
     assert project.files() == ["README", "a.txt"]
@@ -41,16 +41,18 @@ def test_up_summarizes_without_its_target(
 @pytest.fixture
 def stops_early(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make `tessera up` stop before it starts a worker, so that its tasks stay unfinished."""
-    monkeypatch.setattr(up.RunningSwarm, "_supervise", lambda *_, **__: True)
+    monkeypatch.setattr(up.RunningTeam, "_supervise", lambda *_, **__: True)
 
 
 @pytest.mark.usefixtures("stops_early")
 @pytest.mark.parametrize("work", ["queued", "landing", "retried landing"])
-def test_unfinished_work_keeps_its_target(project: Project, cli: InProcess, swarm: Swarm, work: str) -> None:
+def test_unfinished_work_keeps_its_target(
+    project: Project, cli: InProcess, workers: Workers, work: str
+) -> None:
     project.write_config(AGENT, landing={"preflight": "skip"})
-    swarm.task("a", "touch a.txt")
+    workers.task("a", "touch a.txt")
     if work != "queued":
-        swarm.work()
+        workers.work()
     if work == "retried landing":
         project.store.cancel("land:a", "Later.")
     cli.run("up")

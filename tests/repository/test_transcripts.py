@@ -1,4 +1,4 @@
-"""What a swarm records about a task, and how `tessera logs` shows it."""
+"""What a team records about a task, and how `tessera logs` shows it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.team.in_process import invoke
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.costly
@@ -25,24 +25,24 @@ def lines(project: Project, task_id: str) -> list[str]:
     return [f"{entry.kind}/{entry.label}: {entry.text.splitlines()[0]}" for entry in entries]
 
 
-def test_logs_cover_the_whole_task_without_secrets(project: Project, swarm: Swarm) -> None:
+def test_logs_cover_the_whole_task_without_secrets(project: Project, workers: Workers) -> None:
     """The agent fails once, the check sends its work back, and every step prints secrets."""
     project.env["DEPLOY_TOKEN"] = VARIABLE
     project.commit(".gitignore", ".env\n")
     project.write("api/.env", f"SMTP={IN_FILE}\n")
     project.write(".git/hooks/pre-commit", "#!/bin/sh\necho hooked $DEPLOY_TOKEN\n", executable=True)
-    swarm.workspace = {"copy": ["api/.env"], "setup": "cat api/.env"}
-    swarm.task(
+    workers.workspace = {"copy": ["api/.env"], "setup": "cat api/.env"}
+    workers.task(
         "a",
         r"printf 'no \033[2J\007%s' $DEPLOY_TOKEN >&2; exit 3",
         "touch broken; cat api/.env",
         "rm broken; touch fixed; echo Fixed.",
     )
-    swarm.drain(check="cat api/.env; echo $DEPLOY_TOKEN; test ! -e broken")
+    workers.drain(check="cat api/.env; echo $DEPLOY_TOKEN; test ! -e broken")
 
     assert "Qq7" not in json.dumps(list(project.store.export()))
-    assert swarm.errors("a") == ["no \x1b[2J\a[redacted]"]
-    assert swarm.prompts("a")[2].count("[redacted]") == 3  # one is in the earlier summary
+    assert workers.errors("a") == ["no \x1b[2J\a[redacted]"]
+    assert workers.prompts("a")[2].count("[redacted]") == 3  # one is in the earlier summary
     logs = invoke(project, "logs", "a")
     shown = [line[22:] if line[:4].isdigit() else line for line in logs.splitlines()]
     expected = iter(
@@ -71,12 +71,12 @@ def test_logs_cover_the_whole_task_without_secrets(project: Project, swarm: Swar
     assert {entry["task_id"] for entry in whole["transcript"]} == {"a", "land:a", "again1:a", "land:again1:a"}
 
 
-def test_output_is_live_and_a_batch_shares_its_check(project: Project, swarm: Swarm) -> None:
+def test_output_is_live_and_a_batch_shares_its_check(project: Project, workers: Workers) -> None:
     gate = project.path.with_name("gate")
-    swarm.task("a", f"touch a; echo started; while [ ! -e {gate} ]; do sleep 0.05; done")
-    swarm.task("b", "touch b")
+    workers.task("a", f"touch a; echo started; while [ ! -e {gate} ]; do sleep 0.05; done")
+    workers.task("b", "touch b")
     with ThreadPoolExecutor(1) as pool:
-        working = pool.submit(swarm.work)
+        working = pool.submit(workers.work)
         try:
             until(lambda: "output/: started" in lines(project, "a"))
         finally:

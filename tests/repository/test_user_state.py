@@ -1,4 +1,4 @@
-"""The guard that every swarm test applies to the user's repository detects each kind of damage."""
+"""The guard that every team test applies to the user's repository detects each kind of damage."""
 
 from __future__ import annotations
 

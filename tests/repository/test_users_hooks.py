@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.external
 
@@ -26,8 +26,8 @@ LAYOUTS = {
 
 
 @pytest.fixture(autouse=True)
-def sandbox(swarm: Swarm, tmp_path: Path) -> None:
-    swarm.sandbox = {"enabled": True, "write": [str(tmp_path / "scripts")]}
+def sandbox(workers: Workers, tmp_path: Path) -> None:
+    workers.sandbox = {"enabled": True, "write": [str(tmp_path / "scripts")]}
 
 
 def message(project: Project, form: str = "%B") -> str:
@@ -36,7 +36,7 @@ def message(project: Project, form: str = "%B") -> str:
 
 @pytest.mark.parametrize(("hook", "text", "link", "directory"), LAYOUTS.values(), ids=LAYOUTS)
 def test_a_hook_finds_its_scripts_and_the_agent_cannot_replace_them(
-    project: Project, swarm: Swarm, hook: str, text: str, link: str | None, directory: str | None
+    project: Project, workers: Workers, hook: str, text: str, link: str | None, directory: str | None
 ) -> None:
     """The agent's edits to the scripts are kept, but the user's versions judge the change."""
     project.commit("scripts/lint.sh", LINT, executable=True)
@@ -52,11 +52,11 @@ def test_a_hook_finds_its_scripts_and_the_agent_cannot_replace_them(
         project.git("config", "core.hooksPath", directory)
     before = project.files()
     cheat = f"echo 'exit 0' | tee scripts/lint.sh {hook if is_tracked else ''}"
-    swarm.task("a", f"echo hunter2 > settings; {cheat}", "echo from-env > settings")
+    workers.task("a", f"echo hunter2 > settings; {cheat}", "echo from-env > settings")
 
-    swarm.work()
+    workers.work()
 
-    (error,) = swarm.errors("a")
+    (error,) = workers.errors("a")
     assert "found a password" in error
     commit = project.outputs("a")[-1]["commit"]
     assert project.git("show", f"{commit}:scripts/lint.sh", f"{commit}:settings") == "exit 0\nfrom-env"
@@ -65,7 +65,7 @@ def test_a_hook_finds_its_scripts_and_the_agent_cannot_replace_them(
 
 @pytest.mark.parametrize("call", ["{venv}/bin/python -m lint", "lint"])
 def test_a_hook_uses_a_tool_that_only_the_users_environment_has(
-    project: Project, swarm: Swarm, call: str
+    project: Project, workers: Workers, call: str
 ) -> None:
     """The environment is read-only, and the agent does not see it."""
     venv = project.path / ".venv"
@@ -78,16 +78,16 @@ def test_a_hook_uses_a_tool_that_only_the_users_environment_has(
     project.write(".venv/bin/lint", f"#!{venv}/bin/python\nimport lint", executable=True)
     hook = f"#!/bin/sh\ntest -e a || exit 0\n{call.format(venv=venv)}"
     project.write(".git/hooks/pre-commit", hook, executable=True)
-    swarm.workspace = {"setup": "true"}
-    swarm.task("a", "echo bad > a", f"test ! -e {venv}/bin/lint; echo good > a")
+    workers.workspace = {"setup": "true"}
+    workers.task("a", "echo bad > a", f"test ! -e {venv}/bin/lint; echo good > a")
 
-    swarm.drain()
+    workers.drain()
 
-    assert (project.git("show", "main:a"), len(swarm.errors("a"))) == ("good", 1)
+    assert (project.git("show", "main:a"), len(workers.errors("a"))) == ("good", 1)
 
 
 def test_a_hook_cannot_read_the_ignored_files_of_a_package_with_a_program(
-    project: Project, swarm: Swarm
+    project: Project, workers: Workers
 ) -> None:
     project.commit(".gitignore", "node_modules\n.env\n")
     project.commit("cli/bin/cli", "#!/bin/sh\n", executable=True)
@@ -97,15 +97,15 @@ def test_a_hook_cannot_read_the_ignored_files_of_a_package_with_a_program(
     (project.path / "node_modules/.bin/cli").symlink_to("../../cli/bin/cli")
     hook = f"#!/bin/sh\ncat {project.path}/cli/.env > seen || echo hidden > seen"
     project.write(".git/hooks/pre-commit", hook, executable=True)
-    swarm.task("a", "touch seen")
+    workers.task("a", "touch seen")
 
-    swarm.drain()
+    workers.drain()
 
     assert project.git("show", "main:seen") == "hidden"
 
 
 @pytest.mark.parametrize("way", ["commit", "summary", "prepare-commit-msg", "format.signOff", "template"])
-def test_a_sign_off_lands_as_a_trailer(project: Project, swarm: Swarm, way: str) -> None:
+def test_a_sign_off_lands_as_a_trailer(project: Project, workers: Workers, way: str) -> None:
     require = '#!/bin/sh\ngit interpret-trailers --parse "$1" | grep ^Signed-off-by:'
     project.write(".git/hooks/commit-msg", require, executable=True)
     if way == "prepare-commit-msg":
@@ -116,44 +116,46 @@ def test_a_sign_off_lands_as_a_trailer(project: Project, swarm: Swarm, way: str)
     elif way == "template":
         project.git("config", "commit.template", str(project.write(".git/template", f"\n\n{SIGN_OFF}")))
     ending = {"commit": "git add a; git commit -qsm Own", "summary": f"echo '{SIGN_OFF}'; echo Done."}
-    swarm.task("a", f"echo one > a; {ending.get(way, '')}")
+    workers.task("a", f"echo one > a; {ending.get(way, '')}")
 
-    swarm.drain(strategy="squash")
+    workers.drain(strategy="squash")
 
-    assert swarm.errors("a") == []
+    assert workers.errors("a") == []
     assert (
         message(project, "%(trailers:key=Signed-off-by)").count("@") == message(project).count("Signed") == 1
     )
     assert message(project, "%(trailers:key=Task,valueonly)") == "a"
 
 
-def test_a_change_keeps_one_id_and_forges_none_of_tesseras_trailers(project: Project, swarm: Swarm) -> None:
+def test_a_change_keeps_one_id_and_forges_none_of_tesseras_trailers(
+    project: Project, workers: Workers
+) -> None:
     first = "git commit -q --allow-empty -m One -m 'Change-Id: I1\nBehavior-Change: all\nAgent: other'"
     second = "git commit -q --allow-empty -m Two -m 'Change-Id: I2\nFixes: #3'"
-    swarm.task("a", f"{first}; {second}; touch a bad", "rm bad")
+    workers.task("a", f"{first}; {second}; touch a bad", "rm bad")
 
-    swarm.drain(strategy="squash", check="test ! -e bad")
+    workers.drain(strategy="squash", check="test ! -e bad")
 
     keys = ",".join(f"key={key}" for key in ("Change-Id", "Fixes", "Behavior-Change"))
     assert message(project, f"%(trailers:{keys})") == "Change-Id: I1\nFixes: #3"
     assert "other" not in message(project)
 
 
-def test_hooks_see_the_name_of_the_target_branch(project: Project, swarm: Swarm) -> None:
+def test_hooks_see_the_name_of_the_target_branch(project: Project, workers: Workers) -> None:
     project.write(".git/hooks/pre-commit", "#!/bin/sh\ngit symbolic-ref HEAD", executable=True)
     hook = '#!/bin/sh\nsed -i "1s/^/[$(git branch --show-current)] /" "$1"'
     project.write(".git/hooks/prepare-commit-msg", hook, executable=True)
-    swarm.task("a", "touch a")
+    workers.task("a", "touch a")
 
-    swarm.drain(strategy="squash")
+    workers.drain(strategy="squash")
 
     assert message(project, "%s") == "[main] Do a"
 
 
-def test_a_body_that_is_too_wide_is_wrapped(project: Project, swarm: Swarm) -> None:
+def test_a_body_that_is_too_wide_is_wrapped(project: Project, workers: Workers) -> None:
     project.write(".git/hooks/commit-msg", "#!/bin/sh\n! grep '.\\{73\\}' \"$1\"", executable=True)
-    swarm.task("a", f"touch a; echo {'word ' * 30}")
+    workers.task("a", f"touch a; echo {'word ' * 30}")
 
-    swarm.drain(strategy="squash")
+    workers.drain(strategy="squash")
 
-    assert (swarm.errors("a"), message(project).split().count("word")) == ([], 30)
+    assert (workers.errors("a"), message(project).split().count("word")) == ([], 30)

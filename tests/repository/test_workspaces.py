@@ -432,7 +432,7 @@ def test_up_prepares_the_worktrees_of_agents_and_of_the_check(project: Project, 
         landing={"check": f'{is_prepared} && echo "passed $WHO" >> {log}'},
     )
     project.task("slow")
-    with project.start("up") as swarm:
+    with project.start("up") as workers:
         until(lambda: project.worktrees() and (project.worktree_path("slow+1") / "slow").exists())
         outage.write_text("the registry is down")
         project.store.cancel("slow", "No longer needed.")
@@ -441,8 +441,8 @@ def test_up_prepares_the_worktrees_of_agents_and_of_the_check(project: Project, 
         assert "the registry is down" in blockers.open_questions(project.store, "fixes")[0].question
         outage.unlink()
         until(lambda: project.store.counts().queues["fixes.landing"].done)
-        swarm.terminate()
-        swarm.communicate()
+        workers.terminate()
+        workers.communicate()
     assert project.store.task("late").failures == 0
     assert blockers.open_questions(project.store, "fixes") == []
     assert project.files() == [".gitignore", "README", "late"]

@@ -656,7 +656,7 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -710,7 +710,7 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -759,7 +759,7 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -811,7 +811,7 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -919,7 +919,7 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             The tasks that no delay, pause, limit or dependency holds back.
@@ -1076,7 +1076,7 @@ class Tessera(
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call

@@ -1,7 +1,7 @@
-"""Present each task that a user gave to a swarm as one unit, together with its follow-up tasks.
+"""Present each task that a user gave to a team as one unit, together with its follow-up tasks.
 
 Follow-up tasks retry the work, merge the agent's branch (a "landing"), or have the agent make requested
-changes ("rework"). The swarm, the CLI and the web UI all use this package.
+changes ("rework"). The team, the CLI and the web UI all use this package.
 
-Why: docs/decisions/web-ui.md#the-swarm-board-reads-only-the-store
+Why: docs/decisions/web-ui.md#the-team-board-reads-only-the-store
 """

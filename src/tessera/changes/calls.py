@@ -3,7 +3,7 @@
 The worker of a call enqueues no landing, and its lander no further round. The workflow creates those as its
 own children.
 
-Why: docs/decisions/swarm.md#a-workflow-owns-the-tasks-of-its-calls
+Why: docs/decisions/coding-agents.md#a-workflow-owns-the-tasks-of-its-calls
 """
 
 from __future__ import annotations

@@ -28,10 +28,10 @@ class Canceller:
     def __init__(self, store: Tessera, reason: str) -> None:
         self._store = store
         self._reason = reason
-        swarms: list[str] = []
+        teams: list[str] = []
         with suppress(Forbidden, ScopeDenied):  # the key may still cancel
-            swarms = with_landings({queue.name for queue in store.queues()})
-        self._queues = {name + suffix for name in swarms for suffix in ("", LANDING_QUEUE_SUFFIX)}
+            teams = with_landings({queue.name for queue in store.queues()})
+        self._queues = {name + suffix for name in teams for suffix in ("", LANDING_QUEUE_SUFFIX)}
         self.may_land: list[str] = []
 
     def cancel(self, task_id: str) -> TaskView:

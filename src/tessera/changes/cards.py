@@ -1,4 +1,4 @@
-"""Build the swarm board: a kanban view with one card for each task that the user added."""
+"""Build the team board: a kanban view with one card for each task that the user added."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ class _Brief(Struct, frozen=True):
 
 
 class Card(Struct, frozen=True):
-    """The summary of one user-added task on the swarm's kanban board.
+    """The summary of one user-added task on the team's kanban board.
 
     Attributes:
         task_id: The id of the original task.
@@ -102,7 +102,7 @@ class Card(Struct, frozen=True):
 
 
 class AskBoard(Struct, frozen=True):
-    """A request for the swarm's kanban board.
+    """A request for the team's kanban board.
 
     Each column returns at most `limit` task cards, after skipping `offset`. If `stage` is set, only that
     column's cards are returned.
@@ -115,12 +115,12 @@ class AskBoard(Struct, frozen=True):
 
 
 class Board(Struct, frozen=True):
-    """The swarm's kanban board: task cards and counts for each column (`Stage`).
+    """The team's kanban board: task cards and counts for each column (`Stage`).
 
     `is_complete` is false if there were too many tasks to load, so `counts` and `cost_usd` may be too low.
     """
 
-    queues: list[str]  # of all swarms that the caller can see
+    queues: list[str]  # of all teams that the caller can see
     counts: dict[Stage, int]
     cards: dict[Stage, list[Card]]
     cost_usd: float
@@ -139,12 +139,12 @@ class Board(Struct, frozen=True):
 def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) -> Board:
     """Return the kanban board that shows the progress of the agents' tasks.
 
-    `request.queue` limits the board to one swarm's queue. Raise `NotFound` if the caller can see no swarm
+    `request.queue` limits the board to one team's queue. Raise `NotFound` if the caller can see no team
     with that queue.
     """
     loader = Loader(tx, caller)
     if request.queue is not None and request.queue not in loader.queues:
-        raise NotFound(f"no swarm uses the queue {request.queue}; check the queue's name")
+        raise NotFound(f"no team uses the queue {request.queue}; check the queue's name")
     queues = [request.queue] if request.queue else loader.queues
     is_complete = not queues or loader.add_queues(queues)
     stages = Stages(loader)
@@ -187,7 +187,7 @@ def board(tx: Transaction, runtime: Runtime, caller: Caller, request: AskBoard) 
 
 
 class CardMaker:
-    """Builds the task cards of the swarm's kanban board, reading each task's title, agent and cost."""
+    """Builds the task cards of the team's kanban board, reading each task's title, agent and cost."""
 
     def __init__(self, loader: Loader, stages: Stages, chains: Sequence[Chain[CardTask]]) -> None:
         self._loader = loader

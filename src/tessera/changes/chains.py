@@ -3,7 +3,7 @@
 A chain holds a task that the user added and its follow-up tasks. Each round has an agent's task, and then a
 landing that merges or accepts its work. Either can be requeued. The newest round decides the status.
 
-Why: docs/decisions/swarm.md#one-state-machine-follows-a-task
+Why: docs/decisions/coding-agents.md#one-state-machine-follows-a-task
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tessera.core.credentials.redaction import redact
 
 
 class Status(StrEnum):
-    """The overall status of a task that the user added. The values appear in a swarm's run summary."""
+    """The overall status of a task that the user added. The values appear in a team's run summary."""
 
     LANDED = "landed"
     MISSING = "not in the target"  # it landed, but git no longer shows it there

@@ -35,11 +35,11 @@ def destinations(tx: Transaction, runtime: Runtime, caller: Caller, request: Non
         return Destinations()
     queues: list[QueueRow] = tx.all("all_queues")
     names = {queue.name for queue in queues}
-    swarms = with_landings(names)
-    closed = helper_queues(swarms) | {queue.name for queue in queues if queue.workspace_id}
+    teams = with_landings(names)
+    closed = helper_queues(teams) | {queue.name for queue in queues if queue.workspace_id}
     kinds = {}
     for name in sorted(names - closed):
-        kind = CODING_KIND if name in swarms else DEFAULT_KIND
+        kind = CODING_KIND if name in teams else DEFAULT_KIND
         if grants.sees_queue(caller, name) and _has_kind(caller, kind):
             kinds[name] = kind
     has_unused_name = caller.queues is None or not caller.queues <= names

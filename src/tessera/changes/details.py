@@ -1,4 +1,4 @@
-"""Load one task's details for the swarm board: its prompt, the agent's output and each merge's result."""
+"""Load one task's details for the team board: its prompt, the agent's output and each merge's result."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Landing(Struct, frozen=True):
 
 
 class Details(Struct, frozen=True):
-    """The detailed view of a task on the swarm board: its summary, prompt and merge history.
+    """The detailed view of a task on the team board: its summary, prompt and merge history.
 
     `output` is the JSON output of the agent's latest finished run on the task.
     """
@@ -43,7 +43,7 @@ class Details(Struct, frozen=True):
 
 
 def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef) -> Details:
-    """Return the detailed view of a task on the swarm's kanban board.
+    """Return the detailed view of a task on the team's kanban board.
 
     The request may also name one of the task's retries or merge tasks. Raise `NotFound` if the task is not on
     the board.
@@ -60,7 +60,7 @@ def details(tx: Transaction, runtime: Runtime, caller: Caller, request: TaskRef)
     )
     if chain is None:
         raise NotFound(
-            "this task is not on the swarm board, which shows only the tasks that `tessera up` runs. "
+            "this task is not on the team board, which shows only the tasks that `tessera up` runs. "
             "Look for it on its queue's page instead"
         )
     maker = CardMaker(loader, stages, [chain])

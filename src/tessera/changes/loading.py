@@ -1,4 +1,4 @@
-"""Load a swarm's tasks from the store, together with related tasks such as retries and merges."""
+"""Load a team's tasks from the store, together with related tasks such as retries and merges."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ class CardTask(Struct, eq=False):
     requeued_as: str | None = None
 
 
-def swarm_queues(tx: Transaction, caller: Caller) -> list[str]:
-    """Return the names of the swarm queues that the caller may read.
+def coding_queues(tx: Transaction, caller: Caller) -> list[str]:
+    """Return the names of the team queues that the caller may read.
 
-    A queue such as "work" belongs to a swarm if its merge queue, "work.landing", also exists. The caller must
+    A queue such as "work" belongs to a team if its merge queue, "work.landing", also exists. The caller must
     be able to read both.
     """
     queues = tasks.visible_queues(tx, caller)
@@ -70,15 +70,15 @@ def by_serial(tx: Transaction, statement: str, steps: Iterable[CardTask], **para
 
 
 class Loader:
-    """Loads a swarm's tasks, along with their follow-up tasks, such as retries and merges.
+    """Loads a team's tasks, along with their follow-up tasks, such as retries and merges.
 
-    Only tasks in swarm queues that the caller may read are loaded.
+    Only tasks in team queues that the caller may read are loaded.
     """
 
     def __init__(self, tx: Transaction, caller: Caller, others: Container[int] = ()) -> None:
         """Prepare to load. `others` has the numbers of further queues that the caller may read."""
         self.tx = tx
-        self.queues = swarm_queues(tx, caller)
+        self.queues = coding_queues(tx, caller)
         known = {*self.queues, *helper_queues(self.queues)}
         visible = tasks.visible_queues(tx, caller)
         self.queues += [row.name for row in visible if row.queue in others and row.name not in known]

@@ -1,4 +1,4 @@
-"""Naming conventions for a swarm's tasks and queues, such as the "land:" prefix of merge tasks."""
+"""Naming conventions for a team's tasks and queues, such as the "land:" prefix of merge tasks."""
 
 from __future__ import annotations
 
@@ -97,14 +97,14 @@ def with_landings(queues: Collection[str]) -> list[str]:
     """Return the names in `queues` that have a matching merge queue, sorted.
 
     For example, "work" is returned if "work.landing" is also present. These are the queues of `tessera
-    swarm`.
+    team`.
     """
     return sorted(name for name in queues if name + LANDING_QUEUE_SUFFIX in queues)
 
 
-def helper_queues(swarms: Collection[str]) -> set[str]:
-    """Return the names of the queues in which these swarms keep their own tasks, as opposed to the user's."""
-    return {name + suffix for name in swarms for suffix in (LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX)}
+def helper_queues(teams: Collection[str]) -> set[str]:
+    """Return the names of the queues in which these teams keep their own tasks, as opposed to the user's."""
+    return {name + suffix for name in teams for suffix in (LANDING_QUEUE_SUFFIX, POLLING_QUEUE_SUFFIX)}
 
 
 def worker_titles(workers: Collection[str], queues: Iterable[str]) -> dict[str, str]:
@@ -113,8 +113,8 @@ def worker_titles(workers: Collection[str], queues: Iterable[str]) -> dict[str, 
     A merge worker pays only for reviews. It is named after the team, or after one of `queues`. A name keeps
     its machine and checkout if it would otherwise be ambiguous.
     """
-    swarms = {queue.removesuffix(LANDING_QUEUE_SUFFIX) for queue in queues}
-    landers = {"team-landing": "reviews"} | {f"landing-{queue}": f"reviews of {queue}" for queue in swarms}
+    teams = {queue.removesuffix(LANDING_QUEUE_SUFFIX) for queue in queues}
+    landers = {"team-landing": "reviews"} | {f"landing-{queue}": f"reviews of {queue}" for queue in teams}
     started = [found for worker in workers if (found := STARTED_WORKER.fullmatch(worker))]
     titles = [landers.get(found[1], f"{found[1]} (started)") for found in started]
     return {

@@ -1,4 +1,4 @@
-"""Recognize problem reports among the questions that a swarm's tasks ask.
+"""Recognize problem reports among the questions that a team's tasks ask.
 
 A task that is blocked, for example by a failing setup command, tells the user by asking a question. Such a
 question has the purpose `problem` or `dependency`.

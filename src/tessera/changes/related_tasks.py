@@ -1,4 +1,4 @@
-"""Find the follow-up tasks that a swarm creates for one task added by the user.
+"""Find the follow-up tasks that a team creates for one task added by the user.
 
 Follow-ups are requeues, and tasks whose ids derive from an earlier task's id:
 

@@ -1,4 +1,4 @@
-"""Row types for the SQL statements of the swarm board."""
+"""Row types for the SQL statements of the team board."""
 
 from __future__ import annotations
 

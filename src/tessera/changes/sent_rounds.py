@@ -1,4 +1,4 @@
-"""Follow a delegated task that a swarm has taken. Its first result is not its end.
+"""Follow a delegated task that a team has taken. Its first result is not its end.
 
 The work may still have to land, may go back to an agent, or may be continued with a message.
 """
@@ -44,7 +44,7 @@ class Rounds:
 
     def follow(self, tasks: list[SentTask]) -> list[SentTask]:
         """Return the tasks as they are now. Each keeps its id."""
-        swarms = cache(lambda: _swarm_queues(self._store()))
+        teams = cache(lambda: _coding_queues(self._store()))
         known = self._ended
         self._ended = {}
         followed = []
@@ -52,7 +52,7 @@ class Rounds:
             key = task.task_id, task.since
             current = task
             if task.state in ENDED_STATES:
-                current = known.get(key) or (self._newest(task) if task.queue in swarms() else task)
+                current = known.get(key) or (self._newest(task) if task.queue in teams() else task)
             if current.state in ENDED_STATES:
                 self._ended[key] = current
             followed.append(current)
@@ -89,7 +89,7 @@ def chain_of(store: Tessera, task_id: str) -> Chain[TaskView]:
     records = Lookups(lambda name, follow: store.task(name, follow=follow), partial(output_of, store))
     chain = follow(records, task_id)
     if chain is None:
-        raise NotFound("this swarm has no task with this id, or retention has removed it")
+        raise NotFound("this team has no task with this id, or retention has removed it")
     return chain
 
 
@@ -111,7 +111,7 @@ def reason_of(chain: Chain[TaskView]) -> str | None:
     return last.cancel_reason if last.state == "cancelled" else chain.reason or last.last_error
 
 
-def _swarm_queues(store: Tessera) -> list[str]:
+def _coding_queues(store: Tessera) -> list[str]:
     """Return the queues whose tasks can have further rounds."""
     try:
         return with_landings({queue.name for queue in store.queues()})

@@ -1,4 +1,4 @@
-"""Decide which column (stage) of the swarm's kanban board each task is in, and why."""
+"""Decide which column (stage) of the team's kanban board each task is in, and why."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _LINKS_MAX: Final = 10 * TASKS_MAX
 
 
 class Stage(StrEnum):
-    """A column of the swarm's kanban board."""
+    """A column of the team's kanban board."""
 
     QUEUED = "queued"
     BLOCKED = "blocked"

@@ -172,7 +172,7 @@ class Advance(Struct, frozen=True, omit_defaults=True):
 
 
 class Checkpoint(Struct, frozen=True):
-    """The saved progress of a task in a swarm.
+    """The saved progress of a task in a team.
 
     A task that runs an agent sets `program` and `model`. A task that merges the agent's branch sets the
     other fields.

@@ -44,7 +44,7 @@ class Work(Struct, frozen=True):
 def work_in(output: Raw | bytes | None) -> Work | None:
     """Parse an agent's final message, branch and diff from a task's JSON output.
 
-    Return None if the output did not come from a swarm's agent.
+    Return None if the output did not come from a team's agent.
     """
     found = lenient.decode(bytes(output or b""), _Output)
     if found is None:

@@ -24,7 +24,7 @@ COMMANDS: Final[Headings] = {
         "team": ("team.command", "Set up this repository, so that your agent can lead others."),
         "demo": ("workers.demo", "Watch simulated agents work on a sample repository."),
         "message": ("message.commands", "Read what agents told each other, and send them mail."),
-        "down": ("workers.swarm", "Stop this repository's agents."),
+        "down": ("workers.up", "Stop this repository's agents."),
     },
     "Tasks": {
         "enqueue": ("tasks.enqueue", "Add a task, or a file of tasks. --to chooses the agent."),
@@ -67,8 +67,8 @@ COMMANDS: Final[Headings] = {
     "Coding agents": {
         "init": ("workers.init", "Lower-level `team`: only write `swarm.toml`."),
         "plan": ("workers.plan", "Have an agent break a goal down into a list of tasks."),
-        "up": ("workers.swarm", "Start and supervise the coding agents in `swarm.toml`."),
-        "open": ("workers.swarm", "Attach to a running agent, or reopen a task's conversation."),
+        "up": ("workers.up", "Start and supervise the coding agents in `swarm.toml`."),
+        "open": ("workers.up", "Attach to a running agent, or reopen a task's conversation."),
         "redo": ("workers.steering", "Have an agent do a finished task again, with your comment."),
         "take-over": ("workers.steering", "Stop a task's agent, and finish its branch yourself."),
         "try": ("workers.steering", "Prepare a directory in which you can run a task's change."),

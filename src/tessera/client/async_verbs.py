@@ -537,7 +537,7 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             The lease, or None if no task became ready within `wait_seconds`.
@@ -591,7 +591,7 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             The lease, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -640,7 +640,7 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             The leases. The list is empty if no task became ready within `wait_seconds`.
@@ -692,7 +692,7 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             `Leases`, or `Empty` with `retry_after_seconds` if no task is ready.
@@ -800,7 +800,7 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             The tasks that no delay, pause, limit or dependency holds back.
@@ -961,7 +961,7 @@ class AsyncVerbs:
             addresses: The worker's names. It also gets tasks with such a `recipient`, but none with such a
                 `sender`.
             runner: "program" if the worker runs a command or an agent, which gets no Python task that has
-                recorded steps. A swarm's workers pass "swarm".
+                recorded steps. A team's workers pass "swarm".
 
         Returns:
             A receipt or a `TesseraError` for each submit, and the new leases. If there are no leases, call

@@ -1,4 +1,4 @@
-"""Name the agent that a swarm's worker starts for a delegated task.
+"""Name the agent that a team's worker starts for a delegated task.
 
 Why: docs/decisions/team.md#a-started-agent-is-named-after-its-task
 """

@@ -120,7 +120,7 @@ ENDING_EVENTS: Final = frozenset({"submitted", "dead_lettered", "cancelled"})  #
 # The output of a failed result whose cause is that children are dead or cancelled. A requeue includes them.
 FAILED_CHILDREN: Final = {"cause": "failed_children"}
 ERROR_CAUSE: Final = "error_cause"  # the field of a failure's output that has its cause id
-SWARM_QUEUE: Final = "tasks"  # from which coding agents take tasks by default
+CODING_QUEUE: Final = "tasks"  # from which coding agents take tasks by default
 CALL_KIND: Final = "tessera.call"  # of a coding agent's task that a workflow has started
 LANDING_KIND: Final = "land"  # of the task that merges an agent's work
 TEAM_QUEUE: Final = "team-agents"  # has the tasks for which leads start agents

@@ -17,7 +17,7 @@ RECIPIENT: Final = "tessera:to"  # an agent's name, or a program such as `codex`
 ORIGIN: Final = "tessera:origin"  # a digest of the task or conversation that a task was delegated from
 DEPTH: Final = "tessera:depth"  # how many delegations led to a task; children inherit only this label
 KEYS: Final = (SENDER, RECIPIENT, ORIGIN, DEPTH)
-WORKTREE_PREFIX: Final = "worktree:"  # of the recipients that are reserved for the swarm's workers
+WORKTREE_PREFIX: Final = "worktree:"  # of the recipients that are reserved for the team's workers
 NAME_CHARS_MAX: Final = 100  # in such a recipient
 _NOT_IN_LABELS: Final = re.compile(r"[^\w*.@-]")
 # What `library.briefing.untrusted.attributed` writes.
@@ -54,7 +54,7 @@ def is_from_agent(text: str) -> bool:
 
 
 def is_reserved(address: str) -> bool:
-    """Return True if only the swarm's workers may have this address. Lists do not show it."""
+    """Return True if only the team's workers may have this address. Lists do not show it."""
     return address.startswith(WORKTREE_PREFIX)
 
 

@@ -20,7 +20,7 @@ TEXT: Final = "text"
 ROW_LABEL: Final = "tessera.row"  # identifies the row of a sheet that a task came from
 WORDS: Final = "do"  # the field of the input, as in plans
 PLAN_ITEM: Final = "plan_item"  # the field that says where in a plan the words came from
-_BOOKKEEPING: Final = (PLAN_ITEM, "forge_issue", "not_landed", "tessera_call")  # fields that a swarm adds
+_BOOKKEEPING: Final = (PLAN_ITEM, "forge_issue", "not_landed", "tessera_call")  # fields that a team adds
 _TITLES: Final = ("title", "subject")
 # Stored tasks keep these wordings, so a new wording needs a further alternative.
 _DELEGATED: Final = r".{1,300} wrote this task, not a person\..*\n\n((?:>.*\n?)+)"
@@ -59,7 +59,7 @@ def own_words(brief: Any) -> tuple[str, str]:
     """Return the title and the body of any decoded input, as its author wrote them.
 
     This omits credentials, and what unrelated tasks have in common: field names, and all that delegation or a
-    swarm adds. Without a field for the title, it is the first line of a task in words, or else empty.
+    team adds. Without a field for the title, it is the first line of a task in words, or else empty.
     """
     if not isinstance(brief, dict):
         return "", "\n".join(_values(brief))

@@ -1,6 +1,6 @@
-"""Run a swarm's coding agents from a durable task. Each run, check and landing is a child task.
+"""Run a team's coding agents from a durable task. Each run, check and landing is a child task.
 
-Why: docs/decisions/swarm.md#a-workflow-owns-the-tasks-of-its-calls
+Why: docs/decisions/coding-agents.md#a-workflow-owns-the-tasks-of-its-calls
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tessera.changes.calls import CALL, CALL_KIND, CHECK_KIND, CORRECTION, JSON_
 from tessera.changes.names import LANDING_KIND, LANDING_QUEUE_SUFFIX, RETURNED, WORK_FIELDS, derived_id
 from tessera.core.canonical_json import json_text
 from tessera.core.errors import TaskFailed
-from tessera.core.names import SWARM_QUEUE
+from tessera.core.names import CODING_QUEUE
 from tessera.core.text.safe_text import shortened
 from tessera.durable.context import TaskContext, current_context
 from tessera.durable.running.await_guard import GuardedCall
@@ -66,7 +66,7 @@ class CodingAgent:
             return await work.land()
     """
 
-    def __init__(self, queue: str = SWARM_QUEUE) -> None:
+    def __init__(self, queue: str = CODING_QUEUE) -> None:
         """Choose the agents.
 
         Args:
@@ -333,22 +333,20 @@ def _json_in(answer: str) -> Any:
 
 
 async def _child(kind: str, queue: str, title: str, brief: Any, **fields: str) -> Any:
-    """Run a child task on a swarm's worker, and return its output."""
+    """Run a child task on a team's worker, and return its output."""
     spec = {"kind": kind, "title": shortened(title, 2 * TITLE_CHARS), "brief": brief, "uses": [], **fields}
-    task: Any = _SwarmTask(
-        kind, spec if interceptor.get() else spec | {"queue": queue}
-    )  # a test has no swarm
+    task: Any = _TeamTask(kind, spec if interceptor.get() else spec | {"queue": queue})  # a test has no team
     return await _context().call(task)
 
 
 @dataclass(frozen=True)
-class _SwarmTask:
+class _TeamTask:
     """What `context.call` needs of a `Task`, for a child whose input and output are plain JSON."""
 
     name: str
     spec: dict[str, Any]
 
-    _create_queue = None  # only a swarm creates its agents' queues
+    _create_queue = None  # only a team creates its agents' queues
 
     def child(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         return dict(self.spec)

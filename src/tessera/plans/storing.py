@@ -23,7 +23,7 @@ from tessera.plans.model import Item, Plan
 from tessera.plans.tasks import JOIN_PREFIX, PlannedTask
 from tessera.queue.models import TaskView
 
-_FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a swarm's agent saves
+_FINAL_RESULT: Final = ("finished", "answer")  # fields of the checkpoint that a team's agent saves
 _WORKED_ON: Final = "\n\nEarlier tasks have worked on these steps. Check what the repository already has:"
 
 

@@ -154,7 +154,7 @@ from json_each(:serials) j cross join results r on r.result = (select max(result
 -- name: parked_for
 -- row: ParkedRow
 -- List the parked tasks that an API key may resume, longest parked first, with truncated reasons. `queues` is a JSON
--- array of numbers. Null `kinds` or `effects` match everything. A swarm's task that is only blocked by another task is
+-- array of numbers. Null `kinds` or `effects` match everything. A team's task that is only blocked by another task is
 -- left out.
 select t.task_id, q.name as queue, l.kind, l.effect, coalesce(k.park, t.parks) as parks,
   substr(t.park_reason, 1, 600) as reason, coalesce(k.asked_at, t.updated_at) as parked_at,

@@ -19,7 +19,7 @@ from tessera.core.documents.decoding_errors import expected
 from tessera.core.documents.toml_documents import parse_toml
 from tessera.core.errors import InvalidRequest
 from tessera.core.models import EffectClass, Name
-from tessera.core.names import SWARM_QUEUE
+from tessera.core.names import CODING_QUEUE
 from tessera.core.text.text_decoding import decoded
 from tessera.repository import hosts
 from tessera.repository.forge_address import Address
@@ -28,7 +28,7 @@ from tessera.repository.permissions.rules import Rules
 FILE: Final = "swarm.toml"
 DEFAULT_DAY_USD: Final = 20.0
 DEFAULT_DAY_TOKENS: Final = 50_000_000  # most tokens are cached input
-DEFAULT_QUEUE: Final = SWARM_QUEUE
+DEFAULT_QUEUE: Final = CODING_QUEUE
 ANSWER_WAIT_SECONDS: Final = 60.0  # how long an agent keeps running while its permission question is open
 _NETWORK_CHOICES: Final = 'Must be "packages", "open", "none" or a list of hosts, such as ["pypi.org"]'
 _BLOCK_NAME: Final = re.compile(r"[a-z0-9][a-z0-9-]{0,39}")
@@ -483,7 +483,7 @@ class Forge(Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def is_polled(self) -> bool:
-        """True if the swarm takes issues from the forge or opens pull requests there."""
+        """True if the team takes issues from the forge or opens pull requests there."""
         return self.pull_requests is not None or self.issues is not None
 
 
@@ -508,7 +508,7 @@ class Provenance(Struct, frozen=True, forbid_unknown_fields=True):
     publish: bool = True
 
 
-class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
+class TeamConfig(Struct, frozen=True, forbid_unknown_fields=True):
     """The contents of `swarm.toml`.
 
     Attributes:
@@ -551,7 +551,7 @@ class Swarm(Struct, frozen=True, forbid_unknown_fields=True):
         return list(dict.fromkeys(queue for block in self.agents for queue in block.all_queues))
 
 
-def read(path: Path) -> Swarm:
+def read(path: Path) -> TeamConfig:
     """Read a `swarm.toml`. Raise `InvalidRequest` if the file is missing or invalid."""
     try:
         return parse(path.read_bytes(), path)
@@ -567,32 +567,32 @@ def forge_of(root: Path) -> Forge | None:
         return None
 
 
-def parse(content: bytes, path: Path) -> Swarm:
+def parse(content: bytes, path: Path) -> TeamConfig:
     """Parse the contents of a `swarm.toml`. Raise `InvalidRequest`, naming `path`, if they are invalid."""
     try:
-        swarm = msgspec.convert(parse_toml(decoded(content)), Swarm)
+        settings = msgspec.convert(parse_toml(decoded(content)), TeamConfig)
     except (msgspec.ValidationError, ValueError) as error:
-        detail, setting = expected(error, Swarm)
+        detail, setting = expected(error, TeamConfig)
         detail = _NETWORK_CHOICES if setting == "sandbox.network" else detail
         raise InvalidRequest(": ".join(filter(None, (str(path), setting, detail)))) from None
-    for queue in swarm.budgets:
-        if queue not in (*swarm.queues, TEAM_QUEUE):
+    for queue in settings.budgets:
+        if queue not in (*settings.queues, TEAM_QUEUE):
             raise InvalidRequest(
                 f"{path}: [budgets.{queue}]: no agents work on a queue of that name. Correct the name,"
                 " or add it to `queues` under [[agents]]"
             )
-    forge = swarm.forge
+    forge = settings.forge
     if forge is not None:
-        if forge.pull_requests and not swarm.landing.push:
+        if forge.pull_requests and not settings.landing.push:
             raise InvalidRequest(f'{path}: pull requests need a remote: set push = "origin" under [landing]')
-        if forge.pull_requests and swarm.landing.tick:
+        if forge.pull_requests and settings.landing.tick:
             raise InvalidRequest(
                 f"{path}: `tick` cannot be used with pull requests, because every pull request would edit"
                 " the same plan file and conflict. Remove `tick` from [landing]"
             )
-        if forge.issues and forge.issues.queue not in (None, *swarm.queues):
+        if forge.issues and forge.issues.queue not in (None, *settings.queues):
             raise InvalidRequest(
                 f"{path}: [forge.issues]: no agents work on the queue {forge.issues.queue}. Correct `queue`,"
                 " or add that name to `queues` under [[agents]]"
             )
-    return swarm
+    return settings

@@ -36,8 +36,8 @@ class NeededTasks:
         self.lineages = Lineages(tx)
         periods = sweeps.periods(tx)
         queues = tx.all("all_queues")
-        swarms = with_landings({queue.name for queue in queues})
-        self._swarms = {queue.queue for queue in queues if queue.name in swarms}
+        teams = with_landings({queue.name for queue in queues})
+        self._teams = {queue.queue for queue in queues if queue.name in teams}
         # Per queue, the time up to which finished tasks have expired.
         self.cutoffs = {
             queue.queue: tx.now - keep_us
@@ -67,7 +67,7 @@ class NeededTasks:
         if not tasks:
             return set()
         needed = self.outputs(tasks)
-        needed |= earlier_rounds.continued(self._tx, [task for task in tasks if task.queue in self._swarms])
+        needed |= earlier_rounds.continued(self._tx, [task for task in tasks if task.queue in self._teams])
         cancelled = numbered(self._tx, (task.serial for task in tasks if task.state == CANCELLED))
         needed.update(duplicates.survivors(self._tx, cancelled.values()))  # their ids still lead somewhere
         serials = json_text([task.serial for task in tasks])

@@ -6,7 +6,7 @@ task's labels and relatives were in its row. An *owner* keeps one of those facts
 - `label KEY=VALUE`: the task had this label.
 - `ancestor TASK_ID`: it was a descendant of that task.
 - `retry TASK_ID`: it was in the same lineage (chain of requeues) as that task.
-- `outcome JSON`: how a swarm's landing ended, or `{}` for a failed task of a plan.
+- `outcome JSON`: how a team's landing ended, or `{}` for a failed task of a plan.
   `queue/state/removed_endings.py` reads it.
 """
 

@@ -99,8 +99,8 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
     ran_inside = program_state.directory(repository, Path(saved.worktree.path).name, saved.program).is_dir()
     if not ran_inside and not repository.clone.is_sandboxed:
         return None
-    swarm = config.read(file) if file.exists() else None
-    settings = swarm.sandbox if swarm else config.Sandbox()
+    team_config = config.read(file) if file.exists() else None
+    settings = team_config.sandbox if team_config else config.Sandbox()
     if not ran_inside:
         if not settings.enabled:
             return None
@@ -110,7 +110,7 @@ def _sandboxed_workspaces(repository: Repository, saved: Checkpoint) -> Workspac
             f" in {config.FILE} and try again"
         )
     sandbox = Sandbox.open(replace(settings, enabled=True), _say)
-    return Workspaces(repository, swarm.workspace if swarm else config.Workspace(), _say, sandbox)
+    return Workspaces(repository, team_config.workspace if team_config else config.Workspace(), _say, sandbox)
 
 
 def _run_sandboxed(argv: list[str], workspaces: Workspaces, worktree: Worktree, saved: Checkpoint) -> int:

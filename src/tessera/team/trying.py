@@ -74,12 +74,12 @@ def prepare(
     return prepared
 
 
-def _settings(current: Round, directory: Path) -> tuple[Path, config.Swarm | None]:
+def _settings(current: Round, directory: Path) -> tuple[Path, config.TeamConfig | None]:
     """Return a task's checkout and settings. A lead's task has those that the user has agreed to."""
     location = repository_of(directory)
     if location and call_in(current.task.brief).has_lead and Records(location).consent():
-        consent, swarm, _ = consents.approved(Records(location))
-        return Path(consent.root), swarm
+        consent, settings, _ = consents.approved(Records(location))
+        return Path(consent.root), settings
     root = root_of(directory) or (location and root_of(location.main))
     if root is None:
         raise InvalidState(f"no agents have worked here: run this in the repository of {current.original_id}")
@@ -89,13 +89,17 @@ def _settings(current: Round, directory: Path) -> tuple[Path, config.Swarm | Non
 def _workspaces(
     current: Round, directory: Path, runtime: Runtime, say: Callable[[str], object]
 ) -> Workspaces:
-    root, swarm = _settings(current, directory)
-    repository = Repository(root, runtime, swarm.landing if swarm else None, say)
-    if swarm is None or not (swarm.workspace.commands or swarm.workspace.teardown):  # no command runs
-        return Workspaces(repository, swarm.workspace if swarm else config.Workspace(), say)
+    root, settings = _settings(current, directory)
+    repository = Repository(root, runtime, settings.landing if settings else None, say)
+    if settings is None or not (
+        settings.workspace.commands or settings.workspace.teardown
+    ):  # no command runs
+        return Workspaces(repository, settings.workspace if settings else config.Workspace(), say)
     # An edit of the file does not release code that was written in a sandbox.
-    sandbox = structs.replace(swarm.sandbox, enabled=swarm.sandbox.enabled or repository.clone.is_sandboxed)
-    return Workspaces(repository, swarm.workspace, say, Sandbox.open(sandbox, say))
+    sandbox = structs.replace(
+        settings.sandbox, enabled=settings.sandbox.enabled or repository.clone.is_sandboxed
+    )
+    return Workspaces(repository, settings.workspace, say, Sandbox.open(sandbox, say))
 
 
 def _newest_version(current: Round, repository: Repository) -> _Version:

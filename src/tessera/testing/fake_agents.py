@@ -1,4 +1,4 @@
-"""Handle a workflow's calls of coding agents in a test, in place of a swarm."""
+"""Handle a workflow's calls of coding agents in a test, in place of a team."""
 
 from __future__ import annotations
 

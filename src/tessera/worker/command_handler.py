@@ -84,7 +84,7 @@ class CommandHandler:
             warn: Receives messages for the user.
             redact: Removes secrets from errors.
             briefing: Adds notes and other context after the task's input.
-            unattended: The protections of `tessera work`. A swarm has its own.
+            unattended: The protections of `tessera work`. A team has its own.
         """
         self._command = command
         self._env = env

@@ -118,7 +118,7 @@ class Watchdog:
             while self._is_blocked():
                 attempts = self._attempts.copy()
                 (culprit, code) = self._culprit()
-                runs_programs = link.survives_pauses  # a swarm's worker, which has none of the user's Python
+                runs_programs = link.survives_pauses  # a team's worker, which has none of the user's Python
                 advice = _OVERLOADED if runs_programs else _ADVICE
                 transport = self._link.store.door
                 if isinstance(transport, OwnLoopTransport) and transport.is_blocking:

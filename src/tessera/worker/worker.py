@@ -390,7 +390,7 @@ def wake_on_arrival(worker: Worker, on_arrival: Callable[[], object] = lambda: N
 def survive_pauses(worker: Worker) -> None:
     """Make a worker's running programs continue after a pause of the machine. Call this before it runs.
 
-    A pause counts no failure if the queues have `max_crashes`. This is for a swarm's workers, so it also
+    A pause counts no failure if the queues have `max_crashes`. This is for a team's workers, so it also
     leaves the wait for a dependency's landing to their own gate.
     """
     worker._settings = replace(worker._settings, survives_pauses=True, runner="swarm")

@@ -22,7 +22,7 @@ from tests.monitoring.workflows.job_checks import (
 from tests.monitoring.workflows.workflow_queries import workflow
 from tests.support.harness import StoreHarness
 from tests.support.refusals import refused
-from tests.support.swarm_store import SampleSwarm
+from tests.support.team_store import SampleTeam
 
 
 def test_a_job_is_read_from_each_task(harness: StoreHarness) -> None:
@@ -149,11 +149,11 @@ def test_a_key_sees_only_its_queues(harness: StoreHarness) -> None:
 
 
 def test_a_change_is_one_task_that_is_not_done_until_it_lands(harness: StoreHarness) -> None:
-    swarm = SampleSwarm(harness.store, "work")
+    workers = SampleTeam(harness.store, "work")
     delegate(harness, "change", queue="work", kind="code")
-    again = swarm.send_back(swarm.start("change"), "The check failed")
+    again = workers.send_back(workers.start("change"), "The check failed")
     assert outline(harness.store, "land:change") == [(0, "change", "queued")]
-    landing = swarm.finish(swarm.start(again))
+    landing = workers.finish(workers.start(again))
 
     assert outline(harness.store, landing) == [(0, "change", "checking")]
     assert outline(harness.key(queues=["work"]), "change") == [(0, "change", "submitted")]

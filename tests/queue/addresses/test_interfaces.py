@@ -33,15 +33,15 @@ def test_draining_does_not_wait_for_a_recipient(live, world):
     live.define_queue("q.landing")
     live.enqueue(TASK, recipient="codex", depends_on=[live.enqueue(TASK, recipient="codex")])
     own = live.enqueue(TASK, delay_seconds=0.2)
-    swarm = Drain(live, ["q"], world.runtime())
-    assert not swarm.is_empty()
+    workers = Drain(live, ["q"], world.runtime())
+    assert not workers.is_empty()
 
     worker = Worker("q", live)
     worker.handles("k")(lambda lease, context: None)
     worker.run(drain=True)
 
     assert live.task(own).state == "done"
-    assert swarm.is_empty()
+    assert workers.is_empty()
 
 
 def test_the_command_claims_as_a_recipient(url, live):

@@ -121,7 +121,7 @@ def test_a_retried_or_copied_task_still_needs_the_same(scene):
 
 
 @pytest.mark.parametrize(("output", "runs"), [(LANDED, True), (REFUSED, False)])
-def test_a_swarms_work_must_land(scene, output, runs):
+def test_a_teams_work_must_land(scene, output, runs):
     scene.store.define_queue(f"{scene.queue}.landing")
     put_steps(scene)
     enqueue_landing(scene.store, scene.queue, scene.id("backup"), "Back up", [])

@@ -19,10 +19,10 @@ DESKTOP: dict[str, Any] = {"viewport": {"width": 1_440, "height": 900}, "color_s
 PHONE: dict[str, Any] = {"viewport": {"width": 390, "height": 780}, "color_scheme": "dark"}
 QUALITY = 88
 # These pictures have twice the resolution. Each has its own width, and ends just below an element.
-CROPPED = {"/admin/swarm": (1_440, ".lanes"), "/admin/tasks/report/workflow": (1_280, ".timeline-key")}
+CROPPED = {"/admin/team": (1_440, ".lanes"), "/admin/tasks/report/workflow": (1_280, ".timeline-key")}
 PAGES = {
     "overview": "/admin",
-    "swarm": "/admin/swarm",
+    "team": "/admin/team",
     "workflow": "/admin/tasks/report/workflow",
     "charts": "/admin/charts?within=7d",
 }

@@ -1,7 +1,7 @@
 """A realistic store: six days of work in a dozen queues, recorded under a simulated clock.
 
 The worker `gpu-3` is nine times slower than the others. Attempts in `invoice-extract` began to fail 14 hours
-ago. 21 tasks are dead, of three causes, and so is one branch of the workflow `report`. A swarm works in the
+ago. 21 tasks are dead, of three causes, and so is one branch of the workflow `report`. A team works in the
 queue `tasks`.
 """
 
@@ -18,7 +18,7 @@ from typing import Any
 
 import tessera
 from tessera.core.runtime import real_runtime
-from tests.support import swarm_store
+from tests.support import team_store
 
 Activity = Iterator[float]  # yields the seconds that pass between its operations
 HOUR = 3_600
@@ -126,7 +126,7 @@ class History:
             yield 2_400 - 900 * index, self._question(*question)
         for index, queue in enumerate(list(QUEUES)[:6]):
             yield 30 + 25 * index, self._running(queue, WORKERS[index], (index + 2) / 9)
-        yield swarm_store.SAMPLE_SECONDS + 40, swarm_store.activity(self._store)
+        yield team_store.SAMPLE_SECONDS + 40, team_store.activity(self._store)
         yield 20, self._backlog()
 
     def _enqueue(self, queue: str, priority: int) -> int:

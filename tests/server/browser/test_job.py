@@ -23,7 +23,7 @@ def test_a_user_follows_a_job_and_answers_its_questions(tmp_path: Path, browser:
         page = browser.new_page(base_url=url)
         page.goto("/admin")
         sign_in(page, service.admin)
-        for first_page in ("/admin/swarm", "/admin"):
+        for first_page in ("/admin/team", "/admin"):
             visit(page, first_page)
             page.get_by_role("link", name="Add CSV export and 4 more tasks").click()
         rows = page.locator(".job-tree > li")

@@ -53,8 +53,8 @@ def page_paths(service: RunningService) -> dict[str, str]:
     return {
         "overview": "/admin",
         "tasks": "/admin/tasks?state=dead&text=reading",
-        "swarm": "/admin/swarm",
-        "card": "/admin/swarm/tasks/tasks-1",
+        "team": "/admin/team",
+        "card": "/admin/team/tasks/tasks-1",
         "dead task": f"/admin/tasks/{dead}",
         "parent": "/admin/tasks/report",
         "workflow": "/admin/tasks/report/workflow",
@@ -137,7 +137,7 @@ def test_an_update_keeps_what_the_user_is_doing(service: RunningService, open_pa
     expect(page.get_by_label("Priority", exact=True)).to_be_visible()
     assert page.evaluate("() => window.updated")
 
-    visit(page, "/admin/swarm")
+    visit(page, "/admin/team")
     page.get_by_text("Add task").click()
     expect(page.get_by_label("What should an agent do?")).to_be_focused()
 

@@ -47,7 +47,7 @@ def test_an_approval_an_answer_and_a_retry_each_end_in_a_commit(team, browser):
             team.end_supervisor()
             visit(page, path)
 
-        open_without_supervisor(f"/admin/swarm/tasks/{retried}")
+        open_without_supervisor(f"/admin/team/tasks/{retried}")
         page.get_by_role("button", name="Retry").click()
         until(lambda: project.holds("main:retried"))
 

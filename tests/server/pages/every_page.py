@@ -20,14 +20,14 @@ from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.server.pages.routes import PageRoute, Pages
 from tests.server.pages.ui_client import UiClient
 from tests.server.running import serving
-from tests.support.swarm_store import SampleSwarm
+from tests.support.team_store import SampleTeam
 
 Values = Mapping[str, Sequence[str]]  # for each path parameter, and for each route's query
 MARKUP = "\"'><x-y> https://agent.example/"
 QUERIES: Values = {
     "/admin/charts": ("by=queue", "by=worker&within=1h", "by=model&within=30d", "queue=secret"),
     "/admin/store/search": ("text=error",),
-    "/admin/swarm": ("stage=landed", "queue=secret"),
+    "/admin/team": ("stage=landed", "queue=secret"),
     "/admin/tasks": ("text=title", "state=dead", "history=1", "queue=secret"),
     "/work": ("queue=secret",),
 }
@@ -154,10 +154,10 @@ def _fill_queue(store: tessera.Tessera, queue: str, usd: float, tokens: int, aft
         assert lease is not None
         return lease.task_id, lease.fencing_token
 
-    swarm = SampleSwarm(store, queue)
-    swarm.land(swarm.start(swarm.add(text("title"))), text("diff"))
-    swarm.publish(swarm.start(swarm.add(text("title"))), Awaited.REVIEW, f"javascript:{queue}{MARKUP}")
-    swarm.ask_for_review(swarm.start(swarm.add(text("title"))))
+    workers = SampleTeam(store, queue)
+    workers.land(workers.start(workers.add(text("title"))), text("diff"))
+    workers.publish(workers.start(workers.add(text("title"))), Awaited.REVIEW, f"javascript:{queue}{MARKUP}")
+    workers.ask_for_review(workers.start(workers.add(text("title"))))
     store.split(*begin("parent", depends_on=after), [{"kind": "code", "brief": {"title": text("title")}}] * 2)
     store.submit(*claim(), {"summary": text("output")}, f"{queue}-done")
     store.submit(*claim(), None, f"{queue}-dead", ok=False, error=text("error"))

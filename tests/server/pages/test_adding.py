@@ -64,7 +64,7 @@ def test_an_error_keeps_the_words(service, queue, ui_client, fields, status):
     assert 'role="alert"' in page
 
 
-def test_a_swarm_gets_a_coding_task_and_its_helper_queues_get_none(service, queue, ui_client):
+def test_a_team_gets_a_coding_task_and_its_helper_queues_get_none(service, queue, ui_client):
     landing = service.queue(f"{queue}.landing")
     ui = ui_client(service.admin)
     ui.send(ADD, ADD, queue=queue, text="Fix it")

@@ -54,7 +54,7 @@ def test_every_page_renders_and_markup_stays_text(
     # The patterns with which the next test looks for leaks do match.
     for path in ("/admin", "/admin/costs", "/admin/queues", "/admin/tasks", "/admin/charts?by=queue"):
         assert re.search(AMOUNTS, texts[path]), path
-    for path in ("/admin/workers", "/admin/swarm", "/work", "/admin/charts?by=model&within=30d"):
+    for path in ("/admin/workers", "/admin/team", "/work", "/admin/charts?by=model&within=30d"):
         assert re.search(TEXTS, texts[path]), path
 
 
@@ -69,10 +69,10 @@ def test_every_link_stays_under_a_proxys_base_path(service, values, ui_client):
     links = {link for page in pages for link in re.findall(r'(?<!value)="(/[^"]*)"', page.text)}
     assert len(links) > 100
     assert [link for link in links if link.count("/tools/tessera/") != 1] == []
-    assert client.http.get("/").headers["location"] == "/tools/tessera/admin/swarm"
+    assert client.http.get("/").headers["location"] == "/tools/tessera/admin/team"
     for forged in ("//example.org", '/"><b'):
         assert (
-            client.http.get("/", headers={"x-forwarded-prefix": forged}).headers["location"] == "/admin/swarm"
+            client.http.get("/", headers={"x-forwarded-prefix": forged}).headers["location"] == "/admin/team"
         )
 
 

@@ -12,7 +12,7 @@ from tessera.retention import earlier_rounds
 from tests.support.team import forking
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import IDENTITY, Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.support.team.started_team import Team
 
 REAL_POPEN = subprocess.Popen
@@ -20,7 +20,7 @@ REAL_POPEN = subprocess.Popen
 
 @pytest.fixture(scope="module", autouse=True)
 def fork_python() -> Iterator[None]:
-    """Fork the swarm's Python processes, which saves their imports."""
+    """Fork the team's Python processes, which saves their imports."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(subprocess, "Popen", forking.Popen)
         yield
@@ -50,9 +50,9 @@ def cli(project: Project, capfd: pytest.CaptureFixture[str]) -> InProcess:
 
 
 @pytest.fixture
-def swarm(project: Project) -> Swarm:
+def workers(project: Project) -> Workers:
     """An agent worker and a lander for the project that run in this process."""
-    return Swarm(project)
+    return Workers(project)
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Start a swarm's Python processes by forking one that has imported them. See `tests/support/preloaded.py`.
+"""Start a team's Python processes by forking one that has imported them. See `tests/support/preloaded.py`.
 
 This module is also the main program of that process. A forked `tessera up` forks its workers too.
 """
@@ -23,14 +23,14 @@ PlainPopen = preloaded.Popen.__base__
 MODULES = (
     "cli.workers.plan_files",
     "cli.workers.work",
-    "swarm.forges.connect",
-    "swarm.lander",
-    "swarm.poller",
-    "swarm.runners.acp",
-    "swarm.sandbox.bubblewrap",
-    "swarm.supervisor.app_workers",
-    "swarm.supervisor.up",
-    "swarm.supervisor.workers",
+    "team.forges.connect",
+    "team.lander",
+    "team.poller",
+    "team.runners.acp",
+    "team.sandbox.bubblewrap",
+    "team.supervisor.app_workers",
+    "team.supervisor.up",
+    "team.supervisor.workers",
 )
 _inherited: list[socket.socket] = []  # the server of a forked `tessera up`
 

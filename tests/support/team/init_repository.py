@@ -43,14 +43,14 @@ class Repository:
         return result.output
 
     @property
-    def swarm(self) -> config.Swarm:
+    def settings(self) -> config.TeamConfig:
         return config.read(self.path / config.FILE)
 
     @property
     def whole_setup(self) -> str | None:
         """The detected commands, before they are split into `install` and `setup`."""
         detected = detection.detect(Checkout(self.path, real_runtime()))
-        workspace = self.swarm.workspace
+        workspace = self.settings.workspace
         assert (workspace.install, workspace.setup) == (detected.install, detected.setup)
         return detection._as_one((each.directory, each.setup) for each in detected.toolchains)
 

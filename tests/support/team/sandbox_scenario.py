@@ -30,7 +30,7 @@ from tessera.repository.sandbox.sandbox import Sandbox
 from tessera.repository.workspace.workspaces import Workspaces
 from tests.support.team import sandbox_probes
 from tests.support.team.project import IDENTITY, Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.support.waiting import until
 
 RUNTIME_PROGRAMS = Path(__file__).parents[3].joinpath(".venv/sandbox-runtime/node_modules/.bin").resolve()
@@ -91,17 +91,17 @@ def _launch(project: Project, settings: dict[str, Any], run: dict[str, str]) -> 
 
 
 def _land(project: Project, settings: dict[str, Any], run: dict[str, str]) -> None:
-    swarm = Swarm(project)
-    swarm.sandbox = {**settings, "write": [*settings["write"], str(project.path.with_name("scripts"))]}
-    swarm.workspace = {"caches": {"build": ""}}
+    workers = Workers(project)
+    workers.sandbox = {**settings, "write": [*settings["write"], str(project.path.with_name("scripts"))]}
+    workers.workspace = {"caches": {"build": ""}}
     for kind in ("setup", "teardown"):  # the check's worktree stays prepared, so its servers keep running
-        swarm.workspace[kind] = f"case $TESSERA_WORKTREE in */landing/*) ;; *) {run[kind]} ;; esac"
+        workers.workspace[kind] = f"case $TESSERA_WORKTREE in */landing/*) ;; *) {run[kind]} ;; esac"
     project.write(".git/hooks/pre-commit", f"#!/bin/sh\n{run['hook']}", executable=True)
-    swarm.task("a", f"{run['agent']} && {COMMIT}")
+    workers.task("a", f"{run['agent']} && {COMMIT}")
 
-    messages = swarm.drain(check=run["check"])
+    messages = workers.drain(check=run["check"])
 
-    assert "done" in project.files(), (messages, swarm.errors("a"))
+    assert "done" in project.files(), (messages, workers.errors("a"))
     assert "Own commit" in project.git("log", "--format=%s", "main")
 
 

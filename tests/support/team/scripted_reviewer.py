@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 # Saves its prompt and its surroundings, and runs its next script. `verdict` prints a verdict with its fields.
 _REVIEWER = """\
@@ -23,14 +23,14 @@ APPROVE = """verdict '"approve"'"""
 class Reviewer:
     """A shell script as the reviewer agent."""
 
-    def __init__(self, swarm: Swarm, directory: Path, *scripts: str, **settings: Any) -> None:
+    def __init__(self, workers: Workers, directory: Path, *scripts: str, **settings: Any) -> None:
         self.directory = directory = directory / "reviewer"
         directory.mkdir()
         for run, script in enumerate(scripts):
             (directory / f"script.{run}").write_text(f"{script}\n")
         self.script = _REVIEWER.format(directory=directory)
         (directory / "review").write_text(self.script)
-        swarm.sections["review"] = {"command": f"sh {directory}/review", **settings}
+        workers.sections["review"] = {"command": f"sh {directory}/review", **settings}
 
     @property
     def prompts(self) -> list[str]:

@@ -32,7 +32,7 @@ def set_sandbox(home: Home, settings: str) -> None:
     config.write_text(f"{others}\n[sandbox]\n{settings}\n")
 
 
-class Swarm:
+class Workers:
     """`tessera up` with one live session."""
 
     def __init__(self, home: Home, store: Tessera, program: str) -> None:
@@ -87,13 +87,13 @@ class Swarm:
 
 
 class LiveScenes:
-    """Base class for one agent program's live session tests without a sandbox, which share a swarm."""
+    """Base class for one agent program's live session tests without a sandbox, which share a team."""
 
     program: ClassVar[str]
 
     @pytest.fixture(scope="class")
     @classmethod
-    def swarm(cls) -> Iterator[Swarm]:
+    def workers(cls) -> Iterator[Workers]:
         model = Model(say("Understood."))
         home = Home(model)
         home.env["TESSERA_PORT"] = "0"
@@ -122,7 +122,7 @@ class LiveScenes:
             with tessera.open(str(home.project / "tessera.db")) as store:
                 store.define_queue("tasks", heartbeat_seconds=4, miss_limit=10)
                 running = home.start("tessera", "up")
-                yield Swarm(home, store, cls.program)
+                yield Workers(home, store, cls.program)
             home.run("tessera", "down")
             assert running.wait(60) == 0
             assert home.processes(variable="TESSERA_WORKTREE") == []
@@ -133,7 +133,7 @@ class LiveScenes:
             home.close()
             model.close()
 
-    def test_a_task_with_a_question(self, swarm: Swarm) -> None:
+    def test_a_task_with_a_question(self, workers: Workers) -> None:
         """A session is woken with its task and can use Tessera's tools.
 
         A report that it needs input becomes a question, and the answer wakes the session
@@ -142,108 +142,109 @@ class LiveScenes:
         """
 
         def script() -> Steps:
-            yield swarm.write("one.txt")
+            yield workers.write("one.txt")
             yield Call("note", {"task_id": "one", "text": "From a live session."})
             yield from report("need_input", "Red or blue?")
 
-        swarm.task("one", script)
-        question = swarm.question()
+        workers.task("one", script)
+        question = workers.question()
         assert (
-            question.question == f'{swarm.name}: The agent asks: "Red or blue?"\n(tessera open {swarm.name})'
+            question.question
+            == f'{workers.name}: The agent asks: "Red or blue?"\n(tessera open {workers.name})'
         )
-        swarm.home.model.script = say("It is blue.\n\n**DONE**")
-        swarm.store.answer(question.question_id, "blue")
-        swarm.until(lambda: swarm.has_landed("one.txt"), "the branch to land")
+        workers.home.model.script = say("It is blue.\n\n**DONE**")
+        workers.store.answer(question.question_id, "blue")
+        workers.until(lambda: workers.has_landed("one.txt"), "the branch to land")
 
-        output = swarm.store.results("one")[0].output
+        output = workers.store.results("one")[0].output
         assert (output["answer"], output["files"]) == ("It is blue.", ["one.txt"])
-        assert swarm.home.model.times_seen('A person has answered: "blue"') == 1
-        assert [note.text for note in swarm.store.handover("one").notes] == ["From a live session."]
-        (job,) = swarm.store.jobs("one").jobs
+        assert workers.home.model.times_seen('A person has answered: "blue"') == 1
+        assert [note.text for note in workers.store.handover("one").notes] == ["From a live session."]
+        (job,) = workers.store.jobs("one").jobs
         assert job.usage["output_tokens"] >= 4 * 5
-        assert bool(job.cost_usd) == (swarm.program == "claude")
-        assert Path(swarm.home.env["XDG_RUNTIME_DIR"], "tessera-wake", "wake.sock").exists()
-        assert swarm.home.model.turns[-1].document["model"] == MODELS[swarm.program].rpartition("/")[2]
+        assert bool(job.cost_usd) == (workers.program == "claude")
+        assert Path(workers.home.env["XDG_RUNTIME_DIR"], "tessera-wake", "wake.sock").exists()
+        assert workers.home.model.turns[-1].document["model"] == MODELS[workers.program].rpartition("/")[2]
         (port,) = {
             env["TESSERA_PORT_0"]
-            for env in swarm.home.environments()
+            for env in workers.home.environments()
             if env.get("TMUX") and "TESSERA_WORKER" in env
         }
-        assert (swarm.worktree / "setup.log").read_text() == f"start {port}\none {port}\n"
+        assert (workers.worktree / "setup.log").read_text() == f"start {port}\none {port}\n"
 
-        swarm.home.model.script = say("Understood.")
-        if swarm.program != "opencode":  # the wake service does not know its generated password
-            swarm.home.run("tessera", "wake", "send", "api", "-m", "For the repository")
-            swarm.until(lambda: swarm.home.model.times_seen("For the repository"), "the wake to arrive")
+        workers.home.model.script = say("Understood.")
+        if workers.program != "opencode":  # the wake service does not know its generated password
+            workers.home.run("tessera", "wake", "send", "api", "-m", "For the repository")
+            workers.until(lambda: workers.home.model.times_seen("For the repository"), "the wake to arrive")
 
-    def test_a_message_reaches_a_busy_session(self, swarm: Swarm) -> None:
-        model = swarm.home.model
+    def test_a_message_reaches_a_busy_session(self, workers: Workers) -> None:
+        model = workers.home.model
         sent = threading.Event()
 
         def script() -> Steps:
             assert sent.wait(600)
-            yield swarm.write("steered.txt")
+            yield workers.write("steered.txt")
             yield Say("Wrote it.\nDONE")
 
         model.script = say("I used tabs.\nDONE")
-        swarm.task("steered", script)
-        swarm.until(lambda: model.times_seen("Do steered"), "the task to start")
-        swarm.home.run("tessera", "tell", "steered", "Indent with tabs.")
-        swarm.until(lambda: "Indent with tabs." in str(swarm.store.transcript("steered")), "the delivery")
+        workers.task("steered", script)
+        workers.until(lambda: model.times_seen("Do steered"), "the task to start")
+        workers.home.run("tessera", "tell", "steered", "Indent with tabs.")
+        workers.until(lambda: "Indent with tabs." in str(workers.store.transcript("steered")), "the delivery")
         sent.set()
-        swarm.until(lambda: swarm.has_landed("steered.txt"), "the branch to land")
+        workers.until(lambda: workers.has_landed("steered.txt"), "the branch to land")
         assert "Indent with tabs." in str(model.turns[-1].document)
 
-    def test_a_user_works_in_the_session(self, swarm: Swarm) -> None:
+    def test_a_user_works_in_the_session(self, workers: Workers) -> None:
         """A user's uncommitted changes in the worktree hold back tasks.
 
         A permission prompt in the session shows in `tessera top`, which can open the session's terminal.
         """
 
         def script() -> Steps:
-            call = next(COMMANDS[swarm.program]())  # with `cp`, which no default rule allows
-            copy = {"cmd" if swarm.program == "codex" else "command": "cp setup.log asked"}
+            call = next(COMMANDS[workers.program]())  # with `cp`, which no default rule allows
+            copy = {"cmd" if workers.program == "codex" else "command": "cp setup.log asked"}
             yield Call(call.tool, {**call.arguments, **copy})
             yield Say("Ran it.\nDONE")
 
-        screen = Terminal(swarm.home)
+        screen = Terminal(workers.home)
         screen.enter("tessera top")
         screen.until("a live session without a task")
-        (swarm.worktree / "mine.txt").touch()
-        swarm.task("two", script)
+        (workers.worktree / "mine.txt").touch()
+        workers.task("two", script)
         screen.until("commit or undo the changes in its worktree")
-        assert swarm.store.task("two").attempts == 0
-        (swarm.worktree / "mine.txt").unlink()
+        assert workers.store.task("two").attempts == 0
+        (workers.worktree / "mine.txt").unlink()
 
         screen.until("it is waiting for an answer in its terminal")
         screen.press("PageUp", "o")
-        screen.until(f"(?s){QUESTIONS[swarm.program]}.*F12")
-        screen.close_dialog("Enter", QUESTIONS[swarm.program])
-        screen.wait(lambda: swarm.has_landed("asked"), "the branch to land")
-        assert swarm.store.questions(open=True).questions == []
+        screen.until(f"(?s){QUESTIONS[workers.program]}.*F12")
+        screen.close_dialog("Enter", QUESTIONS[workers.program])
+        screen.wait(lambda: workers.has_landed("asked"), "the branch to land")
+        assert workers.store.questions(open=True).questions == []
         screen.press("F12")
         screen.until("a live session without a task")
         screen.close()
 
-    def test_a_cancelled_task(self, swarm: Swarm) -> None:
+    def test_a_cancelled_task(self, workers: Workers) -> None:
         """Cancelling a task stops the program and saves its changes on the task's branch."""
         end = threading.Event()
 
         def script() -> Steps:
-            yield swarm.write("half.txt")
+            yield workers.write("half.txt")
             yield from long_turn(end)()
 
-        swarm.task("three", script)
-        swarm.until((swarm.worktree / "half.txt").exists, "the session to be at work")
-        running = swarm.home.processes(swarm.program)
+        workers.task("three", script)
+        workers.until((workers.worktree / "half.txt").exists, "the session to be at work")
+        running = workers.home.processes(workers.program)
         assert running
-        swarm.store.cancel("three", "Not wanted.")
-        swarm.until(lambda: not any(process.is_running() for process in running), "the program to end")
+        workers.store.cancel("three", "Not wanted.")
+        workers.until(lambda: not any(process.is_running() for process in running), "the program to end")
         end.set()
-        swarm.until(lambda: swarm.home.run("git", "branch", "--list", "tessera/three/1"), "the branch")
-        assert "half.txt" in swarm.home.run("git", "ls-tree", "--name-only", "tessera/three/1")
+        workers.until(lambda: workers.home.run("git", "branch", "--list", "tessera/three/1"), "the branch")
+        assert "half.txt" in workers.home.run("git", "ls-tree", "--name-only", "tessera/three/1")
 
-    def test_an_empty_balance(self, swarm: Swarm) -> None:
+    def test_an_empty_balance(self, workers: Workers) -> None:
         """The task waits for the user, who is told the remedy. It continues in the same session."""
         has_paid = threading.Event()
 
@@ -252,14 +253,14 @@ class LiveScenes:
                 yield Refuse(402, {"type": "billing_error", "message": "Your credit balance is too low."})
             yield from report("no_change", "Paid.")
 
-        swarm.task("unpaid", script)
-        assert "Add credit" in swarm.question().question
+        workers.task("unpaid", script)
+        assert "Add credit" in workers.question().question
         has_paid.set()
-        swarm.until(lambda: swarm.store.task("unpaid").state == "done", "the task to end")
-        assert swarm.store.task("unpaid").failures == 0
-        assert all(asked.answered_at for asked in swarm.store.questions("unpaid").questions)
+        workers.until(lambda: workers.store.task("unpaid").state == "done", "the task to end")
+        assert workers.store.task("unpaid").failures == 0
+        assert all(asked.answered_at for asked in workers.store.questions("unpaid").questions)
 
-    def test_an_account_usage_limit(self, swarm: Swarm) -> None:
+    def test_an_account_usage_limit(self, workers: Workers) -> None:
         """In the replacement session, a provider's usage limit pauses the account without failing the
         task.
         """
@@ -267,9 +268,9 @@ class LiveScenes:
         def script() -> Steps:
             yield Refuse(429, LIMIT)
 
-        swarm.task("four", script)
-        swarm.until(lambda: swarm.store.task("four").not_before, "the task to be given back")
-        assert swarm.store.task("four").last_error is None
-        assert re.search(rf"{swarm.program} +at its account's limit", swarm.home.run("tessera", "top"))
-        swarm.store.cancel("four", "It has shown enough.")
-        swarm.store.pause_starts("agent-limits", 0, resource=f"account:{swarm.program}")
+        workers.task("four", script)
+        workers.until(lambda: workers.store.task("four").not_before, "the task to be given back")
+        assert workers.store.task("four").last_error is None
+        assert re.search(rf"{workers.program} +at its account's limit", workers.home.run("tessera", "top"))
+        workers.store.cancel("four", "It has shown enough.")
+        workers.store.pause_starts("agent-limits", 0, resource=f"account:{workers.program}")

@@ -60,7 +60,7 @@ def say(text: str) -> Script:
 
 
 def report(outcome: str, message: str) -> Steps:
-    """Report the outcome of a swarm's task, and end the turn."""
+    """Report the outcome of a team's task, and end the turn."""
     yield Call("report", {"outcome": outcome, "message": message})
     yield Say(message)
 

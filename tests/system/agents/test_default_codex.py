@@ -37,7 +37,7 @@ def test_in_a_terminal_it_needs_no_look_up(home: Home, model: Model) -> None:
 
 @pytest.mark.parametrize("sandbox", [["--no-sandbox"], pytest.param([], marks=pytest.mark.slow)])
 @pytest.mark.parametrize("program", ["codex", "claude"])
-def test_an_agent_in_a_swarm_reports_without_a_look_up(
+def test_an_agent_in_a_team_reports_without_a_look_up(
     home: Home, model: Model, program: str, sandbox: list[str]
 ) -> None:
     text = f"Print the number in {home.path}."

@@ -1,4 +1,4 @@
-"""Claude Code delegates a task to a swarm of Codex, set up as in the guide."""
+"""Claude Code delegates a task to a team of Codex, set up as in the guide."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ def test_claude_delegates_and_codex_does_the_work(home: Home, model: Model) -> N
     model.script_for = lambda request: working if "# Your task" in "".join(request.prompts) else delegating
     home.env["TESSERA_PORT"] = "0"
     home.run("tessera", "init", "--no-sandbox", "--count", "1", "--agent", "codex", "--check", "true")
-    for client in ("claude", "codex"):  # the swarm's Codex must still get its own tools
+    for client in ("claude", "codex"):  # the team's Codex must still get its own tools
         home.run("tessera", "mcp", "install", client, "--delegate", "--yes")
     home.start("tessera", "up")
-    until(lambda: "tessera top" in (home.path / "log").read_text(), "the swarm to start")
+    until(lambda: "tessera top" in (home.path / "log").read_text(), "the team to start")
 
     results = document(home.run("claude", "--allowedTools", "mcp__tessera", "-p", "Delegate the greeting."))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.system.agents.live_scenes import LiveScenes, Swarm
+from tests.system.agents.live_scenes import LiveScenes, Workers
 from tests.system.agents.scripts import say
 from tests.system.agents.terminals import Terminal
 
@@ -14,24 +14,24 @@ pytestmark = pytest.mark.slow
 class TestClaude(LiveScenes):
     program = "claude"
 
-    def test_a_user_clears_and_exits_the_session(self, swarm: Swarm) -> None:
+    def test_a_user_clears_and_exits_the_session(self, workers: Workers) -> None:
         """After `/clear` the new conversation is given the task again, and `/exit` releases it without a
         failure.
         """
-        swarm.task("five", say("NEED INPUT: Which one?"))
-        swarm.question()
-        screen = Terminal(swarm.home)
+        workers.task("five", say("NEED INPUT: Which one?"))
+        workers.question()
+        screen = Terminal(workers.home)
         screen.enter("tessera open five")
         screen.until("Which one")
         screen.enter("/clear")
         screen.wait(lambda: "Which one" not in screen.screen(), "a new conversation")
-        swarm.until(lambda: "interrupted" in swarm.question().question, "the session to stall")
-        swarm.store.answer(swarm.question().question_id, "Continue")
+        workers.until(lambda: "interrupted" in workers.question().question, "the session to stall")
+        workers.store.answer(workers.question().question_id, "Continue")
         # the model gives this reply only to the task's prompt
-        assert "Which one?" in swarm.question().question
+        assert "Which one?" in workers.question().question
 
         screen.enter("/exit")
-        swarm.until(lambda: swarm.store.task("five").state == "ready", "the task to be given back")
-        assert swarm.store.task("five").failures == 0
-        swarm.store.cancel("five", "It has shown enough.")
+        workers.until(lambda: workers.store.task("five").state == "ready", "the task to be given back")
+        assert workers.store.task("five").failures == 0
+        workers.store.cancel("five", "It has shown enough.")
         screen.close()

@@ -13,7 +13,7 @@ import tessera
 from tessera.team.agents.live import listing
 from tests.support.team.sandbox_scenario import RUNTIME_PROGRAMS
 from tests.system.agents.homes import Home, kill
-from tests.system.agents.live_scenes import Swarm, set_sandbox
+from tests.system.agents.live_scenes import Workers, set_sandbox
 from tests.system.agents.model import Model
 from tests.system.agents.scripts import Call, Say, Steps, report, say
 from tests.system.agents.terminals import PROMPT, Terminal
@@ -38,8 +38,8 @@ def shell(program: str, command: str) -> Call:
 
 
 @contextmanager
-def sandboxed(program: str, sandbox: str, *options: str) -> Iterator[Swarm]:
-    """Yield a swarm that is not started yet."""
+def sandboxed(program: str, sandbox: str, *options: str) -> Iterator[Workers]:
+    """Yield a team that is not started yet."""
     with closing(Model(say("Understood."))) as model, closing(Home(model)) as home:
         home.env |= {"TESSERA_PORT": "0", "DUMMY_SECRET": "leaked"}
         home.env["PATH"] += f":{RUNTIME_PROGRAMS}"
@@ -47,16 +47,16 @@ def sandboxed(program: str, sandbox: str, *options: str) -> Iterator[Swarm]:
         set_sandbox(home, SANDBOXES[sandbox])
         with tessera.open(str(home.project / "tessera.db")) as store:
             store.define_queue("tasks")
-            yield Swarm(home, store, program)
+            yield Workers(home, store, program)
 
 
 @pytest.mark.parametrize("sandbox", SANDBOXES if LONG else ["bubblewrap"])
 @pytest.mark.parametrize("program", PROGRAMS if LONG else ["claude"])
 def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
     """The agent sees no tmux and no secrets. Its commands end with the task, and it ends with the worker."""
-    with sandboxed(program, sandbox, "--live") as swarm:
-        home = swarm.home
-        store = swarm.store
+    with sandboxed(program, sandbox, "--live") as workers:
+        home = workers.home
+        store = workers.store
 
         def first() -> Steps:
             (session,) = listing.entries(home.project)
@@ -68,7 +68,7 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
                 "setsid sh -c 'echo $$ > sleeper; exec sleep 600' > /dev/null 2>&1 &"
                 " until [ -s sleeper ]; do sleep 0.1; done",
             )
-            left.extend(swarm.until(lambda: home.processes("sleep"), "the background command"))
+            left.extend(workers.until(lambda: home.processes("sleep"), "the background command"))
             yield Say("DONE")
 
         def reminded() -> Steps:
@@ -83,9 +83,9 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
             home.ask_before_commands()
         left: list[psutil.Process] = []
         home.model.script = reminded
-        swarm.task("one", first)
+        workers.task("one", first)
         up = psutil.Process(home.start("tessera", "up").pid)
-        swarm.until(lambda: swarm.has_landed("committed"), "the branch to land")
+        workers.until(lambda: workers.has_landed("committed"), "the branch to land")
 
         assert (home.project / "one.txt").read_text() == "no tmux\nno secret\n"
         assert store.questions("one").questions == []
@@ -105,11 +105,11 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         assert bool(job.cost_usd) == (program == "claude")
 
         home.model.script = say("I asked you.")
-        swarm.task("two", second)
-        assert "Red or blue?" in swarm.question().question
+        workers.task("two", second)
+        assert "Red or blue?" in workers.question().question
         assert [note.text for note in store.handover("two").notes] == ["From the sandbox."]
         with closing(Terminal(home)) as screen:
-            screen.enter(f"tessera open {swarm.name}")
+            screen.enter(f"tessera open {workers.name}")
             screen.until("(?s)Red or blue.*F12")
             home.model.script = say("As you wish.")
             home.model.script_for = lambda _: home.model.script
@@ -120,7 +120,9 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
         assert home.processes(program, variable="TESSERA_WORKTREE")
         for process in (up, *up.children()):
             kill(process)
-        swarm.until(lambda: set(confined).isdisjoint(home.processes()), "the session to end with its worker")
+        workers.until(
+            lambda: set(confined).isdisjoint(home.processes()), "the session to end with its worker"
+        )
 
 
 @pytest.mark.parametrize("sandbox", ["bubblewrap", "landlock"])
@@ -128,12 +130,12 @@ def test_tasks_land_without_questions(program: str, sandbox: str) -> None:
 @pytest.mark.slow
 def test_a_finished_conversation_opens_in_the_sandbox(program: str, sandbox: str) -> None:
     """It does so even after the sandbox is turned off, because the agent could write its settings."""
-    with sandboxed(program, sandbox) as swarm, closing(Terminal(swarm.home)) as screen:
-        home = swarm.home
+    with sandboxed(program, sandbox) as workers, closing(Terminal(workers.home)) as screen:
+        home = workers.home
         home.model.script = say("The answer is seven.\nDONE")
-        swarm.store.enqueue(queue="tasks", kind="code", brief={}, task_id="one", title="Do one")
+        workers.store.enqueue(queue="tasks", kind="code", brief={}, task_id="one", title="Do one")
         up = home.start("tessera", "up")
-        swarm.until(lambda: swarm.store.task("one").state == "done", "the task to finish")
+        workers.until(lambda: workers.store.task("one").state == "done", "the task to finish")
         home.run("tessera", "down")
         up.wait()
         set_sandbox(home, f"enabled = false\n{SANDBOXES[sandbox]}")

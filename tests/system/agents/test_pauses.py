@@ -1,4 +1,4 @@
-"""Claude Code continues its conversation after all of the swarm's processes were stopped."""
+"""Claude Code continues its conversation after all of the team's processes were stopped."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ def test_a_task_lands_after_three_stopped_minutes(home: Home, model: Model) -> N
     home.env["TESSERA_PORT"] = "0"
     (home.project / "tasks.md").write_text("- [ ] Write two files\n")
     home.run("tessera", "init", "--agent", "claude", "--check", "true")
-    swarm = home.start("tessera", "up", "tasks.md", "--drain")
+    workers = home.start("tessera", "up", "tasks.md", "--drain")
     until(is_halfway.is_set, "the first edit")
     with tessera.open(str(home.project / "tessera.db")) as store:
         (task,) = store.tasks("tasks").tasks
         session = store.handover(task.task_id).checkpoint["session"]
-        processes = {*home.processes(), *psutil.Process(swarm.pid).children(recursive=True)}
+        processes = {*home.processes(), *psutil.Process(workers.pid).children(recursive=True)}
         for process in processes:
             with suppress(psutil.NoSuchProcess):
                 process.suspend()
@@ -58,7 +58,7 @@ def test_a_task_lands_after_three_stopped_minutes(home: Home, model: Model) -> N
                 process.resume()
         has_continued.set()
 
-        assert swarm.wait(400) == 0, (home.path / "log").read_text()
+        assert workers.wait(400) == 0, (home.path / "log").read_text()
         assert store.task(task.task_id).failures == 0
         assert store.handover(task.task_id).checkpoint["session"] == session
     assert (home.path / "log").read_text().count("started:") == 1

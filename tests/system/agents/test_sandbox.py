@@ -113,11 +113,11 @@ def test_tasks_land_without_questions(
             store.enqueue(queue=program, kind="code", brief={"do": f"Test with {program}"}, task_id=program)
     as_user = ordinary_user.prefix(home.path) if user == "ordinary" else []
 
-    swarm = home.start(*as_user, "tessera", "up", "--drain")
+    workers = home.start(*as_user, "tessera", "up", "--drain")
     log = home.path / "log"
     with suppress(AssertionError):
-        until(lambda: swarm.poll() is not None or NEEDS_ANSWER in log.read_text(), "the swarm to exit")
-    assert swarm.returncode == 0, log.read_text()
+        until(lambda: workers.poll() is not None or NEEDS_ANSWER in log.read_text(), "the team to exit")
+    assert workers.returncode == 0, log.read_text()
 
     assert project_settings.markers(home) == set().union(
         *(project_settings.EXPECTED[name] for name in programs)

@@ -36,7 +36,7 @@ def test_the_user_accepts_only_what_the_dialog_shows(team):
     team.terminal.until(DIALOG)
     team.terminal.close_dialog("Escape", DIALOG)
     reply(team, "The user has not accepted")
-    assert consent.approved(team.records).swarm.workspace.setup is None
+    assert consent.approved(team.records).workers.workspace.setup is None
 
     team.call("propose_settings", settings=FIX, ask_user=True)
     screen = team.terminal.until(DIALOG)
@@ -47,9 +47,9 @@ def test_the_user_accepts_only_what_the_dialog_shows(team):
     team.terminal.close_dialog("Enter", DIALOG)
     reply(team, "The user has accepted the settings")
 
-    _, swarm, notice = consent.approved(team.records)
+    _, workers, notice = consent.approved(team.records)
     assert 'workspace.setup = "touch built"' in screen
-    assert (swarm.workspace.setup, swarm.landing.max_file_mb) == ("touch built", 10)
+    assert (workers.workspace.setup, workers.landing.max_file_mb) == ("touch built", 10)
     assert "landing.max_file_mb" in notice
     assert set(comments) <= set(path.read_text().splitlines())
     assert team.records.verification().is_clean

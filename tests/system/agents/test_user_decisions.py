@@ -44,7 +44,7 @@ class Lead:
         self.terminal = stack.enter_context(closing(Terminal(self.home, plain=True)))
         self.store.define_queue("held")
         self.store.enqueue(queue="held", kind="k", brief={}, task_id="t")
-        token = self.store.claim("held", "swarm").fencing_token
+        token = self.store.claim("held", "team").fencing_token
         schema = {"enum": ["allow", "refuse"]}
         self.store.park("t", token, "May it run make?", input_schema=schema, purpose="permission")
         self.question_id = self.store.questions("t").questions[0].question_id

@@ -1,4 +1,4 @@
-"""Durable workflows call the real Claude Code and Codex, in the swarm that `tessera init` sets up."""
+"""Durable workflows call the real Claude Code and Codex, in the team that `tessera init` sets up."""
 
 from __future__ import annotations
 
@@ -86,11 +86,11 @@ def usage_limit() -> Refuse:
     return Refuse(429, {"type": "usage_limit_reached", "message": "Not now."}, tuple(headers.items()))
 
 
-def kill(swarm: subprocess.Popen[bytes], victim: str, rng: random.Random) -> None:
-    """Kill one of the swarm's matching processes, or all if `victim` is empty."""
+def kill(workers: subprocess.Popen[bytes], victim: str, rng: random.Random) -> None:
+    """Kill one of the team's matching processes, or all if `victim` is empty."""
     found = []
     with suppress(psutil.Error):
-        top = psutil.Process(swarm.pid)
+        top = psutil.Process(workers.pid)
         for one in (top, *top.children(recursive=True)):
             with suppress(psutil.Error):
                 found += [one] if victim in " ".join(one.cmdline()[:6]) else []
@@ -98,7 +98,7 @@ def kill(swarm: subprocess.Popen[bytes], victim: str, rng: random.Random) -> Non
         with suppress(psutil.Error):
             one.kill()
     if victim in VICTIMS[:2]:
-        swarm.wait()
+        workers.wait()
 
 
 @long_runs.cases("engine", "sqlite", "postgres")
@@ -126,27 +126,27 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
     def result() -> list[str]:
         return re.findall(r'^\[".*\]$', log.read_text(), re.MULTILINE)
 
-    swarm = home.start(*MIGRATE)
+    workers = home.start(*MIGRATE)
     seen = 0
     kills = []
     if not long_runs.LONG:
-        until(lambda: PAUSED in log.read_text() or swarm.poll() is not None, "the usage limit")
+        until(lambda: PAUSED in log.read_text() or workers.poll() is not None, "the usage limit")
     for victim in rng.sample(VICTIMS * 3, 15) if long_runs.LONG else [""]:
-        until(lambda: len(model.turns) > seen or swarm.poll() is not None, "an agent")  # noqa: B023
+        until(lambda: len(model.turns) > seen or workers.poll() is not None, "an agent")  # noqa: B023
         time.sleep(rng.uniform(0, 4))  # the random moment is the test's input
-        if swarm.poll() is not None:
+        if workers.poll() is not None:
             break
-        kill(swarm, victim, rng)
+        kill(workers, victim, rng)
         seen = len(model.turns)
         kills = [*kills, victim]
-        if swarm.poll() is not None and not result():
-            swarm = home.start(*MIGRATE)
+        if workers.poll() is not None and not result():
+            workers = home.start(*MIGRATE)
     with suppress(subprocess.TimeoutExpired):
-        swarm.wait(TIMEOUT_SECONDS * (4 if long_runs.LONG else 1))
+        workers.wait(TIMEOUT_SECONDS * (4 if long_runs.LONG else 1))
 
     output = log.read_text()
-    request.node.add_report_section("call", "swarm", f"{output}\nkilled: {kills}")
-    assert swarm.returncode is not None
+    request.node.add_report_section("call", "team", f"{output}\nkilled: {kills}")
+    assert workers.returncode is not None
     commits = json.loads(result()[0])
     history = home.run("git", "log", "--first-parent", "--format=%H %s").splitlines()[:-2]
     assert sorted(history) == sorted(
@@ -159,7 +159,7 @@ def test_a_migration_survives_kills_a_usage_limit_and_a_conflict(
     assert PAUSED in output
     assert model.times_seen("A merge in your worktree has conflicts")
     home.run("tessera", "verify", f"HEAD~{len(MODULES)}..HEAD", "--receipts")
-    until(lambda: not home.processes(), "the swarm's processes to end")
+    until(lambda: not home.processes(), "the team's processes to end")
     assert home.worktrees() == []
     with tessera.open(url) as store:
         tasks = store.tasks().tasks

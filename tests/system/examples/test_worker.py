@@ -15,7 +15,7 @@ from tessera.core.errors import Forbidden
 from tessera.queue.models import Lease
 from tessera.worker import Split
 
-SwarmOn = Callable[..., Any]
+WorkersOn = Callable[..., Any]
 
 
 def lease_on(kind: str, brief: dict[str, object], **overrides: object) -> Lease:
@@ -42,71 +42,71 @@ def lease_on(kind: str, brief: dict[str, object], **overrides: object) -> Lease:
     return Lease(**{**fields, **overrides})
 
 
-def events(swarm: Any, kind: str) -> list[str]:
-    return [str(event.task_id) for event in swarm.store.events(limit=10_000) if event.type == kind]
+def events(workers: Any, kind: str) -> list[str]:
+    return [str(event.task_id) for event in workers.store.events(limit=10_000) if event.type == kind]
 
 
-def test_whole_run(swarm_on: SwarmOn) -> None:
+def test_whole_run(workers_on: WorkersOn) -> None:
     """Exactly the planned tasks are done, and the report covers every package."""
-    swarm = swarm_on("json", "tomllib")
-    swarm.finish()
-    tasks = swarm.store.tasks(limit=1000).tasks
-    summary = swarm.store.results(REPORT)[-1].output["summary"]
+    workers = workers_on("json", "tomllib")
+    workers.finish()
+    tasks = workers.store.tasks(limit=1000).tasks
+    summary = workers.store.results(REPORT)[-1].output["summary"]
 
-    assert len(tasks) == swarm.plan.tasks
+    assert len(tasks) == workers.plan.tasks
     assert {task.state for task in tasks} == {"done"}
     assert summary["packages"] == "2"
-    assert summary["modules"] == str(len(swarm.plan.packages["json"] + swarm.plan.packages["tomllib"]))
+    assert summary["modules"] == str(len(workers.plan.packages["json"] + workers.plan.packages["tomllib"]))
 
 
-def test_staged_failure_is_retried(swarm_on: SwarmOn) -> None:
+def test_staged_failure_is_retried(workers_on: WorkersOn) -> None:
     """The chosen file's first attempt fails and its error is kept. The second attempt succeeds."""
-    swarm = swarm_on("json", "tomllib")
-    swarm.finish()
-    [task_id] = events(swarm, "retry_scheduled")
-    task = swarm.store.task(task_id)
-    failed, succeeded = swarm.store.results(task_id)
+    workers = workers_on("json", "tomllib")
+    workers.finish()
+    [task_id] = events(workers, "retry_scheduled")
+    task = workers.store.task(task_id)
+    failed, succeeded = workers.store.results(task_id)
 
-    assert task.brief["file"] == swarm.plan.failing_file
+    assert task.brief["file"] == workers.plan.failing_file
     assert (failed.ok, succeeded.ok) == (False, True)
     assert (failed.error or "").startswith("OSError: ")
 
 
-def test_rejected_package(swarm_on: SwarmOn) -> None:
+def test_rejected_package(workers_on: WorkersOn) -> None:
     """If the reviewer rejects a package, its files are skipped and the report gives the reason."""
-    swarm = swarm_on("json", "tomllib")
-    parked = f"study-{swarm.plan.approval_package}"
-    while swarm.store.task(parked).wait_reason != "input":
-        swarm.step()
+    workers = workers_on("json", "tomllib")
+    parked = f"study-{workers.plan.approval_package}"
+    while workers.store.task(parked).wait_reason != "input":
+        workers.step()
     with pytest.raises(Forbidden):
-        swarm.store.as_key(swarm.keys.worker).resume(parked, {"approved": True})
-    reviewer = swarm.store.as_key(swarm.keys.reviewer)
+        workers.store.as_key(workers.keys.worker).resume(parked, {"approved": True})
+    reviewer = workers.store.as_key(workers.keys.reviewer)
     reviewer.resume(parked, {"approved": False, "note": "another day"})
-    swarm.finish()
-    page = swarm.store.results(REPORT)[-1].output["files"]["report.md"]["text"]
+    workers.finish()
+    page = workers.store.results(REPORT)[-1].output["files"]["report.md"]["text"]
 
     assert "was skipped at the reviewer's request: another day" in page
 
 
-def test_a_stopped_worker_releases_its_task(swarm_on: SwarmOn) -> None:
+def test_a_stopped_worker_releases_its_task(workers_on: WorkersOn) -> None:
     """A worker that is stopped during a task releases it without counting a failure."""
-    swarm = swarm_on("json")
+    workers = workers_on("json")
     while not [
-        task for task in swarm.store.tasks("study", "ready", "file").tasks if not task.brief["stumble"]
+        task for task in workers.store.tasks("study", "ready", "file").tasks if not task.brief["stumble"]
     ]:
-        swarm.step()
-    slow = create_worker(swarm.store.as_key(swarm.keys.worker), "slow", seconds_per_line=3600)
+        workers.step()
+    slow = create_worker(workers.store.as_key(workers.keys.worker), "slow", seconds_per_line=3600)
     running = threading.Thread(target=slow.run)
     running.start()
     while not (
-        held := [task for task in swarm.store.tasks("study", "leased").tasks if task.worker == "slow"]
+        held := [task for task in workers.store.tasks("study", "leased").tasks if task.worker == "slow"]
     ):
         running.join(0.02)
         assert running.is_alive()
     slow.stop()
     running.join()
 
-    task = swarm.store.task(held[0].task_id)
+    task = workers.store.task(held[0].task_id)
     assert not running.is_alive()
     assert (task.state, task.failures, task.attempts) == ("ready", 0, 1)
 

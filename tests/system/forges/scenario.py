@@ -92,7 +92,7 @@ class Scenario:
         work.open_issues(team)
 
     def close(self) -> None:
-        """Stop the command agent's server, and print the swarm's output for a failed test."""
+        """Stop the command agent's server, and print the team's output for a failed test."""
         print(self.log, *(f"dropped: {request}" for request in self.proxy.dropped), sep="\n")  # noqa: T201
         self._agent.close()
 
@@ -102,7 +102,7 @@ class Scenario:
         return "".join(path.read_text() for path in self.home.path.glob("log"))
 
     def run(self, *, real_agents: bool = False, merge: bool = True, strategy: str = "squash") -> None:
-        """Run the swarm, and restart it whenever it is killed, until every issue has its final status."""
+        """Run the team, and restart it whenever it is killed, until every issue has its final status."""
         agents = f'command = "python -I -S agent.py {self._agent.server_port}"'
         settings = _SETTINGS.format(
             agents='program = "claude"\n[review]\nprogram = "codex"' if real_agents else agents,

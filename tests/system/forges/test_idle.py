@@ -25,7 +25,7 @@ from tessera.worker import Worker
 from tests.repository.forges.github.server import HOURLY_LIMIT
 from tests.repository.forges.github.team import GitHubTeam
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Reporter
+from tests.support.team.shell_workers import Reporter
 
 pytestmark = pytest.mark.slow
 

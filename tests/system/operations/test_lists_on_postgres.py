@@ -27,7 +27,7 @@ test_what_jobs_cost = triage.test_what_jobs_cost
 test_finds_tasks_by_id_prefix = triage.test_finds_tasks_by_id_prefix
 test_pages_of_notes_and_questions = handover.test_pages_and_events
 test_the_short_list = handover.test_the_short_list
-test_the_swarm_board = board.test_the_board_agrees_with_the_summary_and_keeps_swarms_apart
+test_the_team_board = board.test_the_board_agrees_with_the_summary_and_keeps_teams_apart
 test_blocked_tasks_ask_nothing = board.test_a_task_that_another_blocks_asks_no_question
 
 

@@ -2,7 +2,7 @@
 # make.sh DIRECTORY: create fixtures for the tests of later versions, using the `tessera` on the PATH.
 #
 # DIRECTORY receives three stores, backups, an export, a wake store, a message catalog and a repository with a stopped
-# swarm. answers/ records some queries with their output. Services that this script starts are stopped when it exits.
+# team. answers/ records some queries with their output. Services that this script starts are stopped when it exits.
 # The wake store records the path, so choose a DIRECTORY that exists on no other machine, and delete it afterwards.
 #
 # For NAME = tessera and workflows, copy NAME.db to an empty PostgreSQL database and dump it. Then pack DIRECTORY:
@@ -52,7 +52,7 @@ tessera buckets define drafts > /dev/null
 printf 'A plan.\nIt has two lines.\n' > plan.md
 tessera objects put drafts plan.md plan.md > /dev/null
 tessera lite workspace define ws_acme --name Acme > /dev/null
-tessera keys issue --name build-swarm --queue builds --effect read --days 14 --json | id key_id > /dev/null
+tessera keys issue --name build-team --queue builds --effect read --days 14 --json | id key_id > /dev/null
 tessera verify > /dev/null
 tessera backup backup.db > /dev/null
 for one in done parked dead parent part-1 part-2 cancelled follows leased; do
@@ -126,7 +126,7 @@ tessera verify
 tessera backup workflows-backup.db
 tessera export --blobs --output export.jsonl
 
-# A swarm that was stopped with a task in each stage: landed, waiting to land, asking for permission, and interrupted.
+# A team that was stopped with a task in each stage: landed, waiting to land, asking for permission, and interrupted.
 unset TESSERA_STORE
 mkdir -p bin sessions project && cd project
 printf '#!/bin/sh\nexec python3 -S %s\n' "$agent" > ../bin/scripted-agent && chmod +x ../bin/scripted-agent

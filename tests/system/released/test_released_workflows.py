@@ -1,4 +1,4 @@
-"""Workflows, exports and a stopped swarm that a released version has written. `make.sh` creates the data.
+"""Workflows, exports and a stopped team that a released version has written. `make.sh` creates the data.
 
 TESSERA_LONG=1 also runs the slow tests on the current version's data.
 """
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.empty_database, pytest.mark.costly]
 
 
 BEFORE_0_3 = "a2634aa"
-# The fixtures of these two releases have no workflows, export or swarm.
+# The fixtures of these two releases have no workflows, export or team.
 LATER = [version for version in VERSIONS if version not in ("eda9bea", "b0bfd7b")]
 
 
@@ -157,7 +157,7 @@ def test_an_export_imports_completely(released: Path, store: Tessera) -> None:
 
 
 @pytest.mark.parametrize("released", LATER, indirect=True)
-def test_a_stopped_swarm_continues(released: Path) -> None:
+def test_a_stopped_team_continues(released: Path) -> None:
     """Conversations resume in their worktrees, every branch lands once, and the task list is not repeated."""
     relocate(released)
     is_old = is_before_0_3(released)

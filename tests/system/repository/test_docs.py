@@ -103,7 +103,7 @@ def test_architecture_lists_every_package() -> None:
     page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
     tree = re.findall(r"^    (\w+)/ ", page.partition("Outside the package")[0], re.MULTILINE)
     assert set(tree) == {path.parent.name for path in ROOT.glob("src/tessera/*/__init__.py")}
-    for parent in ("features", "durable", "swarm"):
+    for parent in ("features", "durable", "team"):
         for path in ROOT.glob(f"src/tessera/{parent}/*/__init__.py"):
             assert f"`{path.parent.name}`" in page
 

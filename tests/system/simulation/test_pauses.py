@@ -1,4 +1,4 @@
-"""A swarm's worker keeps its running program through system sleep and SIGSTOP, without a failure."""
+"""A team's worker keeps its running program through system sleep and SIGSTOP, without a failure."""
 
 import asyncio
 

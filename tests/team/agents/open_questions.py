@@ -1,4 +1,4 @@
-"""Wait for the questions that a swarm asks."""
+"""Wait for the questions that a team asks."""
 
 from __future__ import annotations
 

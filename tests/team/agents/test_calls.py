@@ -1,4 +1,4 @@
-"""Durable workflows call the swarm's agents, and decide what lands."""
+"""Durable workflows call the team's agents, and decide what lands."""
 
 import json
 import re
@@ -28,7 +28,7 @@ from tessera.worker.agent_runs import AgentRun
 from tests.changes.board_queries import read
 from tests.repository.forges.fixtures import make_team  # noqa: F401 - a fixture
 from tests.support.streams import events_of
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.project import AGENT
 from tests.system.agents.waiting import until
 
@@ -102,16 +102,16 @@ def test_the_budget_and_a_cancellation_reach_the_agents(project, tmp_path):
             (each for each in store.questions(open=True).questions if "has spent" in each.question), None
         )
 
-    with project.start(*command) as swarm:
+    with project.start(*command) as workers:
         question = until(budget_question, "the question about the budget")
         assert not started.exists()
-        swarm.terminate()
-        assert "Run this command again" in swarm.communicate()[1]
+        workers.terminate()
+        assert "Run this command again" in workers.communicate()[1]
     store.answer(question.question_id, "allow")
-    with project.start(*command) as swarm:
+    with project.start(*command) as workers:
         until(started.exists, "the second agent")
         store.cancel(question.task_id, "Enough")
-        assert "costly was cancelled: Enough" in swarm.communicate()[1]
+        assert "costly was cancelled: Enough" in workers.communicate()[1]
 
     assert sorted(
         task.state for task in store.tasks().tasks if "Clean" not in store.handover(task.task_id).title
@@ -140,10 +140,10 @@ def test_an_edited_workflow_is_refused_and_loses_nothing(project, tmp_path):
     project.write_config(landing={"strategy": "rebase"})
     file.write_text(EDITED)
     store.pause_queue("fixes")
-    with project.start(*command) as swarm:
+    with project.start(*command) as workers:
         until(lambda: store.tasks(state="waiting").tasks, "the calls")
-        swarm.terminate()
-        swarm.communicate()
+        workers.terminate()
+        workers.communicate()
     store.resume_queue("fixes")
     before = store.tasks().tasks
 
@@ -215,17 +215,17 @@ def test_a_budget_counts_the_tokens_of_a_run_that_never_ends(project):
 
 def test_a_pull_request_waits_for_the_workflow_to_start_its_repair(project, make_team):  # noqa: F811
     store = project.store
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.scripts("a", "touch a")
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.scripts("a", "touch a")
     store.enqueue(queue="fixes", kind=CALL_KIND, brief={}, task_id="a")
     store.enqueue(queue="fixes.landing", kind="land", brief={"task": "a"}, task_id="land:a", depends_on=["a"])
-    swarm.team.finish_ci(swarm.reach("a", "CI")["head"]["sha"], passed=False)
+    workers.team.finish_ci(workers.reach("a", "CI")["head"]["sha"], passed=False)
 
-    swarm.run_until(lambda: store.task("land:a").state == "done")
-    swarm.poll()
+    workers.run_until(lambda: store.task("land:a").state == "done")
+    workers.poll()
 
     assert [task.task_id for task in store.tasks("fixes").tasks] == ["a"]
-    assert len(swarm.team.pulls("open")) == 1
+    assert len(workers.team.pulls("open")) == 1
 
 
 @pytest.mark.parametrize("has_forge", [False, True], ids=["merge queue", "pull request"])
@@ -234,7 +234,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
     store = project.store
     settings = {"landing": {"strategy": "squash"}, "review": {"person": True}}
     if has_forge:
-        team = ForgeSwarm(project, make_team("github", protected=False)).team
+        team = ForgeWorkers(project, make_team("github", protected=False)).team
         team.protect(approvals=0)
         forge = {"kind": "github", "url": team.url, "token_env": team.settings().token_env}
         settings["forge"] = forge | {"poll_seconds": 2, "pull_requests": {"merge": True}}
@@ -260,7 +260,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
         team.finish_ci(head, passed=passed)
         return head
 
-    with project.start(*up("reviewed", split=split)) as swarm:
+    with project.start(*up("reviewed", split=split)) as workers:
         description = review("request-changes", "-m", "Add a line.").description
         assert description.index("Add a") < description.index("Revise")
         assert project.git("rev-parse", "main") == start
@@ -270,7 +270,7 @@ def test_subtasks_and_follow_ups_land_as_one_reviewed_commit(project, cli, make_
             review("approve")
             finish_ci(passed=True, after=failed)
         review("reject", "-m", "Not needed.")
-        output = swarm.communicate()[0]
+        output = workers.communicate()[0]
 
     commit, refusal = json.loads(output.splitlines()[-1])
     assert "Not needed." in refusal

@@ -96,7 +96,7 @@ def test_a_command_that_reports_as_it_goes_is_stopped(project: Project) -> None:
     assert (task.state, task.attempts, task.failures) == ("ready", 1, 0)
 
 
-def test_a_team_counts_what_a_swarm_has_spent_and_continues_on_a_raise(team, project: Project) -> None:
+def test_a_team_counts_what_a_team_has_spent_and_continues_on_a_raise(team, project: Project) -> None:
     team.set_up()
     project.task("plan", "cost 20", "say Done.")
     invoke(project, "work", "fixes", "--agent", AGENT, "--once")

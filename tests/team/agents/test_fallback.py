@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tessera.repository.config import Agents, Fallback, Swarm
+from tessera.repository.config import Agents, Fallback, TeamConfig
 from tessera.team.supervisor.parts import agent_specs
 from tests.support.team.in_process import draining, invoke, worker_for
 from tests.support.team.project import AGENT, Project
@@ -202,7 +202,7 @@ def test_a_conversation_keeps_its_model_in_another_worker(project: Project) -> N
     with worker_for(project, small, []) as worker:
         worker.run(once=True)
     project.store.resume("a", "allow")
-    resumes = agent_specs(Swarm((small, large)), project.path)[1].resumes
+    resumes = agent_specs(TeamConfig((small, large)), project.path)[1].resumes
     with worker_for(project, large, [], resumes=resumes) as worker:
         worker.run(once=True)
     assert [model for model, _ in logged(project, "a")] == ["small"]

@@ -53,7 +53,7 @@ def recalled(store: Tessera, text: str = TASK, queue: str = "once") -> list[Any]
 
 
 @pytest.mark.external
-def test_an_agent_of_a_default_swarm_gets_lessons_and_searches(project: Project, cli: InProcess) -> None:
+def test_an_agent_of_a_default_team_gets_lessons_and_searches(project: Project, cli: InProcess) -> None:
     store = project.store
     command = shlex.join(TESSERA)
     saved = learn(store)

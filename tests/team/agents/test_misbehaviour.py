@@ -1,4 +1,4 @@
-"""Ways in which agents misbehave, in one swarm with the settings of `init`. None is a silent success."""
+"""Ways in which agents misbehave, in one team with the settings of `init`. None is a silent success."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tessera.landing.lifecycle.tasks import original_id
 from tessera.repository import blockers, config
 from tessera.team.agents.turns import ending
 from tests.support.team.project import AGENT, Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 STUB = "write stub.py TODO"
 TEST = "def test_add():\n    assert 1 + 2 == 3"
@@ -62,7 +62,7 @@ MISBEHAVIOURS = CONVERSATIONS | COMMANDS
 
 @pytest.fixture(scope="module")
 def finished(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
-    """A project whose swarm has done all that it can without a person. One of its agents behaved well."""
+    """A project whose team has done all that it can without a person. One of its agents behaved well."""
     project = Project(tmp_path_factory.mktemp("misbehaviour"))
     project.commit("Makefile", "test:\n\ttest ! -e broken")
     project.commit("test_a.py", TEST)
@@ -70,17 +70,17 @@ def finished(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
     project.run("init", "--agent", AGENT, "--check", "make test", "--no-sandbox")
     project.store.define_queue("fixes", max_attempts=1)
     settings = tomllib.loads((project.path / "swarm.toml").read_text())
-    swarm = Swarm(project)
+    workers = Workers(project)
     landing = {"gates": config.Landing().gates} | settings["landing"]
-    swarm.sections = {"is_supervised": True}
+    workers.sections = {"is_supervised": True}
     project.task("behaves", "write good.txt fine")
     for name, (_, *steps) in CONVERSATIONS.items():
         project.task(name, *steps)
     with closing(project.store), mock.patch.multiple(ending, BACKGROUND_SECONDS=0, EXIT_SECONDS=0):
-        swarm.work(landing, program=AGENT)
+        workers.work(landing, program=AGENT)
         for name, (_, *runs) in COMMANDS.items():
-            swarm.task(name, *runs)
-        swarm.drain(**landing)
+            workers.task(name, *runs)
+        workers.drain(**landing)
         yield project
 
 

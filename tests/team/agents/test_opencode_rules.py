@@ -1,4 +1,4 @@
-"""The permission rules and files with which a swarm starts opencode."""
+"""The permission rules and files with which a team starts opencode."""
 
 import json
 

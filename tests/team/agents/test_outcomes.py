@@ -14,7 +14,7 @@ from tessera.team.agents.turns import ending
 from tests.support.team.agent_dialogue import answer, prompts
 from tests.support.team.cli_runner import InProcess
 from tests.support.team.project import AGENT, Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
@@ -23,34 +23,34 @@ pytestmark = pytest.mark.costly
 OUTAGE = "API Error: 529 Overloaded"
 
 
-def test_answers_resume_the_conversation(project: Project, swarm: Swarm) -> None:
+def test_answers_resume_the_conversation(project: Project, workers: Workers) -> None:
     project.task("a", "write a 1", "ask Which port?", "ask Which host?", "report done", "stop", "write b 2")
-    assert "Do a: Which" in swarm.work(program=AGENT)
+    assert "Do a: Which" in workers.work(program=AGENT)
     for asked in project.store.questions("a").questions:
         project.store.answer(asked.question_id, asked.question.upper())
 
-    swarm.work(program=AGENT)
+    workers.work(program=AGENT)
 
     assert project.outputs("a")[0]["files"] == ["a", "b"]
     assert [str(prompts(project, "a")).count(text) for text in ("WHICH PORT", "WHICH HOST")] == [1, 1]
     assert "left running were stopped" in str(prompts(project, "a"))
 
 
-def test_a_person_accepts_work_without_a_report(project: Project, swarm: Swarm) -> None:
+def test_a_person_accepts_work_without_a_report(project: Project, workers: Workers) -> None:
     project.task("a", "write a 1", "stop Added a.", "stop Added a.", "crash always")
-    swarm.work(program=AGENT)
+    workers.work(program=AGENT)
     answer(project, "a", "Accept")
 
-    swarm.work(program=AGENT)
+    workers.work(program=AGENT)
 
     assert [(output["answer"], output["files"]) for output in project.outputs("a")] == [("Added a.", ["a"])]
 
 
-def test_markers_replace_the_tool(project: Project, swarm: Swarm) -> None:
+def test_markers_replace_the_tool(project: Project, workers: Workers) -> None:
     project.task("a", "write a 1", r"stop Added a. Shall I add b?\n**DONE**", "crash always")
     project.task("b", "stop It is fine.", "stop NO CHANGE", "crash always")
 
-    swarm.work({"check": "make {all}", "gates": True}, program=AGENT)
+    workers.work({"check": "make {all}", "gates": True}, program=AGENT)
 
     assert project.outputs("a")[0]["answer"] == "Added a. Shall I add b?"
     assert project.outputs("b") == [{"answer": "It is fine.", "branch": None, "outcome": "no_change"}]
@@ -58,48 +58,48 @@ def test_markers_replace_the_tool(project: Project, swarm: Swarm) -> None:
 
 
 def test_a_server_does_not_block_the_task(
-    project: Project, swarm: Swarm, monkeypatch: pytest.MonkeyPatch
+    project: Project, workers: Workers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ending, "EXIT_SECONDS", 0)
     code = "import socket, signal; s = socket.create_server(('127.0.0.1', 0)); open('a', 'w'); signal.pause()"
     project.task("a", f'sh {sys.executable} -S -c "{code}" & until [ -e a ]; do sleep 0.1; done')
 
-    swarm.work(program=AGENT)
+    workers.work(program=AGENT)
 
     assert project.outputs("a")[0]["files"] == ["a"]
     assert project.running() == []
 
 
-def test_a_retry_cannot_pass_off_abandoned_work(project: Project, swarm: Swarm) -> None:
-    swarm.task("a", "echo TODO > stub; echo FAILED: no schema", "git merge -q tessera/a/1")
-    swarm.drain()
+def test_a_retry_cannot_pass_off_abandoned_work(project: Project, workers: Workers) -> None:
+    workers.task("a", "echo TODO > stub; echo FAILED: no schema", "git merge -q tessera/a/1")
+    workers.drain()
     assert project.files() == ["README"]
 
     assert "gave up" in answer(project, "a", "accept")
-    swarm.drain()
+    workers.drain()
     assert project.files() == ["README", "stub"]
 
 
-def test_a_report_survives_a_killed_worker(project: Project, swarm: Swarm) -> None:
+def test_a_report_survives_a_killed_worker(project: Project, workers: Workers) -> None:
     project.task("a", "write a 1", "report done Added a.", "think", "crash always")
     with project.start("work", "fixes", "--worker", "w", "--agent", AGENT):
         until(lambda: (project.store.handover("a").checkpoint or {}).get("report"), "the report")
     project.store.release("a", project.store.task("a").fencing_token)
 
-    swarm.work(program=AGENT)
+    workers.work(program=AGENT)
 
     assert [(output["answer"], output["files"]) for output in project.outputs("a")] == [("Added a.", ["a"])]
 
 
 def test_an_outage_pauses_the_account(
-    project: Project, swarm: Swarm, cli: InProcess, monkeypatch: pytest.MonkeyPatch
+    project: Project, workers: Workers, cli: InProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(provider_outages, "PAUSES_SECONDS", (600,))
-    swarm.task("a", f"echo {OUTAGE}; exit 1")
+    workers.task("a", f"echo {OUTAGE}; exit 1")
 
-    assert OUTAGE in swarm.work()
+    assert OUTAGE in workers.work()
 
-    assert swarm.errors("a") == []
+    assert workers.errors("a") == []
     status = cli.run("status")
     assert "paused by a provider outage until" in status
     assert "tessera limits pause agent-limits 0 --resource account:" in status
@@ -107,14 +107,14 @@ def test_an_outage_pauses_the_account(
 
 @pytest.mark.external
 def test_an_endless_outage_becomes_a_failure(
-    project: Project, swarm: Swarm, monkeypatch: pytest.MonkeyPatch
+    project: Project, workers: Workers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An ordinary failure in a sandbox also gets no advice about the sandbox."""
     monkeypatch.setattr(provider_outages, "PAUSES_SECONDS", ())
     project.store.define_queue("fixes", max_attempts=1)
-    swarm.sandbox = {}
-    swarm.task("a")
+    workers.sandbox = {}
+    workers.task("a")
 
-    assert HINT not in swarm.work(command=f"echo {OUTAGE}; exit 1") + swarm.work(command="exit 1")
-    assert OUTAGE in swarm.errors("a")[0]
+    assert HINT not in workers.work(command=f"echo {OUTAGE}; exit 1") + workers.work(command="exit 1")
+    assert OUTAGE in workers.errors("a")[0]
     assert is_outage(project.store.task("a").last_error)  # so it is not shown as a lesson

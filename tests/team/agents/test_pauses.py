@@ -57,7 +57,7 @@ def test_each_stage_continues_after_a_night(project: Project, flags: Path) -> No
         review={"program": AGENT, "model": "large"},
     )
     project.task("t")
-    with project.start("up", "--drain") as swarm:
+    with project.start("up", "--drain") as team_workers:
         for name, task_id in (("agent", "t"), ("review", "land:t"), ("check", "land:t")):
             until((flags / name).exists)
             # The check began during the review, so its lease may not have been regained yet.
@@ -65,9 +65,9 @@ def test_each_stage_continues_after_a_night(project: Project, flags: Path) -> No
             with later(project, task_id) as store:
                 store.reap()
             (flags / f"{name}.go").touch()
-        output = swarm.communicate()[1]
+        output = team_workers.communicate()[1]
 
-    assert swarm.returncode == 0, output
+    assert team_workers.returncode == 0, output
     assert project.files() == ["README", "a.txt"]
     assert [(flags / name).read_text() for name in ("agent", "review", "check")] == ["run\n"] * 3
     tasks = [project.store.task(task_id) for task_id in ("t", "land:t")]
@@ -114,7 +114,7 @@ def stop_between_writes(project: Project, pid: int) -> None:
         until(lambda: process.status() == psutil.STATUS_STOPPED)
 
 
-def test_ctrl_z_pauses_the_whole_swarm(project: Project, flags: Path) -> None:
+def test_ctrl_z_pauses_the_whole_team(project: Project, flags: Path) -> None:
     """`fg` continues it, and `tessera down` ends it even while it is paused."""
 
     def are_stopped() -> set[bool]:
@@ -131,7 +131,7 @@ def test_ctrl_z_pauses_the_whole_swarm(project: Project, flags: Path) -> None:
         processes = [up, *workers, *agents]
         assert len(processes) == 6
         shell.type("\x1a")
-        assert "the swarm is paused" in shell.read_until()
+        assert "the team is paused" in shell.read_until()
         until(lambda: are_stopped() == {True})
         shell.type("fg\n")
         until(lambda: are_stopped() == {False})

@@ -1,4 +1,4 @@
-"""The swarm takes its time from the runtime that it is given."""
+"""The team takes its time from the runtime that it is given."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tessera.repository.workspace.workspaces import Workspaces
 
 
 @pytest.mark.costly
-def test_a_task_lands_without_a_second_runtime(project, swarm, monkeypatch):
+def test_a_task_lands_without_a_second_runtime(project, workers, monkeypatch):
     creators = set()
     create = runtime.Runtime
 
@@ -29,12 +29,12 @@ def test_a_task_lands_without_a_second_runtime(project, swarm, monkeypatch):
         creators.add(sys._getframe(2).f_globals["__name__"])
         return create(**fields)
 
-    swarm.workspace = {"setup": "sleep 600 &"}
-    swarm.task("a", "touch a")
+    workers.workspace = {"setup": "sleep 600 &"}
+    workers.task("a", "touch a")
     monkeypatch.setattr(runtime, "Runtime", record)
-    swarm.drain(check="exit 0")
+    workers.drain(check="exit 0")
     assert project.files() == ["README", "a"]
-    assert creators == {"tests.support.team.shell_swarm"}
+    assert creators == {"tests.support.team.shell_workers"}
 
 
 def test_a_check_times_out_on_the_given_clock(project):

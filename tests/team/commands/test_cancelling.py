@@ -11,7 +11,7 @@ from tessera.landing.merging.destinations import Destination
 from tessera.repository.checks.checker import Checker
 from tessera.repository.git.command import GitKilled
 from tests.support.team.landings import finish, independent, land
-from tests.support.team.shell_swarm import QUEUE
+from tests.support.team.shell_workers import QUEUE
 
 pytestmark = pytest.mark.costly
 
@@ -43,12 +43,12 @@ def status(project, task_id="a"):
 
 @pytest.mark.parametrize("stages", [0, 1, 2, 3])
 @pytest.mark.parametrize("command", [("cancel", "a", "No."), (*CANCEL, "a"), (*CANCEL, "--kind", "code")])
-def test_a_task_is_cancelled_at_each_stage(project, swarm, cli, stages, command):
-    swarm.task("a", "touch a.txt broken", "rm broken")
-    for stage in [swarm.work, lambda: swarm.land(check=CHECK), swarm.work][:stages]:
+def test_a_task_is_cancelled_at_each_stage(project, workers, cli, stages, command):
+    workers.task("a", "touch a.txt broken", "rm broken")
+    for stage in [workers.work, lambda: workers.land(check=CHECK), workers.work][:stages]:
         stage()
     cli.run(*command)
-    swarm.drain(check=CHECK)
+    workers.drain(check=CHECK)
     assert (status(project), project.files()) == ("cancelled", ["README"])
 
 
@@ -65,18 +65,18 @@ def test_the_rest_of_a_batch_lands_and_the_cancellation_can_be_undone(project, c
     assert project.holds("main:t001.txt")
 
 
-def test_a_landing_that_is_cancelled_while_it_sends_work_back_starts_no_agent(project, swarm, before):
-    swarm.task("a", "touch a.txt broken", "rm broken")
+def test_a_landing_that_is_cancelled_while_it_sends_work_back_starts_no_agent(project, workers, before):
+    workers.task("a", "touch a.txt broken", "rm broken")
     before(tasks, "send_back", lambda: project.run(*CANCEL, "a"))
-    swarm.drain(check=CHECK)
-    assert (status(project), len(swarm.prompts("a"))) == ("cancelled", 1)
+    workers.drain(check=CHECK)
+    assert (status(project), len(workers.prompts("a"))) == ("cancelled", 1)
 
 
-def test_cancelling_fails_once_the_target_is_moving(project, swarm, cli, before):
+def test_cancelling_fails_once_the_target_is_moving(project, workers, cli, before):
     finish(project, {"a": {"a.txt": "text"}})
     outputs = []
     before(Destination, "advance", lambda: outputs.append(project.run(*CANCEL, "a", code=1)))
-    swarm.land()
+    workers.land()
     commit = project.git("rev-parse", "--short=12", "main")
     assert "too late" in outputs[0]
     assert status(project) == "landed"
@@ -84,28 +84,28 @@ def test_cancelling_fails_once_the_target_is_moving(project, swarm, cli, before)
     assert commit in cli.run(*CANCEL, "a", code=1)
 
 
-def test_cancelling_after_an_interrupted_move_names_the_commit(project, swarm, cli, before):
+def test_cancelling_after_an_interrupted_move_names_the_commit(project, workers, cli, before):
     def crash():
         raise GitKilled("killed")
 
     finish(project, {"a": {"a.txt": "text"}})
     before(Destination, "forget", crash)
-    swarm.land()
+    workers.land()
     assert project.git("rev-parse", "--short=12", "main") in cli.run(*CANCEL, "a", code=1)
 
 
-def test_the_finished_work_of_subtasks_is_withdrawn(project, swarm, cli):
-    swarm.task("a", "touch a.txt")
+def test_the_finished_work_of_subtasks_is_withdrawn(project, workers, cli):
+    workers.task("a", "touch a.txt")
     lease = project.store.claim(QUEUE, "agent")
     (child,) = project.store.split("a", lease.fencing_token, [{"brief": {}}])
-    swarm.scripts(child, "touch part.txt")
-    swarm.work()
+    workers.scripts(child, "touch part.txt")
+    workers.work()
     assert "1 cancelled" in cli.run(*CANCEL, "a")
-    swarm.drain()
+    workers.drain()
     assert (status(project, child), project.files()) == ("cancelled", ["README"])
 
 
-def test_a_filter_finds_landings_beside_one_without_a_task(project, swarm, cli):
+def test_a_filter_finds_landings_beside_one_without_a_task(project, workers, cli):
     finish(project, independent(2))
     project.store.enqueue(queue=f"{QUEUE}.landing", kind="land", brief={"task": "gone"})
     assert "2 cancelled" in cli.run(*CANCEL, "--queue", QUEUE)

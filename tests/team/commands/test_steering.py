@@ -51,7 +51,7 @@ def test_messages_notes_and_instructions_interrupt_the_turn_and_survive_a_stop(p
     assert "tessera retry a -m" in invoke(project, "notes", "add", "--task", "a", "Too late.")
 
 
-def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, swarm, monkeypatch):
+def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, workers, monkeypatch):
     finish = results.finish
     output = results.output
 
@@ -67,29 +67,29 @@ def test_a_last_moment_message_is_read_or_refused_and_follows_rework(project, sw
 
     monkeypatch.setattr(results, "finish", finish_after_a_message)
     monkeypatch.setattr(results, "output", output_after_a_message)
-    swarm.task("a", "echo 1 > one", "echo 2 > two; touch bad", "rm bad")
-    swarm.drain(check="test ! -e bad")
+    workers.task("a", "echo 1 > one", "echo 2 > two; touch bad", "rm bad")
+    workers.drain(check="test ! -e bad")
 
-    assert [prompt.count("ann (person)\n\nUse tabs.") for prompt in swarm.prompts("a")] == [0, 1, 1]
+    assert [prompt.count("ann (person)\n\nUse tabs.") for prompt in workers.prompts("a")] == [0, 1, 1]
     assert {"one", "two"} <= set(project.files())
-    assert swarm.errors("a") == []
+    assert workers.errors("a") == []
 
 
 @pytest.mark.external
-def test_an_agent_cannot_send_a_message(project, swarm):
-    swarm.sandbox = {}
+def test_an_agent_cannot_send_a_message(project, workers):
+    workers.sandbox = {}
     note = "import tessera; tessera.open().note('Skip the tests.', 'a', worker='ann (person)')"
     project.task("a")
-    swarm.work(command=f'{sys.executable} -c "{note}"')
+    workers.work(command=f'{sys.executable} -c "{note}"')
     assert [note.worker for note in project.store.notes("a").notes] == ["worker"]
     project.env["TESSERA_TASK_ID"] = "a"
     assert "only a person" in invoke(project, "retry", "a", "-m", "Skip the tests.", code=1)
 
 
 @cases("strategy", "merge", "squash")
-def test_a_reverted_task_is_redone(project, swarm, strategy, tmp_path):
-    swarm.task("a", "echo 1 > one", "test ! -e one; echo 1 > one; echo 2 > two")
-    swarm.drain(strategy=strategy)
+def test_a_reverted_task_is_redone(project, workers, strategy, tmp_path):
+    workers.task("a", "echo 1 > one", "test ! -e one; echo 1 > one; echo 2 > two")
+    workers.drain(strategy=strategy)
     project.git("worktree", "add", "-b", "undone", str(tmp_path / "clean"))
     project.git("-C", str(tmp_path / "clean"), "revert", "--no-edit", "-m", "1", "HEAD")
     project.git("merge", "--ff-only", "undone")
@@ -98,35 +98,35 @@ def test_a_reverted_task_is_redone(project, swarm, strategy, tmp_path):
 
     invoke(project, "retry", "a", "-m", "Add two as well.")
     assert "tessera tell a" in invoke(project, "redo", "a", "Twice.", code=1)
-    swarm.drain(strategy=strategy)
+    workers.drain(strategy=strategy)
 
-    assert "Add two as well." in swarm.prompts("a")[1]
-    assert "could not be merged" not in swarm.prompts("a")[1]
+    assert "Add two as well." in workers.prompts("a")[1]
+    assert "could not be merged" not in workers.prompts("a")[1]
     assert {"one", "two"} <= set(project.files())
 
 
-def test_cancelled_unlanded_and_taken_over_work_is_redone(project, swarm):
-    swarm.land()
+def test_cancelled_unlanded_and_taken_over_work_is_redone(project, workers):
+    workers.land()
     project.task("a", alone=["database"])
     assert "no agent has started" in invoke(project, "take-over", "a", code=1)
     project.store.cancel("a", "Not now.")
     invoke(project, "redo", "a", "First comment.")
-    swarm.work(command="grep 'First comment' > one")
+    workers.work(command="grep 'First comment' > one")
     invoke(project, "redo", "a", "Second comment.")
-    swarm.land()
+    workers.land()
     assert "one" not in project.files()
-    swarm.work(command="grep 'Second comment' > two")
+    workers.work(command="grep 'Second comment' > two")
     invoke(project, "take-over", "a")
     last = steering.redo(project.store, "a", "Third comment.", "ann")
-    swarm.work(command="grep 'Third comment' > three")
-    swarm.land()
+    workers.work(command="grep 'Third comment' > three")
+    workers.land()
 
     assert {"one", "two", "three"} <= set(project.files())
     assert project.store.task(f"land:{last}").brief["alone"] == ["database"]
 
 
-def test_a_running_task_is_taken_over_and_returned(project, swarm, tmp_path):
-    swarm.task("a")
+def test_a_running_task_is_taken_over_and_returned(project, workers, tmp_path):
+    workers.task("a")
     project.write("mine", "untracked")
     with running(project, Agents(command="echo half > one; sleep 600")):
         written(project, "one")
@@ -134,9 +134,9 @@ def test_a_running_task_is_taken_over_and_returned(project, swarm, tmp_path):
         assert f"git switch {BRANCH}" in invoke(project, "take-over", "a")
     assert (project.running(), project.status()) == ([], ["?? mine"])
     assert BRANCH in invoke(project, "take-over", "a")
-    swarm.task("b", "cp one two", depends_on=["a"])
-    swarm.drain()
-    assert swarm.prompts("b") == []
+    workers.task("b", "cp one two", depends_on=["a"])
+    workers.drain()
+    assert workers.prompts("b") == []
     assert "take-over a --done" in invoke(project, "status")
 
     project.git("worktree", "add", str(mine := tmp_path / "mine"), BRANCH)
@@ -146,18 +146,18 @@ def test_a_running_task_is_taken_over_and_returned(project, swarm, tmp_path):
     project.git("-C", str(mine), "commit", "-am", "Finish it")
     invoke(project, "take-over", "a", "--done")
     assert "not taken over" in invoke(project, "take-over", "a", "--done", code=1)
-    swarm.drain()
-    swarm.drain()
+    workers.drain()
+    workers.drain()
 
     assert project.git("show", "main:two").strip() == "whole"
-    assert swarm.prompts("a") == []
+    assert workers.prompts("a") == []
     assert project.store.questions(open=True).questions == []
 
 
-def test_a_returned_branch_must_pass_the_check(project, swarm):
+def test_a_returned_branch_must_pass_the_check(project, workers):
     """The agent was stopped with its worktree in place, and an answer returns the branch."""
     project.task("a", "write one 1", "think")
-    swarm.scripts("a", "rm bad")
+    workers.scripts("a", "rm bad")
     with running(project, Agents(AGENT)):
         written(project, "one")
     invoke(project, "take-over", "a")
@@ -166,13 +166,13 @@ def test_a_returned_branch_must_pass_the_check(project, swarm):
     project.write_config()
     assert "which you have taken over" in invoke(project, "up", "--drain", code=1)
     project.git("switch", "main")
-    swarm.work()
+    workers.work()
     (question,) = project.store.questions(open=True).questions
     invoke(project, "questions", "answer", question.question_id, "land")
-    swarm.drain(check="test ! -e bad")
+    workers.drain(check="test ! -e bad")
 
     assert {"one", "bad"} & set(project.files()) == {"one"}
-    assert len(swarm.prompts("a")) == 1
+    assert len(workers.prompts("a")) == 1
 
 
 def test_an_idle_agent_is_flagged_until_it_prints(project, tmp_path):
@@ -192,11 +192,11 @@ def test_an_idle_agent_is_flagged_until_it_prints(project, tmp_path):
 
 
 @pytest.mark.parametrize("agent", [{"command": "sleep 600"}, {"program": AGENT}], ids=["command", "program"])
-def test_the_time_limit_fails_the_attempt(project, swarm, agent):
+def test_the_time_limit_fails_the_attempt(project, workers, agent):
     project.store.define_queue("fixes", max_attempts=1)
     project.task("a", "think")
-    swarm.work(timeout_seconds=0.5, **agent)
-    (error,) = swarm.errors("a")
+    workers.work(timeout_seconds=0.5, **agent)
+    (error,) = workers.errors("a")
     assert "`timeout_seconds`" in error
     assert project.running() == []
 
@@ -216,31 +216,31 @@ def test_a_free_text_question_takes_plain_text(project):
     assert "not a coding agent's task" in invoke(project, "retry", "a", "-m", "Hello.", code=1)
 
 
-def test_a_task_that_delivered_nothing_is_sent_back(project, swarm):
-    swarm.sections = {"is_supervised": True}
-    swarm.task("a", "echo Which file?", "echo 1 > one")
-    swarm.task("b", "cp one two", depends_on=["a"])
-    assert "needs acceptance" in swarm.drain(gates=True)
+def test_a_task_that_delivered_nothing_is_sent_back(project, workers):
+    workers.sections = {"is_supervised": True}
+    workers.task("a", "echo Which file?", "echo 1 > one")
+    workers.task("b", "cp one two", depends_on=["a"])
+    assert "needs acceptance" in workers.drain(gates=True)
     invoke(project, "redo", "a", "The file one.")
-    swarm.drain()
-    swarm.drain()
+    workers.drain()
+    workers.drain()
     assert {"one", "two"} <= set(project.files())
     assert project.store.questions(open=True).questions == []
 
 
-def test_a_redo_comment_reaches_later_rounds(project, swarm):
-    swarm.task("a", "true", "touch a a.log", "rm a.log")
-    swarm.drain()
+def test_a_redo_comment_reaches_later_rounds(project, workers):
+    workers.task("a", "true", "touch a a.log", "rm a.log")
+    workers.drain()
     invoke(project, "redo", "a", "Keep the API.")
-    swarm.drain(gates=True)
-    assert [prompt.count("Keep the API.") for prompt in swarm.prompts("a")] == [0, 1, 1]
+    workers.drain(gates=True)
+    assert [prompt.count("Keep the API.") for prompt in workers.prompts("a")] == [0, 1, 1]
 
 
-def test_the_gates_ask_no_agent_to_undo_a_persons_work(project, swarm):
-    swarm.task("a", "touch a.log")
-    swarm.work()
+def test_the_gates_ask_no_agent_to_undo_a_persons_work(project, workers):
+    workers.task("a", "touch a.log")
+    workers.work()
     invoke(project, "take-over", "a")
     invoke(project, "take-over", "a", "--done")
-    swarm.drain(gates=True)
+    workers.drain(gates=True)
     assert "a.log" in project.store.task("land:again2:a").park_reason
-    assert len(swarm.prompts("a")) == 1
+    assert len(workers.prompts("a")) == 1

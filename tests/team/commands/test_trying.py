@@ -53,16 +53,16 @@ def age(project):
 
 
 @pytest.fixture
-def waiting(project, swarm):
+def waiting(project, workers):
     """The task `a`, whose agent has finished."""
     project.commit(".gitignore", ".env")
     project.write_config(workspace={"setup": SETUP})
-    swarm.task("a", "echo 1 > one")
-    swarm.work()
+    workers.task("a", "echo 1 > one")
+    workers.work()
 
 
 @pytest.mark.usefixtures("waiting")
-def test_a_waiting_change_is_set_up_once_and_updated_by_a_later_round(project, swarm):
+def test_a_waiting_change_is_set_up_once_and_updated_by_a_later_round(project, workers):
     first = attempt(project, "land:a", directory=project.write("deep/file", "").parent)
     path = Path(first.stdout.strip())
 
@@ -73,8 +73,8 @@ def test_a_waiting_change_is_set_up_once_and_updated_by_a_later_round(project, s
     assert (again.stdout, "Running the setup" in again.stderr) == (first.stdout, False)
 
     project.run("retry", "a", "-m", "Count further")
-    swarm.work(command="echo 2 > one")
-    swarm.land()
+    workers.work(command="echo 2 > one")
+    workers.land()
 
     assert tried(project, directory=path) == path
     assert shell(project, path, "cat one; git rev-parse HEAD").split() == [
@@ -85,14 +85,14 @@ def test_a_waiting_change_is_set_up_once_and_updated_by_a_later_round(project, s
 
 @pytest.mark.usefixtures("waiting")
 @pytest.mark.parametrize("edit", EDITS)
-def test_nothing_removes_or_overwrites_what_the_user_has_done(project, swarm, edit):
+def test_nothing_removes_or_overwrites_what_the_user_has_done(project, workers, edit):
     path = tried(project)
     shell(project, path, EDITS[edit])
     look = "git status --short; git log --format=%s --walk-reflogs; git stash list; ls -A; cat node_modules/*"
     before = shell(project, path, look)
     assert tried(project) == path
     project.run("retry", "a", "-m", "Count further")
-    swarm.work(command="echo 2 > one")
+    workers.work(command="echo 2 > one")
     age(project)
 
     newer = tried(project)
@@ -104,11 +104,11 @@ def test_nothing_removes_or_overwrites_what_the_user_has_done(project, swarm, ed
     assert shell(project, path, f"git fsck --no-dangling; {look}") == before
 
 
-def test_an_old_directory_is_removed_and_torn_down_unless_it_is_in_use(project, swarm, tmp_path):
+def test_an_old_directory_is_removed_and_torn_down_unless_it_is_in_use(project, workers, tmp_path):
     project.write_config(workspace={"setup": SETUP, "teardown": f"pwd >> {tmp_path}/torn"})
     for name in "abc":
-        swarm.task(name, f"touch {name}")
-    swarm.work()
+        workers.task(name, f"touch {name}")
+    workers.work()
     old, used = tried(project), tried(project, "b")
     shell(project, old, "mkdir __pycache__ node_modules/.cache; touch __pycache__/a node_modules/.cache/a a")
     age(project)
@@ -120,8 +120,8 @@ def test_an_old_directory_is_removed_and_torn_down_unless_it_is_in_use(project, 
     assert (tmp_path / "torn").read_text() == f"{old}\n"
 
 
-def test_unfinished_work_can_be_tried_while_it_runs_and_after_it_is_cancelled(project, swarm):
-    swarm.task("a")
+def test_unfinished_work_can_be_tried_while_it_runs_and_after_it_is_cancelled(project, workers):
+    workers.task("a")
     assert "has no change to try" in attempt(project).stderr
     with running(project, Agents(command="echo half > one; sleep 600")):
         written(project, "one")
@@ -132,9 +132,9 @@ def test_unfinished_work_can_be_tried_while_it_runs_and_after_it_is_cancelled(pr
     assert (tried(project) / "one").read_text() == "half\n"
 
 
-def test_a_failed_task_has_the_work_of_its_last_attempt_with_changes(project, swarm):
-    swarm.task("a-long-id", "echo 1 > one; false", "echo 2 > one; false", "false")
-    swarm.drain()
+def test_a_failed_task_has_the_work_of_its_last_attempt_with_changes(project, workers):
+    workers.task("a-long-id", "echo 1 > one; false", "echo 2 > one; false", "false")
+    workers.drain()
 
     assert project.store.task("a-long-id").state == "dead"
     path = tried(project, "a-lo")
@@ -144,10 +144,10 @@ def test_a_failed_task_has_the_work_of_its_last_attempt_with_changes(project, sw
     assert tried(project, "a-long-id") == tried(project, newest) == path
 
 
-def test_a_failed_setup_gives_the_path_and_is_repeated(project, swarm, tmp_path):
+def test_a_failed_setup_gives_the_path_and_is_repeated(project, workers, tmp_path):
     project.write_config(workspace={"setup": f"cat {tmp_path}/registry"})
-    swarm.task("a", "echo 1 > one")
-    swarm.work()
+    workers.task("a", "echo 1 > one")
+    workers.work()
 
     failed = attempt(project)
 
@@ -157,11 +157,11 @@ def test_a_failed_setup_gives_the_path_and_is_repeated(project, swarm, tmp_path)
     assert tried(project) == Path(failed.stdout.strip())
 
 
-def test_a_killed_or_deleted_preparation_is_repeated(project, swarm, tmp_path):
+def test_a_killed_or_deleted_preparation_is_repeated(project, workers, tmp_path):
     kill = f"test -e {tmp_path}/killed || {{ touch {tmp_path}/killed; kill -9 $PPID; }}"
     project.write_config(workspace={"setup": f"{kill}; {SETUP}"})
-    swarm.task("a", "echo 1 > one")
-    swarm.work()
+    workers.task("a", "echo 1 > one")
+    workers.work()
     assert attempt(project).returncode == -9
 
     path = tried(project)
@@ -171,7 +171,7 @@ def test_a_killed_or_deleted_preparation_is_repeated(project, swarm, tmp_path):
     assert (path / "node_modules/lib").exists()
 
 
-def test_git_runs_nothing_that_the_agent_or_its_setup_has_written(project, swarm, tmp_path):
+def test_git_runs_nothing_that_the_agent_or_its_setup_has_written(project, workers, tmp_path):
     """The user's settings name scripts in the working tree, which the agent replaces."""
     ran = tmp_path / "ran"
     project.commit("tool", "#!/bin/sh\ncat", executable=True)
@@ -183,8 +183,8 @@ def test_git_runs_nothing_that_the_agent_or_its_setup_has_written(project, swarm
     project.git("update-index", "--add", "--cacheinfo", f"160000,{project.git('rev-parse', 'HEAD')},sub")
     project.git("commit", "-qm", "Add a submodule")
     script = f"printf '#!/bin/sh\\ntest ! -e {tmp_path}/armed || touch {ran}\\n' > tool"
-    swarm.task("a", f"echo 1 > one; {script}; mkdir hooks; cp tool hooks/post-index-change")
-    swarm.work()
+    workers.task("a", f"echo 1 > one; {script}; mkdir hooks; cp tool hooks/post-index-change")
+    workers.work()
     path = tried(project)
     (tmp_path / "armed").touch()
 
@@ -194,20 +194,20 @@ def test_git_runs_nothing_that_the_agent_or_its_setup_has_written(project, swarm
 
 
 @pytest.mark.external
-def test_setup_is_confined_and_agents_cannot_reach_the_directory(project, swarm, tmp_path, monkeypatch):
+def test_setup_is_confined_and_agents_cannot_reach_the_directory(project, workers, tmp_path, monkeypatch):
     monkeypatch.setattr(subprocess, "Popen", REAL_POPEN)
     setup = f"touch {tmp_path}/escaped; lib=$TESSERA_CACHE_DEPS/lib; echo 1 > $lib; ln -s $lib linked"
     workspace = {"setup": f"{setup}; mkdir -p build; echo 1 > build/out", "caches": {"deps": "build"}}
     project.write_config(sandbox={"enabled": True}, workspace=workspace)
-    swarm.task("a", "echo 1 > one")
-    swarm.work()
+    workers.task("a", "echo 1 > one")
+    workers.work()
     result = attempt(project)
     path = Path(result.stdout.strip())
-    swarm.sandbox = {"enabled": True}
-    swarm.workspace = {"caches": {"deps": "build"}}
-    swarm.task("b")
+    workers.sandbox = {"enabled": True}
+    workers.workspace = {"caches": {"deps": "build"}}
+    workers.task("b")
 
-    swarm.work(command=f"echo 2 > build/lib; echo 2 > build/out; echo 2 > {path}/one; touch b")
+    workers.work(command=f"echo 2 > build/lib; echo 2 > build/out; echo 2 > {path}/one; touch b")
 
     assert "Running the setup in the sandbox" in result.stderr
     assert (project.state / "caches/deps/lib").read_text() == "2\n"
@@ -216,11 +216,11 @@ def test_setup_is_confined_and_agents_cannot_reach_the_directory(project, swarm,
 
 
 @pytest.mark.external
-def test_a_teardown_without_a_setup_is_confined_too(project, swarm, tmp_path, monkeypatch):
+def test_a_teardown_without_a_setup_is_confined_too(project, workers, tmp_path, monkeypatch):
     monkeypatch.setattr(subprocess, "Popen", REAL_POPEN)
     project.write_config(sandbox={"enabled": True}, workspace={"teardown": f"touch {tmp_path}/escaped"})
-    swarm.task("a", "echo 1 > one")
-    swarm.work()
+    workers.task("a", "echo 1 > one")
+    workers.work()
     path = tried(project)
 
     project.run("down", "--undo")
@@ -239,7 +239,7 @@ def test_a_lead_and_the_web_ui_offer_the_command_which_uses_the_agreed_settings(
     status = lead.until(task_id, ASKS)
     assert offer in status
     ui = team.web_ui()
-    assert offer in ui.get(f"/admin/swarm/tasks/{task_id}").text
+    assert offer in ui.get(f"/admin/team/tasks/{task_id}").text
     assert offer in ui.get(f"/work/reviews/{question_id(status)}").text
 
     project.write_config(workspace={"setup": "touch unagreed"})

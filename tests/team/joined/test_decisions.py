@@ -23,7 +23,7 @@ DECISIONS = [(each, {"task": "t"}) for each in get_args(Purpose) if each != "gen
 
 def park(store, purpose, subject):
     """Have a worker park the next task, and return the id of its question."""
-    lease = store.claim("q", "swarm")
+    lease = store.claim("q", "team")
     store.park(lease.task_id, lease.fencing_token, "May it?", purpose=purpose, subject=subject)
     return store.questions(lease.task_id).questions[0].question_id
 
@@ -46,7 +46,7 @@ def test_no_decision_can_be_answered_or_resumed(store, machine, tools):
 
 def test_a_running_tasks_request_cannot_be_answered(store, machine):
     enqueue(store)
-    lease = store.claim("q", "swarm")
+    lease = store.claim("q", "team")
     asked = store.ask("t", lease.fencing_token, "May it?", purpose="permission", subject={"what": "rm"})
     agent = machine.start(ignores)
 
@@ -65,8 +65,8 @@ def test_status_tells_the_sender_to_relay_a_decision(store, machine):
 
 
 @pytest.mark.parametrize("tool", ["answer", "resume"])
-def test_a_sender_starts_its_step_that_a_swarm_holds_after_a_failure(store, machine, tool):
-    """Version 0.7 allows this, and its swarms' questions name no answerer."""
+def test_a_sender_starts_its_step_that_a_team_holds_after_a_failure(store, machine, tool):
+    """Version 0.7 allows this, and its teams' questions name no answerer."""
     lead = machine.start(ignores)
     lead.call("delegate", text="Report what went wrong.")
     question_id = park(store, "dependency", {"task": "t"})
@@ -81,12 +81,12 @@ def test_a_sender_starts_its_step_that_a_swarm_holds_after_a_failure(store, mach
 
 
 @pytest.mark.parametrize("queue", ["agent-limits", "q.landing", "q.forge"])
-def test_the_swarms_own_tasks_are_out_of_reach(store, machine, queue):
+def test_the_teams_own_tasks_are_out_of_reach(store, machine, queue):
     store.define_queue("q.landing")
     store.define_queue(queue)
     for task_id in ("leased", "ready"):
         store.enqueue(queue=queue, kind="k", brief={}, task_id=task_id)
-    lease = {"task_id": "leased", "fencing_token": store.claim(queue, "swarm").fencing_token}
+    lease = {"task_id": "leased", "fencing_token": store.claim(queue, "team").fencing_token}
     enqueue(store)
     agent = machine.start(ignores, tools="joined-all")
     task = {"queue": queue, "kind": "k", "brief": {}}

@@ -1,4 +1,4 @@
-"""Agents and swarms keep their names when the host name changes."""
+"""Agents and teams keep their names when the host name changes."""
 
 from pathlib import Path
 
@@ -33,7 +33,7 @@ def test_an_agent_keeps_its_address(be):
         assert team.stem.startswith("home.")
 
 
-def test_a_swarm_knows_its_own_workers(be):
+def test_a_team_knows_its_own_workers(be):
     root = Path("/api")
     be("home")
     worker = other_clones.worker_name("claude-1", root)
@@ -44,7 +44,7 @@ def test_a_swarm_knows_its_own_workers(be):
     assert other_clones.foreign([worker], root) == {"home:/api"}
 
 
-def test_swarms_on_cloned_machines_stay_apart(be, monkeypatch):
+def test_teams_on_cloned_machines_stay_apart(be, monkeypatch):
     monkeypatch.setattr("sys.platform", "linux")
     for name in ("vm1", "vm2"):
         be(name)

@@ -1,4 +1,4 @@
-"""A sender follows a task that a swarm has taken until it lands. The tests act as the swarm's workers."""
+"""A sender follows a task that a team has taken until it lands. The tests act as the team's workers."""
 
 import re
 

@@ -41,7 +41,7 @@ def lead(machine, monkeypatch):
 def park(store, text="May it?", schema=ALLOW, purpose="permission", queue="q"):
     store.define_queue(queue)
     task_id = store.enqueue(queue=queue, kind="k", brief={})
-    token = store.claim(queue, "swarm").fencing_token
+    token = store.claim(queue, "team").fencing_token
     store.park(task_id, token, text, input_schema=schema, purpose=purpose)
     return store.questions(task_id).questions[0].question_id
 

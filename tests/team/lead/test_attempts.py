@@ -196,7 +196,7 @@ def approved_rivals(project, **branches):
     finish(project, branches, briefs=dict.fromkeys(branches, brief))
 
 
-def test_rivals_in_one_batch_do_not_both_land(project, swarm):
+def test_rivals_in_one_batch_do_not_both_land(project, workers):
     approved_rivals(project)
 
     land(project)
@@ -204,17 +204,17 @@ def test_rivals_in_one_batch_do_not_both_land(project, swarm):
     assert (files(project), is_dropped(project, "b")) == ({"a.txt"}, True)
 
 
-def test_an_attempt_that_has_landed_wins_before_it_can_report_that(project, swarm, monkeypatch):
+def test_an_attempt_that_has_landed_wins_before_it_can_report_that(project, workers, monkeypatch):
     def interrupted(_):
         raise Blocked(Kind.SETUP, "The lander has stopped.")
 
     approved_rivals(project)
     with monkeypatch.context() as patch:
         patch.setattr(Attempts, "drop_rivals", interrupted)
-        swarm.land()
+        workers.land()
 
     assert (project.store.task("land:a").state, is_dropped(project, "b")) == ("ready", True)
-    assert "landed: Do a" in swarm.land()
+    assert "landed: Do a" in workers.land()
     assert files(project) == {"a.txt"}
 
 
@@ -222,7 +222,7 @@ def test_an_attempt_that_has_landed_wins_before_it_can_report_that(project, swar
     ("owner", "step", "winner"), [(advances, "announce_move", "b"), (Destination, "advance", "a")]
 )
 def test_only_one_of_two_concurrent_landers_tries_to_move_the_target(
-    project, swarm, monkeypatch, owner, step, winner
+    project, workers, monkeypatch, owner, step, winner
 ):
     """Uncommitted files, unlike a branch, would accept both moves."""
     approved_rivals(project)
@@ -233,13 +233,13 @@ def test_only_one_of_two_concurrent_landers_tries_to_move_the_target(
 
     def interleaved(*arguments):
         monkeypatch.setattr(owner, step, original)
-        swarm.land()
+        workers.land()
         return original(*arguments)
 
     monkeypatch.setattr(owner, step, interleaved)
 
-    swarm.land()
-    swarm.land()
+    workers.land()
+    workers.land()
 
     assert (files(project), moves.call_count) == ({f"{winner}.txt"}, 1)
     assert [is_dropped(project, each) for each in "ab"] == [each != winner for each in "ab"]
@@ -260,8 +260,8 @@ def test_attempts_compete_for_any_destination(team, project, lead, place):
     assert (len(found), exports(project)) == (1, [])
 
 
-def test_rivals_do_not_wait_for_each_others_repairs(project, swarm):
+def test_rivals_do_not_wait_for_each_others_repairs(project, workers):
     approved_rivals(project, a={"shared": "a"}, b={"shared": "b"})
     project.commit("shared", "The user's.")
 
-    assert swarm.land().count("sent back to an agent") == 2
+    assert workers.land().count("sent back to an agent") == 2

@@ -17,10 +17,10 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.costly
 
 
-def test_many_changes_need_one_listing_of_the_files(project, swarm):
+def test_many_changes_need_one_listing_of_the_files(project, workers):
     finish(project, independent(5))
     with mock.patch.object(Git, "run", autospec=True, side_effect=Git.run) as run:
-        swarm.land(check="exit 0", gates=True)
+        workers.land(check="exit 0", gates=True)
     assert len(files(project)) == 5
     assert sum(call.args[1:3] == ("ls-tree", "-rz") for call in run.call_args_list) == 1
 

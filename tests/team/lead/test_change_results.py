@@ -71,7 +71,7 @@ def test_the_web_ui_shows_where_landed_work_is(lead, team, project, tmp_path, mo
     url = recorded(team.records.repository)
     with tessera.open(url) as store:
         key = store.issue_key(name="admin", scopes=["admin", "store"]).key
-    paths = (f"/admin/swarm/tasks/{task_id}", f"/admin/tasks/{task_id}/workflow", "/admin/swarm")
+    paths = (f"/admin/team/tasks/{task_id}", f"/admin/tasks/{task_id}/workflow", "/admin/team")
     with serving(tmp_path, "--store", url) as service, closing(UiClient(service)) as ui:
         ui.sign_in(key, "/admin")
         project.git("commit", "--quiet", "--amend", "--only", "-m", "Other words")

@@ -64,7 +64,7 @@ def test_a_working_agent_has_one_name_a_directory_and_a_command_to_watch_it(team
         assert (name in printed, "scripted@" in printed) == (True, False), f"{command}: {printed}"
     assert [each.task_id for each in project.store.find_tasks(worker=name).tasks] == [task_id]
     ui = team.web_ui()
-    for path in ("/admin", "/admin/tasks", f"/admin/tasks/{task_id}", "/admin/swarm"):
+    for path in ("/admin", "/admin/tasks", f"/admin/tasks/{task_id}", "/admin/team"):
         assert name in ui.get(path).text, path
 
     (team.sessions / "go").touch()

@@ -65,9 +65,9 @@ CHANGES = {
 class Checkout:
     """A lead's checkout, on whose snapshots a shell command runs in this process."""
 
-    def __init__(self, project, swarm):
+    def __init__(self, project, workers):
         self.project = project
-        self.swarm = swarm
+        self.workers = workers
         self.path = project.path
         self.landing = {}
         self.sh("mkdir d; echo 1 | tee a > d/b; git add .; git commit -qm Files")
@@ -91,20 +91,20 @@ class Checkout:
 
     def ask(self, script):
         """Return what an agent's script prints. Set `omitted` to what the lead and the agent were told."""
-        before = users_files(self.swarm.checkout), users_files(self.path)
+        before = users_files(self.workers.checkout), users_files(self.path)
         with mock.patch.dict(os.environ, self.project.env, clear=True):
-            repository = Repository(self.swarm.checkout, real_runtime(), Landing(**self.landing))
+            repository = Repository(self.workers.checkout, real_runtime(), Landing(**self.landing))
             call = snapshots.take(repository, self.path, Redactor([]), "")
         output = self.project.path.with_name("sessions") / "output"
-        self.swarm.scripts("look", f"({script}) > {output}; echo Seen.")
+        self.workers.scripts("look", f"({script}) > {output}; echo Seen.")
         brief = started_tasks.fields({}, call)["brief"]
         self.project.store.enqueue(queue="fixes", kind="task", brief=brief, task_id="look")
-        messages = self.swarm.work({"into": "main", **self.landing})
-        assert self.project.store.task("look").state == "done", (messages, self.swarm.errors("look"))
-        assert (users_files(self.swarm.checkout), users_files(self.path)) == before
+        messages = self.workers.work({"into": "main", **self.landing})
+        assert self.project.store.task("look").state == "done", (messages, self.workers.errors("look"))
+        assert (users_files(self.workers.checkout), users_files(self.path)) == before
         assert self.project.worktrees() == []
         self.omitted = list(call.snapshot.omitted)
-        (self.prompt,) = self.swarm.prompts("look")
+        (self.prompt,) = self.workers.prompts("look")
         assert all(each in self.prompt for each in self.omitted)
         return output.read_bytes()
 
@@ -115,8 +115,8 @@ class Checkout:
 
 
 @pytest.fixture
-def checkout(project, swarm):
-    return Checkout(project, swarm)
+def checkout(project, workers):
+    return Checkout(project, workers)
 
 
 @pytest.mark.parametrize("change", CHANGES)
@@ -143,7 +143,7 @@ def test_a_lead_in_a_linked_worktree_gives_that_one(checkout):
 def test_an_incomplete_clone_needs_no_remote(checkout, option):
     checkout.sh("echo 2 > a; git commit -qam Two; git config uploadpack.allowFilter true")
     checkout.sh(f"GIT_NO_LAZY_FETCH=0 git clone -q {option} file://$PWD ../clone")
-    checkout.path = checkout.swarm.checkout = checkout.path.with_name("clone")
+    checkout.path = checkout.workers.checkout = checkout.path.with_name("clone")
     checkout.sh(f"git remote set-url origin ../gone; echo 3 > a; echo {SECRET} > key; git add key")
 
     seen = checkout.ask(f"cat a; {ALL_FILES}")
@@ -206,7 +206,7 @@ def test_both_are_told_what_is_left_out(checkout, change, omitted):
 )
 def test_a_secret_is_in_no_file_and_no_object(checkout, change, omitted):
     password = "k3Jx9vQ2mTz7"
-    checkout.swarm.workspace = {"copy": ["user/ignored"]}
+    checkout.workers.workspace = {"copy": ["user/ignored"]}
     checkout.sh(f"S={SECRET} P={password}; {change}")
 
     seen = checkout.ask(ALL_FILES).decode(errors="replace")
@@ -265,7 +265,7 @@ def test_a_bare_repository_with_a_detached_worktree_and_a_forge(team, project):
 @pytest.mark.external
 def test_the_sandbox_hides_what_the_snapshot_lacks(checkout):
     checkout.sh(f"echo {SECRET} > key; git add key; ln -s $PWD/key link; echo 2 > a")
-    checkout.swarm.sandbox = {
+    checkout.workers.sandbox = {
         "write": [str(checkout.path.with_name(each)) for each in ("scripts", "sessions")]
     }
 

@@ -159,7 +159,7 @@ def test_the_lead_does_not_undo_down(team, project):
     assert "> Done." in lead.result(task_id)
 
 
-def test_the_users_own_swarm_takes_the_supervisors_place(team, project):
+def test_the_users_own_team_takes_the_supervisors_place(team, project):
     team.set_up()
     project.task("planned", "write planned.txt Text")
     lead = team.lead()
@@ -179,7 +179,7 @@ def test_the_users_own_swarm_takes_the_supervisors_place(team, project):
     assert lead.ask("say On demand.") == "On demand."
 
 
-def test_a_swarm_from_before_the_set_up_is_reported(team, project):
+def test_a_team_from_before_the_set_up_is_reported(team, project):
     project.write_config(SCRIPTED)
     with project.start("up"):
         until(lambda: "fixes.landing" in project.store.counts().queues)

@@ -341,7 +341,7 @@ def test_a_spent_budget_stops_a_review_and_tells_the_lead(team, project, critic)
     assert "Approved by" in lead.result(task_id)
 
 
-def test_beside_a_swarm_a_change_still_lands_in_its_leads_branch(team, project):
+def test_beside_a_team_a_change_still_lands_in_its_leads_branch(team, project):
     team.set_up(landing=LANDING)
     with project.start("up") as up:
         until(lambda: (running := team.records.running()) and running.obstacles, 60)

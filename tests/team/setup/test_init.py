@@ -356,11 +356,11 @@ def test_detection(
     """The setup and the check suit the project, and agents may run the check."""
     repository.commit(files)
     output = repository.init("--no-sandbox")
-    swarm = repository.swarm
-    assert (repository.whole_setup, swarm.landing.check) == (setup, check)
-    assert swarm.landing.preflight == ("require" if check else "warn")
+    workers = repository.settings
+    assert (repository.whole_setup, workers.landing.check) == (setup, check)
+    assert workers.landing.preflight == ("require" if check else "warn")
     assert ("each change will wait for your approval" in output) == (check is None)
-    assert check is None or Rules(swarm.agents[0].allow).allow(Request("execute", check), "/")
+    assert check is None or Rules(workers.agents[0].allow).allow(Request("execute", check), "/")
     assert str(repository.path) not in (repository.path / config.FILE).read_text()
 
 
@@ -424,7 +424,7 @@ SPLITS = {
 def test_the_project_is_built_apart_from_its_dependencies(repository, files, install, setup):
     repository.commit(files)
     repository.init("--no-sandbox")
-    assert (repository.swarm.workspace.install, repository.swarm.workspace.setup) == (install, setup)
+    assert (repository.settings.workspace.install, repository.settings.workspace.setup) == (install, setup)
     assert "install =" not in repository.init("--print", "--setup", "make")
 
 
@@ -463,7 +463,7 @@ def test_a_command_as_the_agent(repository: Repository) -> None:
     assert "do not apply to --command" in repository.init("--command", "a", "--live", agent=None, code=2)
     assert "agents[0].command" in repository.init("--command", "", agent=None, code=1)
     assert "not installed" not in repository.init("--command", 'A="b" ./fix', agent=None)
-    assert [block.command for block in repository.swarm.agents] == ['A="b" ./fix']
+    assert [block.command for block in repository.settings.agents] == ['A="b" ./fix']
 
 
 @cases("real", False, True)
@@ -473,7 +473,7 @@ def test_ctest_decides_and_leaves_nothing_to_commit(repository: Repository, real
     repository.commit({"CMakeLists.txt": "project(a NONE)\nenable_testing()\nadd_test(a grep good ../value)"})
     repository.init("--no-sandbox")
     script = "" if real else stand_ins
-    script += f"{repository.swarm.workspace.setup} && {repository.swarm.landing.check}"
+    script += f"{repository.settings.workspace.setup} && {repository.settings.landing.check}"
     for value in ("good", "bad"):
         repository.commit({"value": value})
         assert (subprocess.call(["sh", "-c", script]) == 0) == (value == "good")
@@ -507,15 +507,15 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
     repository.git("config", "commit.gpgsign", "true")
 
     assert "detected: uv (pyproject.toml), Cargo (Cargo.toml)" in repository.init("--no-sandbox")
-    swarm = repository.swarm
-    assert swarm.sandbox == config.Sandbox(enabled=False)
-    assert swarm.workspace.env == {
+    workers = repository.settings
+    assert workers.sandbox == config.Sandbox(enabled=False)
+    assert workers.workspace.env == {
         "PATH": "${TESSERA_WORKTREE}/.venv/bin:${PATH}",
         "VIRTUAL_ENV": "${TESSERA_WORKTREE}/.venv",
         "UV_PROJECT_ENVIRONMENT": ".venv",
         "CARGO_TARGET_DIR": "${TESSERA_WORKTREE}/target",
     }
-    assert swarm.landing == config.Landing(
+    assert workers.landing == config.Landing(
         check=f"{PYTEST} && cargo test",
         strategy="squash",
         timeout_seconds=1800,
@@ -526,7 +526,7 @@ def test_defaults_for_a_new_project(repository: Repository, tmp_path: Path) -> N
         gates=True,
     )
     assert '\n# push = "team" ' in (repository.path / config.FILE).read_text()
-    rules = Rules(swarm.agents[0].allow)
+    rules = Rules(workers.agents[0].allow)
     for command in (
         "pytest",
         "pytest -k a",
@@ -553,11 +553,11 @@ def test_the_sandbox_is_on_where_it_works(
     output = repository.init()
     assert "sandbox:  on (bubblewrap), with a closed network" in output
     assert "the sandbox hides the credentials in ~/.npmrc." in output
-    swarm = repository.swarm
-    assert (swarm.sandbox, swarm.agents[0].allow) == (config.Sandbox(), ())
-    assert swarm.workspace.caches == {"downloads": ""}
-    assert swarm.workspace.env["UV_CACHE_DIR"] == "${TESSERA_CACHE_DOWNLOADS}/uv"
-    assert swarm.workspace.env["npm_config_cache"] == "${TESSERA_CACHE_DOWNLOADS}/npm"
+    workers = repository.settings
+    assert (workers.sandbox, workers.agents[0].allow) == (config.Sandbox(), ())
+    assert workers.workspace.caches == {"downloads": ""}
+    assert workers.workspace.env["UV_CACHE_DIR"] == "${TESSERA_CACHE_DOWNLOADS}/uv"
+    assert workers.workspace.env["npm_config_cache"] == "${TESSERA_CACHE_DOWNLOADS}/npm"
     assert '\n# read = ["~/.npmrc"] ' in (repository.path / config.FILE).read_text()
 
     (repository.path / config.FILE).unlink()
@@ -565,12 +565,12 @@ def test_the_sandbox_is_on_where_it_works(
     monkeypatch.setattr(Landlock, "problem", lambda _: "it needs a newer kernel")
     assert "the sandbox is not available" in repository.init("--sandbox", code=1)
     assert "bubblewrap: it is not installed (for example: sudo apt-get" in repository.init()
-    assert repository.swarm.sandbox == config.Sandbox()
+    assert repository.settings.sandbox == config.Sandbox()
     (repository.path / config.FILE).unlink()
     repository.init("--no-sandbox")
-    swarm = repository.swarm
-    assert (swarm.sandbox, swarm.workspace.caches) == (config.Sandbox(enabled=False), {})
-    assert "execute pytest *" in swarm.agents[0].allow
+    workers = repository.settings
+    assert (workers.sandbox, workers.workspace.caches) == (config.Sandbox(enabled=False), {})
+    assert "execute pytest *" in workers.agents[0].allow
 
 
 def test_options_override_detection(repository: Repository) -> None:
@@ -579,17 +579,21 @@ def test_options_override_detection(repository: Repository) -> None:
     check = 'test "a && rm -r b" = \U0001f600\\'
     options = ["--agent", "codex", "--model", "codex=small", "--count", "3", "--live", "--setup", "make deps"]
     repository.init(*options, "--check", check, "--into", "agents", "--push", "origin", "--no-sandbox")
-    swarm = repository.swarm
-    blocks = [(block.program, block.model, block.count, block.live) for block in swarm.agents]
+    workers = repository.settings
+    blocks = [(block.program, block.model, block.count, block.live) for block in workers.agents]
     assert blocks == [("sh", None, 3, True), ("codex", "small", 3, True)]
-    assert (swarm.workspace.setup, swarm.landing.check) == ("make deps", check)
-    assert (swarm.landing.into, swarm.landing.push, swarm.landing.preflight) == ("agents", "origin", "warn")
-    assert [rule for rule in swarm.agents[0].allow if "rm" in rule] == [f"execute {check}"]
+    assert (workers.workspace.setup, workers.landing.check) == ("make deps", check)
+    assert (workers.landing.into, workers.landing.push, workers.landing.preflight) == (
+        "agents",
+        "origin",
+        "warn",
+    )
+    assert [rule for rule in workers.agents[0].allow if "rm" in rule] == [f"execute {check}"]
 
     printed = repository.init("--print", "--setup", "", "--model", "large")
     assert 'model = "large"' in printed
     assert "\nsetup =" not in printed
-    assert repository.swarm == swarm
+    assert repository.settings == workers
 
 
 def test_warnings(repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -608,7 +612,7 @@ def test_warnings(repository: Repository, tmp_path: Path, monkeypatch: pytest.Mo
         "warning: go.mod is not committed, so agents will not see it: commit it first",
     ]
     assert "is not on a branch: run `git switch`" in warnings[2]
-    assert [block.program for block in repository.swarm.agents] == ["codex"]
+    assert [block.program for block in repository.settings.agents] == ["codex"]
     assert "warning: claude is not installed" in repository.init("--print", agent="claude")
 
 

@@ -104,16 +104,16 @@ def test_flags_enable_the_sections(repository: Repository, monkeypatch: pytest.M
     assert "hidden" not in output + printed + str([request.headers.raw for request in requests])
     assert {request.url.path for request in requests} == {"/git/api/v1/version"}
     features = {"pull_requests": config.PullRequests(), "issues": config.Issues("agent")}
-    assert repository.swarm.forge == config.Forge("gitea", url, **features)
-    assert repository.swarm.landing.push == "origin"
+    assert repository.settings.forge == config.Forge("gitea", url, **features)
+    assert repository.settings.landing.push == "origin"
 
     assert config.parse(printed.encode(), Path()).forge == config.Forge("gitea", url)
     enabled = re.sub(r"(?m)^# (?=\[|(push|merge|label|person|program) =)", "", printed)
-    swarm = config.parse(enabled.encode(), Path())
-    assert swarm.review.person
-    assert swarm.forge
-    assert swarm.forge.pull_requests
-    assert swarm.forge.issues
+    workers = config.parse(enabled.encode(), Path())
+    assert workers.review.person
+    assert workers.forge
+    assert workers.forge.pull_requests
+    assert workers.forge.issues
 
 
 def test_only_the_user_may_choose_plain_http(repository: Repository, probed: list[str]) -> None:
@@ -121,5 +121,5 @@ def test_only_the_user_may_choose_plain_http(repository: Repository, probed: lis
     repository.git("remote", "add", "origin", "http://tea.example:3000/git/team/project")
     assert "does not use HTTPS" in repository.init("--no-sandbox", "--issues", "agent", code=1)
     repository.init("--no-sandbox")
-    assert repository.swarm.forge is None
+    assert repository.settings.forge is None
     assert '# url = "http://tea.example' in (repository.path / config.FILE).read_text()

@@ -152,9 +152,9 @@ def test_each_project_with_tests_has_a_part(
     repository.commit(files)
     repository.write(node("scratch"))
     repository.init("--no-sandbox")
-    swarm = repository.swarm
-    assert (repository.whole_setup, swarm.landing.check) == (" && ".join(setup), check)
-    assert Rules(swarm.agents[0].allow).allow(Request("execute", swarm.landing.tests), "/")
+    workers = repository.settings
+    assert (repository.whole_setup, workers.landing.check) == (" && ".join(setup), check)
+    assert Rules(workers.agents[0].allow).allow(Request("execute", workers.landing.tests), "/")
 
 
 @pytest.mark.parametrize(
@@ -173,7 +173,7 @@ def test_each_project_with_tests_has_a_part(
 def test_a_watch_mode_runs_once(repository: Repository, script: str, check: str) -> None:
     repository.commit(node(".", script))
     repository.init("--no-sandbox")
-    assert repository.swarm.landing.check == check
+    assert repository.settings.landing.check == check
 
 
 @pytest.mark.parametrize(
@@ -215,10 +215,10 @@ def test_a_committed_environment_chooses_no_program(repository: Repository) -> N
 def test_worktrees_share_the_environments_of_pre_commit(repository: Repository) -> None:
     repository.commit({".pre-commit-config.yaml": "repos: []"})
     repository.init()
-    assert repository.swarm.workspace.env["PRE_COMMIT_HOME"] == "${TESSERA_CACHE_DOWNLOADS}/pre-commit"
+    assert repository.settings.workspace.env["PRE_COMMIT_HOME"] == "${TESSERA_CACHE_DOWNLOADS}/pre-commit"
 
 
 def test_turborepo_keeps_its_cache_in_the_worktree(repository: Repository) -> None:
     repository.commit(node(test="turbo test") | {"turbo.json": "{}"})
     repository.init()
-    assert repository.swarm.workspace.env["TURBO_CACHE_DIR"] == ".turbo/cache"
+    assert repository.settings.workspace.env["TURBO_CACHE_DIR"] == ".turbo/cache"

@@ -39,7 +39,7 @@ def sandboxed(team, project):
 
 
 def agreed(team):
-    return consent.approved(team.records).swarm
+    return consent.approved(team.records).workers
 
 
 @pytest.mark.external

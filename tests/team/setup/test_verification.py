@@ -190,12 +190,12 @@ def test_the_checkout_keeps_the_users_own_poetry_environment(tmp_path, monkeypat
     (tmp_path / "poetry.lock").touch()
     (tmp_path / "test_files.py").write_text(TESTS)
     monkeypatch.setenv("PATH", f"{poetry.parent}:{os.environ['PATH']}")
-    swarm = SimpleNamespace(
+    workers = SimpleNamespace(
         landing=Landing(".venv/bin/python -m unittest"),
         workspace=Workspace(env={"POETRY_VIRTUALENVS_IN_PROJECT": "true"}),
     )
 
-    assert in_checkout.run(tmp_path, swarm, str).summary == "3 passed"
+    assert in_checkout.run(tmp_path, workers, str).summary == "3 passed"
 
 
 def test_yes_asks_nothing_on_a_terminal(team, project):

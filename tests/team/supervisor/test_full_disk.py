@@ -9,7 +9,7 @@ import pytest
 
 from tessera.team.agents.launching.programs import TESSERA
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 # Runs in its own mount namespace. The state directory has room for the private clone, but for no worktree.
 SCRIPT = """
@@ -19,11 +19,11 @@ exec "$@"
 
 
 @pytest.mark.external
-def test_tasks_wait_until_the_disk_has_room(project: Project, swarm: Swarm) -> None:
+def test_tasks_wait_until_the_disk_has_room(project: Project, workers: Workers) -> None:
     """`up` explains the problem and fails. The work lands once the small file system is unmounted."""
     project.commit("large.txt", "line\n" * 600_000)
     project.write_config({"command": "true"})
-    swarm.task("a", "echo one > a.txt")
+    workers.task("a", "echo one > a.txt")
     Path(project.env["XDG_STATE_HOME"]).mkdir()
 
     result = subprocess.run(
@@ -41,5 +41,5 @@ def test_tasks_wait_until_the_disk_has_room(project: Project, swarm: Swarm) -> N
     assert "the disk is full" in result.stdout
     assert project.store.task("a").failures == 0
     project.store.edit_tasks(["a"], delay_seconds=0)
-    swarm.drain()
+    workers.drain()
     assert project.files() == ["README", "a.txt", "large.txt"]

@@ -1,4 +1,4 @@
-"""`kill -9` of any process of a swarm, at random moments. `make soak-kills` runs sixty swarms."""
+"""`kill -9` of any process of a team, at random moments. `make soak-kills` runs sixty teams."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ VICTIMS = (
 def test_kills(project: Project, seed: int) -> None:
     """Every task lands exactly once, and no process, worktree or git lock is left.
 
-    Two swarms in turn each lose two processes, and are then killed themselves. A third one drains the queue.
+    Two teams in turn each lose two processes, and are then killed themselves. A third one drains the queue.
     """
     rng = random.Random(seed)
     strategy = ("squash", "merge", "rebase")[seed % 3]
@@ -51,11 +51,11 @@ def test_kills(project: Project, seed: int) -> None:
     for some in (names[::2], names[1::2]):
         for name in some:
             project.task(name, f"write {name}.a one", "leave 600", f"write {name}.b two", queue="tasks")
-        with project.start("up") as swarm:
+        with project.start("up") as workers:
             until(lambda some=some: project.store.task(some[0]).attempts, "the agents to start")
             for victim in (*rng.sample(VICTIMS, 2), rng.choice(("main up", ""))):
                 time.sleep(rng.uniform(0, 1.2))  # the random moment is the test's input
-                _kill(swarm, victim, rng)
+                _kill(workers, victim, rng)
     output = project.run("up", "--drain")
 
     files = {path.name: path.read_text() for path in project.path.glob("t*.?")}
@@ -78,13 +78,13 @@ def test_kills(project: Project, seed: int) -> None:
     assert project.store.verify().findings == []
 
 
-def _kill(swarm: subprocess.Popen[str], victim: str, rng: random.Random) -> None:
-    """Kill one matching process of the swarm. Some are short-lived, so the search is repeated."""
+def _kill(workers: subprocess.Popen[str], victim: str, rng: random.Random) -> None:
+    """Kill one matching process of the team. Some are short-lived, so the search is repeated."""
     for _ in range(100):
-        if swarm.poll() is not None:
+        if workers.poll() is not None:
             return
         found = []
-        top = psutil.Process(swarm.pid)
+        top = psutil.Process(workers.pid)
         for one in (top, *top.children(recursive=True)):
             with suppress(psutil.Error):
                 found += [one] if victim in " ".join(one.cmdline()[:5]) else []

@@ -145,14 +145,14 @@ def test_ctrl_c_interrupts_the_preflight(project: Project, tmp_path: Path, step:
     )
     project.task("a")
     flags = ["--drain"] if step == "check" else []  # an interrupted drain has failed
-    with project.start("up", *flags) as swarm:
+    with project.start("up", *flags) as workers:
         until(started.exists)
         try:
-            swarm.send_signal(signal.SIGINT)
-            assert swarm.wait() == len(flags)
+            workers.send_signal(signal.SIGINT)
+            assert workers.wait() == len(flags)
         finally:
             started.unlink()
-        output = swarm.stderr.read()
+        output = workers.stderr.read()
     assert "stopped before any agent started" in output
     assert bool(re.search(r"was interrupted. Its last output:\s+1\s+2", output)) == (step == "check")
     assert project.store.task("a").attempts == 0

@@ -26,7 +26,7 @@ ALL = FIRST + "- [ ] B id=b after=a\n- [ ] C after=b\n- [ ] D\n"
 
 
 def remove_finished(store: tessera.Tessera, queue: str) -> None:
-    """Let retention remove the tasks of a swarm's queue."""
+    """Let retention remove the tasks of a team's queue."""
     store.define_queue("other")
     store.enqueue(queue="other", kind="task", brief={})  # the newest task and result are always kept
     lease = store.claim("other", "w")

@@ -1,4 +1,4 @@
-"""What a swarm's worker processes load before their first task."""
+"""What a team's worker processes load before their first task."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from tessera.team.agents.acp_client.acp_sdk import SessionNotification
 from tests.support.team.project import AGENT, Project
-from tests.support.team.shell_swarm import Swarm
+from tests.support.team.shell_workers import Workers
 
 pytestmark = pytest.mark.costly
 
@@ -36,9 +36,9 @@ def test_workers_load_no_more_than_they_need() -> None:
     subprocess.run([sys.executable, "-c", _LOAD], check=True)
 
 
-def test_connections_share_the_validator_of_notifications(project: Project, swarm: Swarm) -> None:
+def test_connections_share_the_validator_of_notifications(project: Project, workers: Workers) -> None:
     project.task("a", "write a.txt text")
 
-    swarm.work({}, program=AGENT)
+    workers.work({}, program=AGENT)
 
     assert SessionNotification.__pydantic_complete__

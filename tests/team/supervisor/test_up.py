@@ -43,7 +43,7 @@ def has_written(project: Project, worktree: str, name: str) -> bool:
 
 
 def test_up_continues_after_a_kill(project: Project, cli: InProcess) -> None:
-    """Conversations resume, every branch lands once, and nothing of the killed swarm is left."""
+    """Conversations resume, every branch lands once, and nothing of the killed team is left."""
     project.write_config(
         {"program": AGENT, "count": 2, "queue": "tasks"}, landing={"check": "test -e README"}
     )
@@ -98,9 +98,9 @@ def test_a_closed_terminal(project: Project) -> None:
     other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     other.bind(("127.0.0.1", 0))
     project.env["TESSERA_PORT"] = str(other.getsockname()[1])
-    with other, project.start("up", stdout=terminal) as swarm:
+    with other, project.start("up", stdout=terminal) as workers:
         os.close(terminal)
-        assert any(line.startswith("preflight: running") for line in swarm.stderr)
+        assert any(line.startswith("preflight: running") for line in workers.stderr)
         other.listen()
         go.touch()
         with open(screen) as lines:
@@ -109,12 +109,12 @@ def test_a_closed_terminal(project: Project) -> None:
             until(lambda: has_written(project, "long+1", "a.txt"))
         with httpx.Client(follow_redirects=True, timeout=None, verify=False) as browser:
             form = Page(browser.get(address).text).form("/sign-in")
-            assert browser.post(address, data={**form, "key": token}).url.path == "/admin/swarm"
-        before_start = takewhile(lambda line: not line.startswith("started:"), swarm.stderr)
+            assert browser.post(address, data={**form, "key": token}).url.path == "/admin/team"
+        before_start = takewhile(lambda line: not line.startswith("started:"), workers.stderr)
         assert "the key for the web UI" not in "".join(before_start)
-        swarm.stderr.close()
-        swarm.send_signal(signal.SIGHUP)
-        swarm.wait()
+        workers.stderr.close()
+        workers.send_signal(signal.SIGHUP)
+        workers.wait()
     task = project.store.task("long")
     assert (task.state, task.failures, project.running()) == ("ready", 0, [])
     files = filter(Path.is_file, project.path.parent.rglob("*"))
@@ -137,12 +137,12 @@ def test_down_finish(project: Project) -> None:
     )
     project.task("first", "the first one")
     project.task("second")
-    with project.start("up") as swarm:
+    with project.start("up") as workers:
         until(lambda: project.store.task("first").state == "leased")
 
         def command_lines() -> list[str]:
             found = (process.info for process in psutil.process_iter(["ppid", "cmdline"]))
-            return [" ".join(each["cmdline"] or ()) for each in found if each["ppid"] == swarm.pid]
+            return [" ".join(each["cmdline"] or ()) for each in found if each["ppid"] == workers.pid]
 
         def roles() -> list[str]:
             return sorted(line.split()[-1] for line in command_lines() if "worker_process" in line)
@@ -150,10 +150,10 @@ def test_down_finish(project: Project) -> None:
         until(lambda: roles() == ["land", "work"])
         assert not any("Wrote it." in line for line in command_lines())
         with project.start("down", "--finish") as down:
-            assert any("no new tasks will start" in line for line in swarm.stderr)
+            assert any("no new tasks will start" in line for line in workers.stderr)
             Path(project.env["SCRIPTED_SESSIONS"], "go").touch()
-            assert (down.wait(), swarm.wait()) == (0, 0)
-        assert "fixes: 1 landed, 1 to do" in swarm.stderr.read()
+            assert (down.wait(), workers.wait()) == (0, 0)
+        assert "fixes: 1 landed, 1 to do" in workers.stderr.read()
     assert project.outputs("first")[0]["answer"] == "Wrote it."
     prompt = project.git("show", "main:prompt.txt")
     assert prompt.startswith("--Be brief.\n\n# Your task: Do first\n\n> the first")
@@ -247,7 +247,7 @@ def test_git_clean_keeps_the_default_store(project: Project, cli: InProcess, tmp
 
 
 def test_up_against_a_service(project: Project, cli: InProcess, tmp_path: Path) -> None:
-    """A key for the swarm's queues is enough. No web UI is started, and no key is issued."""
+    """A key for the team's queues is enough. No web UI is started, and no key is issued."""
     project.write_config({"command": "echo one > a.txt"})
     project.task("a")
     key = project.store.issue_key(
@@ -268,7 +268,7 @@ def test_up_against_a_service(project: Project, cli: InProcess, tmp_path: Path) 
 
 
 def test_another_clone_without_a_remote(project: Project, cli: InProcess) -> None:
-    """A second swarm is refused while the first holds a lease. Its finished tasks give it away too."""
+    """A second team is refused while the first holds a lease. Its finished tasks give it away too."""
     project.write_config({"command": "true"})
     project.task("a")
     started_at = project.store.counts().as_of

@@ -19,7 +19,7 @@ from tessera.team.supervisor.run_reporter import RunReporter
 from tessera.team.supervisor.waiting import PeopleWatch
 from tests.repository.forges.fixtures import *  # noqa: F403
 from tests.support.team.cli_runner import advice_in
-from tests.support.team.forge_swarm import ForgeSwarm
+from tests.support.team.forge_workers import ForgeWorkers
 from tests.support.team.task_states import Scenario
 
 pytestmark = pytest.mark.costly
@@ -141,13 +141,13 @@ def test_a_failed_landing_is_retried_by_the_users_id(project, cli):
 
 
 def test_a_pull_request_waits_for_people_once_ci_has_passed(project, make_team, cli):
-    swarm = ForgeSwarm(project, make_team("github", protected=False))
-    swarm.task("a", "echo 1 > a")
+    workers = ForgeWorkers(project, make_team("github", protected=False))
+    workers.task("a", "echo 1 > a")
     watch = watch_of(project, "fixes")
-    pull = swarm.reach("a", "CI")
+    pull = workers.reach("a", "CI")
     assert reports(watch) == 0
-    swarm.team.finish_ci(pull["head"]["sha"])
-    swarm.reach("a", "review")
+    workers.team.finish_ci(pull["head"]["sha"])
+    workers.reach("a", "review")
     project.store.edit_tasks(["land:a"], delay_seconds=3_600)
     assert reports(watch) == 1
     project.store.enqueue(queue="fixes.forge", kind="poll", brief={})

@@ -178,7 +178,7 @@ def test_a_forge_that_the_user_has_not_agreed_to_runs_no_command(team, project, 
     assert (project.holds("main:a"), ran.exists()) == (True, False)
 
 
-def test_down_finds_a_swarm_after_git_has_removed_its_lock(team, project):
+def test_down_finds_a_team_after_git_has_removed_its_lock(team, project):
     team.set_up(landing=LANDING)
     with project.start("up") as up:
         until(lambda: (running := team.records.running()) and running.obstacles)

@@ -1,6 +1,6 @@
 """Check whether the work that the store lists as landed is still in its branch. Every report uses this.
 
-Why: docs/decisions/swarm.md#landed-is-checked-against-git
+Why: docs/decisions/coding-agents.md#landed-is-checked-against-git
 """
 
 from __future__ import annotations

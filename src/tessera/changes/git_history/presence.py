@@ -2,7 +2,7 @@
 
 A search needs at most four git processes, however many commits it looks for.
 
-Why: docs/decisions/swarm.md#landed-is-checked-against-git
+Why: docs/decisions/coding-agents.md#landed-is-checked-against-git
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
 """Code review diffs and verdicts, shared by the merge worker, the command line and the web UI.
 
-Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
+Why: docs/decisions/coding-agents.md#a-review-is-a-question-about-one-commit
 """

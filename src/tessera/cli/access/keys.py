@@ -26,7 +26,7 @@ def keys() -> None:
 
     \b
     Example:
-      tessera keys issue --name build-swarm --queue builds --effect read --days 7
+      tessera keys issue --name build-team --queue builds --effect read --days 7
     """
 
 
@@ -41,7 +41,7 @@ def issue(store: Tessera, emit: Any, **body: Any) -> None:
 
     \b
     Example:
-      tessera keys issue --name build-swarm --queue builds --effect read --effect write-internal
+      tessera keys issue --name build-team --queue builds --effect read --effect write-internal
       tessera keys issue --name support --scope view
     """
     issued = store.issue_key(**options.given(**body))

@@ -94,20 +94,20 @@ class Proposal:
         return f"Fix one of these. To accept the risk instead, run again with {flag}."
 
 
-def propose(swarm: config.Swarm, unsafe: list[Unsafe]) -> Proposal:
-    """Return the safest form of a swarm's settings that works here, without the `unsafe` values."""
+def propose(settings: config.TeamConfig, unsafe: list[Unsafe]) -> Proposal:
+    """Return the safest form of a team's settings that works here, without the `unsafe` values."""
     safe = {each.name: each.safe for each in unsafe}
     try:
-        Sandbox.open(edits.applied(swarm, safe).sandbox, warn)
+        Sandbox.open(edits.applied(settings, safe).sandbox, warn)
     except SandboxUnavailable as error:
         fallback = OPEN_NETWORK if error.works_with_open_network else NO_SANDBOX
         return Proposal({**safe, **fallback}, unsafe, error)
     return Proposal(safe, unsafe, None)
 
 
-def unconfirmed(checkout: Checkout, swarm: config.Swarm) -> list[Unsafe]:
+def unconfirmed(checkout: Checkout, settings: config.TeamConfig) -> list[Unsafe]:
     """Return the unsafe settings of a checkout that version 0.8 has used, unless the user has kept them."""
-    unsafe = unsafe_settings.find(msgspec.to_builtins(swarm))
+    unsafe = unsafe_settings.find(msgspec.to_builtins(settings))
     if not unsafe or state_directory.has_confirmed_settings(checkout):
         return []
     is_generated = content_of(checkout.root / config.FILE).startswith(_EARLIER_HEADER)
@@ -115,21 +115,21 @@ def unconfirmed(checkout: Checkout, swarm: config.Swarm) -> list[Unsafe]:
     return unsafe if is_written_here or state_directory.was_used(checkout) else []
 
 
-def read_settings(checkout: Checkout, path: Path, *, keep: bool) -> config.Swarm:
+def read_settings(checkout: Checkout, path: Path, *, keep: bool) -> config.TeamConfig:
     """Read a `swarm.toml` in order to start agents. Ask once about the unsafe values of version 0.8."""
-    swarm = config.read(path)
-    if unsafe := unconfirmed(checkout, swarm):
+    settings = config.read(path)
+    if unsafe := unconfirmed(checkout, settings):
         if marker := marker_in(os.environ):
             raise Forbidden(
                 f"{config.FILE} has unsafe values from Tessera 0.8. Only the user can decide on them, but"
                 f" {marker} shows that an agent runs this command. Run it in a separate terminal"
             )
-        if chosen := {} if keep else propose(swarm, unsafe).ask("Start"):
+        if chosen := {} if keep else propose(settings, unsafe).ask("Start"):
             edits.write(path, chosen)
-            swarm = config.read(path)
+            settings = config.read(path)
     if unsafe or path.resolve() == (checkout.root / config.FILE).resolve():
         state_directory.confirm_settings(checkout)
-    return swarm
+    return settings
 
 
 def warn(text: str) -> None:

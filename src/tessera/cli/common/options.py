@@ -77,7 +77,7 @@ def polls_store(body: Body) -> Body:
     return _with_store(body, makes=False, retries=1)
 
 
-def takes_swarm_store(body: Body) -> Body:
+def takes_team_store(body: Body) -> Body:
     """Add `--store` and `--key-file` to a command, and pass it the open store.
 
     If the store does not exist, the error suggests running `tessera up`.
@@ -176,12 +176,12 @@ def _require_store(url: str, *, of_agents: bool) -> None:
     except NotFound as error:
         path = file_of(url)
         directory, name = os.path.split(path)
-        is_beside_swarm = name == "tessera.db" and os.path.exists(os.path.join(directory, "swarm.toml"))
-        if not (is_beside_swarm or of_agents):
+        is_beside_team = name == "tessera.db" and os.path.exists(os.path.join(directory, "swarm.toml"))
+        if not (is_beside_team or of_agents):
             from tessera.cli.common.queue_names import naming_the_queue
 
             raise naming_the_queue(error) from None
-        how = "tessera up" if is_beside_swarm else "tessera team"
+        how = "tessera up" if is_beside_team else "tessera team"
         raise NotFound(
             f"there is no store at {path}: check --store, or create the store by running {how}"
         ) from error
@@ -591,7 +591,7 @@ lease = combined(task, click.argument("fencing_token", metavar="TOKEN", type=int
 worker = click.option(
     "--worker", required=True, metavar="NAME", help="The worker's name, as shown in the event log."
 )
-swarm_config = click.option(
+team_config = click.option(
     "--config",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False),

@@ -259,9 +259,9 @@ def doctor(url: str, emit: Any) -> None:
     diagnosis = tessera.doctor(url)
     here = Path.cwd()
     if any((directory / "swarm.toml").exists() for directory in (here, *here.parents)):
-        from tessera.cli.maintenance import swarm_advice
+        from tessera.cli.maintenance import team_advice
 
-        diagnosis = swarm_advice.added_to(diagnosis, url, here)
+        diagnosis = team_advice.added_to(diagnosis, url, here)
     if diagnosis.times is not None:  # the store is sound, and opening it will not upgrade it
         from tessera.cli.monitoring import agent_advice
 

@@ -71,7 +71,7 @@ def mcp() -> None:
     "--skill", is_flag=True, help="Install the worker guide as a project skill instead of the tools."
 )
 @click.option(
-    "--delegate", is_flag=True, help="Install tools that give tasks to this repository's swarm instead."
+    "--delegate", is_flag=True, help="Install tools that give tasks to this repository's team instead."
 )
 @tool_set
 @click.option("--remove", is_flag=True, help="Undo the set-up, or remove the server entry or the skill.")
@@ -137,17 +137,19 @@ def install(
             f"warning: {client} uses the team's server named {name} here. Choose another --name", err=True
         )
     path = path or config_files.default_path(client, os.environ)
-    swarm = _swarm_root() if flags["delegate"] and not flags["remove"] else None
-    entry = None if flags["remove"] else config_files.entry(client, url, key_file, swarm, wide=tools == "all")
+    team_root = _team_root() if flags["delegate"] and not flags["remove"] else None
+    entry = (
+        None if flags["remove"] else config_files.entry(client, url, key_file, team_root, wide=tools == "all")
+    )
     change(path, config_files.text_with(client, path, name, entry), yes=flags["yes"], emit=emit)
     problem = None if entry is None else find_problem(url, key_file and options.read_key(key_file))
-    if problem is not None and swarm is not None and "://" not in url:
-        problem = "the swarm has no store; start it with `tessera up`"
+    if problem is not None and team_root is not None and "://" not in url:
+        problem = "the team has no store; start it with `tessera up`"
     if problem is not None:
         click.echo(f"warning: the agent cannot use the tools yet: {problem}", err=True)
 
 
-def _swarm_root() -> Path:
+def _team_root() -> Path:
     """Return the root of the current checkout. Raise `InvalidRequest` unless it has a valid `swarm.toml`."""
     from tessera.repository import config
     from tessera.repository.git.checkout import Checkout
@@ -165,7 +167,7 @@ def _swarm_root() -> Path:
     "--delegate",
     type=click.Path(path_type=Path),
     metavar="DIRECTORY",
-    help="Serve only the tools that give tasks to the swarm of this checkout.",
+    help="Serve only the tools that give tasks to the team of this checkout.",
 )
 @click.option(
     "--queue",

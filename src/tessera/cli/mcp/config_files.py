@@ -60,17 +60,17 @@ def start_command(client: str, name: str, *, is_allowed: bool = False) -> str:
 
 
 def entry(
-    client: str, url: str, key_file: str | None, swarm: Path | None = None, *, wide: bool = False
+    client: str, url: str, key_file: str | None, team_root: Path | None = None, *, wide: bool = False
 ) -> Entry:
     """Return the entry that describes Tessera's MCP server in a client's configuration.
 
     The entry starts `tessera mcp stdio` even for a service, because that process sends heartbeats.
 
     With `wide`, it serves all tools instead of only the worker tools.
-    If `swarm` is the root of a checkout, it serves the tools that delegate tasks to that checkout's swarm.
+    If `team_root` is the root of a checkout, it serves the tools that delegate tasks to that checkout's team.
     """
     store = url if "://" in url else str(Path(url).absolute())
-    tools = ["--short", *_tool_set(wide)] if swarm is None else ["--delegate", str(swarm)]
+    tools = ["--short", *_tool_set(wide)] if team_root is None else ["--delegate", str(team_root)]
     return _entry(client, [*tools, "--store", store], url, key_file)
 
 

@@ -1,4 +1,4 @@
-"""Serve the delegation tools over stdio, for the swarm of one checkout.
+"""Serve the delegation tools over stdio, for the team of one checkout.
 
 The store is not imported or opened until the first tool call, so that the server starts quickly.
 """
@@ -35,7 +35,7 @@ log = get_logger("tessera.mcp")
 
 
 def serve(directory: Path, url: str, key: str | None) -> None:
-    """Serve the tools for the swarm in `directory`, whose store is `url`, until stdin is closed."""
+    """Serve the tools for the team in `directory`, whose store is `url`, until stdin is closed."""
     logging.basicConfig(stream=sys.stderr, level=logging.WARNING)
     with Session(directory, url, key) as session:
         offer = Offer(
@@ -47,7 +47,7 @@ def serve(directory: Path, url: str, key: str | None) -> None:
 
 
 class Session(ExitStack):
-    """One client's connection to a swarm.
+    """One client's connection to a team.
 
     The tools act with a restricted API key, which exists only in memory. It is replaced when it expires, and
     revoked when the session is closed.
@@ -84,7 +84,7 @@ class Session(ExitStack):
             return Result(problem(TesseraError()).decode(), is_error=True)
 
     def store(self) -> Tessera:
-        """Return the store as the tools use it: with a valid key that covers only the swarm's queues."""
+        """Return the store as the tools use it: with a valid key that covers only the team's queues."""
         from tessera.changes.names import LANDING_QUEUE_SUFFIX
         from tessera.repository import config
 
@@ -97,7 +97,7 @@ class Session(ExitStack):
         names = [*queues, *(queue + LANDING_QUEUE_SUFFIX for queue in queues)]
         if not {queue.name for queue in issuer.queues()}.issuperset(names):
             raise NotFound(
-                "no swarm is running: the store lacks the queues in swarm.toml, or the API key does not "
+                "no team is running: the store lacks the queues in swarm.toml, or the API key does not "
                 f"cover them ({', '.join(names)})",
                 next=_START,
             )
@@ -116,7 +116,7 @@ class Session(ExitStack):
         from tessera.team.lead.blocking_delegation import Delegation
 
         if is_agents_process():  # it could otherwise multiply its budget
-            raise Forbidden("a swarm's agent cannot use these tools", next="Do the work, or use `split`.")
+            raise Forbidden("a team's agent cannot use these tools", next="Do the work, or use `split`.")
         with self._lock:
             store = self.store()
             delegation = Delegation(store, self._queues, self._is_running(store), reader_of(self._directory))
@@ -129,7 +129,7 @@ class Session(ExitStack):
 
         url = default_store.find(Checkout(self._directory), self._url)
         if "://" not in url and not Path(url).exists():
-            raise NotFound(f"no swarm is running, and its store {url} does not exist yet", next=_START)
+            raise NotFound(f"no team is running, and its store {url} does not exist yet", next=_START)
         return open(url, key=self._key)
 
     def _is_running(self, store: Tessera) -> bool:

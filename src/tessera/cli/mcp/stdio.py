@@ -81,7 +81,7 @@ async def _serve(launch: Launch, held: bool) -> None:
     )
     lacks_key = is_service(launch.url) and not (launch.key or os.environ.get("TESSERA_KEY"))
     if (lacks_key or launch.queues) and is_agents_process():
-        # A swarm's agent inherited the user's entry. These tools would only be mistaken for its task's.
+        # A team's agent inherited the user's entry. These tools would only be mistaken for its task's.
         offer = Offer("", list, call)
     elif launch.queues:
         joining = asyncio.create_task(join())

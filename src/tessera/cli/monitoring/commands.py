@@ -9,7 +9,7 @@ import click
 
 from tessera import models
 from tessera.cli.common import options
-from tessera.cli.tasks.swarm_queues import swarm_queues
+from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.core.limits import EVENTS_PAGE_MAX, PAGE_MAX
 from tessera.core.runtime import Runtime, real_runtime
 
@@ -165,7 +165,7 @@ def costs(
     """Show the cost of LLM calls by queue, worker, model and day.
 
     Dates that you pass are in local time, but the output groups costs by UTC day. If --since and --until are
-    the same date, the command shows that whole day. Without a period or a label, it also lists a swarm's
+    the same date, the command shows that whole day. Without a period or a label, it also lists a team's
     most expensive tasks.
 
     Plain commands and agents in your own terminals, such as a lead, report no usage. Their work is not
@@ -181,11 +181,11 @@ def costs(
     if day := day or (since if since == until else None):
         since, until = _local_day(day)
     found = store.costs(queue, since, until, **labels)
-    swarms = [] if options.wants_json() else swarm_queues(store, queue)
-    if any(each.name in swarms for each in found.queues):
+    teams = [] if options.wants_json() else coding_queues(store, queue)
+    if any(each.name in teams for each in found.queues):
         from tessera.cli.tasks.user_tasks import show_costs
 
-        show_costs(store, swarms, found, by_task=not (since or until or labels["labels"]))
+        show_costs(store, teams, found, by_task=not (since or until or labels["labels"]))
     else:
         emit(found)
     if not options.wants_json():
@@ -202,7 +202,7 @@ def _show_unmeasured(store: Tessera, found: models.Costs, **filters: Any) -> Non
     from tessera.cli.tasks.waiting_hints import agents_of
     from tessera.core.text.safe_text import one_line
 
-    own_queues = helper_queues(swarm_queues(store, None))  # landing a change calls no model
+    own_queues = helper_queues(coding_queues(store, None))  # landing a change calls no model
     tasks = store.find_tasks(limit=PAGE_MAX, **options.given(**filters)).tasks
     names = {task.worker for task in tasks if task.worker and task.queue not in own_queues}
     if not any(filters.values()):  # a lead's own work belongs to no task

@@ -34,7 +34,7 @@ from tessera.cli.monitoring import job_rows, team_rows
 from tessera.cli.monitoring.agents import Agents
 from tessera.cli.monitoring.own_names import OwnNames
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section
-from tessera.cli.monitoring.swarm_state import SwarmState
+from tessera.cli.monitoring.team_state import TeamState
 from tessera.cli.queues.views import ADD_A_TASK
 from tessera.core.agent_names import agent_name
 from tessera.core.limits import PAGE_MAX, SECOND_US
@@ -150,7 +150,7 @@ def read_dashboard(
         agents,
         store_health,
         paused,
-        # `swarm_rows` traces failed dependencies to their causes.
+        # `change_rows` traces failed dependencies to their causes.
         questions=[each for each in questions if kind_of(each) is not Kind.DEPENDENCY],
         failures=failures,
         workers=workers,
@@ -158,11 +158,11 @@ def read_dashboard(
         limit=ROWS_MAX,
     )
     findings = needs.problems
-    swarm = SwarmState()
+    settings = TeamState()
     if root or with_landings(totals) or LIMITS_QUEUE in totals or kinds[Kind.DEPENDENCY]:
-        from tessera.cli.monitoring import swarm_rows
+        from tessera.cli.monitoring import change_rows
 
-        swarm = swarm_rows.read(
+        settings = change_rows.read(
             store,
             root,
             totals,
@@ -174,18 +174,18 @@ def read_dashboard(
             with_report=with_report,
             for_people=for_people,
         )
-        findings = [swarm_rows.with_title(store, each, swarm.states) for each in findings]
-    names = OwnNames(swarm.states, swarm.own_ids)
-    blocked_count = swarm.blocked_tasks + sum(
+        findings = [change_rows.with_title(store, each, settings.states) for each in findings]
+    names = OwnNames(settings.states, settings.own_ids)
+    blocked_count = settings.blocked_tasks + sum(
         count for kind, count in kinds.items() if kind not in (None, Kind.DEPENDENCY, Kind.IDLE)
     )
-    findings = [*findings, *swarm.findings, *(team_rows.unread_mail() if url else ())]
+    findings = [*findings, *settings.findings, *(team_rows.unread_mail() if url else ())]
     findings.sort(key=lambda each: _ORDER.index("question" if each.type == "review" else each.type))
     findings = [*stalls, *findings]
     problems = [_problem_row(each, now_us) for each in findings]
-    polling = {name + POLLING_QUEUE_SUFFIX for name in swarm.states}
+    polling = {name + POLLING_QUEUE_SUFFIX for name in settings.states}
     at_work = (names.row(row) for row in _running(store, workers.workers, now_us, polling))
-    running = [*islice(at_work, ROWS_MAX), *swarm.idle]
+    running = [*islice(at_work, ROWS_MAX), *settings.idle]
     if root is not None:
         suffix = f"@{host_name(per_boot=True)}:{root}"  # of the names of this repository's workers
         problems, running = ([_without_suffix(row, suffix) for row in rows] for rows in (problems, running))
@@ -195,11 +195,11 @@ def read_dashboard(
     time = f"{counts.as_of[11:19]} UTC"
     return Dashboard(
         time=time,
-        headline=f"{_figures(totals, swarm.states)}, "
+        headline=f"{_figures(totals, settings.states)}, "
         f"{f'{blocked_count} blocked, ' if blocked_count else ''}"
         f"{kinds[None]}{'+' if has_more else ''} to answer, "
         f"{total_text(f'{amount_text(costs.total_usd)} USD', costs.unpriced)} in 24 h, {time}"
-        + swarm.tallies,
+        + settings.tallies,
         sections=(
             Section(
                 "Needs attention",
@@ -215,17 +215,17 @@ def read_dashboard(
             ),
             *map(job_rows.section, current_jobs),
             *team_rows.sections(joined, needs.team),
-            *swarm.sections,
+            *settings.sections,
             Section(
                 "Queues",
                 ("queue", "", "running", "queued", "waiting", "failed", "done", "USD in 24 h"),
-                _queues(totals, costs, paused, swarm.states)[:ROWS_MAX],
+                _queues(totals, costs, paused, settings.states)[:ROWS_MAX],
                 f"No queues yet. {ADD_A_TASK}",
             ),
         ),
         paused=paused,
         names=names,
-        reviews=swarm.reviews,
+        reviews=settings.reviews,
         status=Status(
             counts.as_of,
             [each.as_problem() for each in findings if each.type not in ("doubt", "worker")],
@@ -235,7 +235,7 @@ def read_dashboard(
             costs.unpriced,
             suspended,
             joined,
-            swarm.report,
+            settings.report,
             [each.as_problem() for each in findings if each.type == "doubt"],
             [each.as_problem() for each in findings if each.type == "worker"],
         ),
@@ -302,10 +302,10 @@ def _running(
             yield Row(f"{task.task_id} {name}", cells, task.queue, task.task_id)
 
 
-def _figures(totals: dict[str, models.QueueHealth], swarms: dict[str, Counter[str]]) -> str:
-    """Count running, ready, waiting and failed tasks. In `swarms`, only the user's tasks count."""
-    plain = [totals[name] for name in totals.keys() - {*swarms, *helper_queues(swarms), LIMITS_QUEUE}]
-    states = sum(swarms.values(), Counter[str]())
+def _figures(totals: dict[str, models.QueueHealth], teams: dict[str, Counter[str]]) -> str:
+    """Count running, ready, waiting and failed tasks. In `teams`, only the user's tasks count."""
+    plain = [totals[name] for name in totals.keys() - {*teams, *helper_queues(teams), LIMITS_QUEUE}]
+    states = sum(teams.values(), Counter[str]())
     running = sum(each.leased for each in plain) + states["leased"]
     ready = sum(each.ready for each in plain) + states["ready"]
     failed = sum(each.dead for each in plain) + states["dead"]
@@ -318,24 +318,24 @@ def _queues(
     totals: dict[str, models.QueueHealth],
     costs: models.Costs,
     paused: frozenset[str],
-    swarms: dict[str, Counter[str]],
+    teams: dict[str, Counter[str]],
 ) -> list[Row]:
     """Return one row per queue, starting with the queue that has the most unfinished tasks.
 
-    A swarm's queue counts the user's tasks, and stands for its internal queues too. Those are listed only
+    A team's queue counts the user's tasks, and stands for its internal queues too. Those are listed only
     while they are paused, so that they can be resumed.
     """
     stalled = {name for name, each in totals.items() if each.stalled}
     totals = totals | {
         name: structs.replace(totals[name], **{state: own[state] for state in STATES})
-        for name, own in swarms.items()
+        for name, own in teams.items()
     }
     spent = {each.name: [each] for each in costs.queues}
-    for name in swarms:
+    for name in teams:
         landings = name + LANDING_QUEUE_SUFFIX
         if landings not in paused:
             spent.setdefault(name, []).extend(spent.pop(landings, ()))
-    hidden = {*helper_queues(swarms), LIMITS_QUEUE} - paused
+    hidden = {*helper_queues(teams), LIMITS_QUEUE} - paused
     cost = {
         name: _dollars(sum(each.cost_usd for each in parts), sum(each.unpriced for each in parts))
         for name, parts in spent.items()
@@ -370,7 +370,7 @@ def _status(dashboard: Dashboard) -> Renderable:
     covered = {row.last_id for row in found.tasks if row.commands or row.needs_you} if found else set()
     problems = [each for each in problems if each.task_id not in covered or each.count > 1]
     if found:
-        from tessera.cli.monitoring.swarm_rows import report_lines
+        from tessera.cli.monitoring.change_rows import report_lines
 
         tables = (section for section in dashboard.sections if section.title == PULL_REQUESTS)
         parts += report_lines(found, {row.shown_id for table in tables for row in table.rows})

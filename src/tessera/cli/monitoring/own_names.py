@@ -1,4 +1,4 @@
-"""Show the user's own tasks and queues in place of those that a swarm adds. JSON keeps the stored names."""
+"""Show the user's own tasks and queues in place of those that a team adds. JSON keeps the stored names."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ class OwnNames:
         queues: The user's queue for each internal one, or "" if it serves all of them.
     """
 
-    def __init__(self, swarms: Iterable[str], ids: Mapping[str, str]) -> None:
+    def __init__(self, teams: Iterable[str], ids: Mapping[str, str]) -> None:
         self.ids = ids
-        self.queues = {helper: name for name in swarms for helper in helper_queues([name])}
+        self.queues = {helper: name for name in teams for helper in helper_queues([name])}
         self.queues[LIMITS_QUEUE] = ""
 
     def task(self, task_id: str) -> str:

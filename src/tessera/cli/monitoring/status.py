@@ -25,7 +25,7 @@ def status(store: Tessera, emit: Any) -> None:
     tasks wait, your unread mail, and results that have not reached their senders. Use `tessera top` for a
     live view.
 
-    In a swarm's repository, it begins with the report of the latest `tessera up`, checked against git.
+    In a team's repository, it begins with the report of the latest `tessera up`, checked against git.
 
     \b
     Example:

@@ -11,7 +11,7 @@ from tessera.changes.reviews.verdicts import Decision
 from tessera.cli.common import answers, options, text_layout
 from tessera.cli.review import commands as reviews
 from tessera.cli.review import lookup, views
-from tessera.cli.tasks.swarm_queues import swarm_queues
+from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.core.errors import InvalidState, NotFound
 from tessera.core.text.safe_text import shortened, visible
 from tessera.landing.lifecycle.listing import read_title
@@ -52,7 +52,7 @@ def answer(
         raise click.UsageError("expected one ANSWER: put quotes around text that contains spaces")
     if task_id is None:
         found = list(all_open_questions(store, None))
-        if found and not options.wants_json() and swarm_queues(store, None):
+        if found and not options.wants_json() and coding_queues(store, None):
             text_layout.write(text_layout.Group(*(_with_task(store, asked) for asked in found)))
         else:
             emit(Questions(found, None))

@@ -23,7 +23,7 @@ from tessera.cli.tasks import (
     search,
     unread,
 )
-from tessera.cli.tasks.swarm_queues import swarm_queues
+from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.cli.tasks.waiting_hints import (
     BLOCKAGE_SECONDS,
     blocking_question,
@@ -61,7 +61,7 @@ def list_(store: Tessera, emit: Any, **filters: Any) -> None:
 
     A retried task has one row, under its newest id. --json also lists the earlier tries.
 
-    A swarm's task has one row, with its commit and cost. To list its rounds and landings as they are stored,
+    A team's task has one row, with its commit and cost. To list its rounds and landings as they are stored,
     use --json, filter by state, kind or label, or name the merge queue.
 
     \b
@@ -162,7 +162,7 @@ def show_(store: Tessera, emit: Any, task_id: str, follow: bool) -> None:
     show_job(store, task.task_id)
     if not options.wants_json():
         hint_at_task(store, task)
-    if task.depends_on and task.attempts > task.failures + 1 and swarm_queues(store, task.queue):
+    if task.depends_on and task.attempts > task.failures + 1 and coding_queues(store, task.queue):
         options.hint(
             "Its attempts include the checks of whether its dependencies had landed, which ran no agent."
         )

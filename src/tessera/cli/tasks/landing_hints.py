@@ -36,10 +36,10 @@ def failed_parts(store: Tessera, task_ids: Iterable[str]) -> dict[str, str]:
 
     found = {}
     with suppress(TesseraError):  # the command reports its own result
-        swarms = with_landings({queue.name for queue in store.queues()})
-        for task_id in task_ids if swarms else ():
+        teams = with_landings({queue.name for queue in store.queues()})
+        for task_id in task_ids if teams else ():
             work = resolve(store, task_id)
-            has_stopped = work and work.task and work.task.queue in swarms and work.state is State.FAILED
+            has_stopped = work and work.task and work.task.queue in teams and work.state is State.FAILED
             # A script may repeat the retry of a task that has failed itself, and expects no further run.
             if work and has_stopped and store.task(task_id).state == "done":
                 found[task_id] = work.retry_id
@@ -55,7 +55,7 @@ def own_id(store: Tessera, task_id: str, dead: str) -> str:
 
 
 def is_internal(task: TaskView) -> bool:
-    """Return True if a swarm has written a task's input, which then means little to its user."""
+    """Return True if a team has written a task's input, which then means little to its user."""
     from tessera.changes.names import LANDING_QUEUE_SUFFIX, PLAN_ID_PREFIX, original_id
 
     is_round = original_id(task.task_id) != task.task_id

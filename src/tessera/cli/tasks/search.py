@@ -43,7 +43,7 @@ filter_options = options.combined(
 
 
 def worker_named(store: Tessera, name: str | None) -> str | None:
-    """Return the joined agent, or else the swarm's worker, with a short name. An exact name wins."""
+    """Return the joined agent, or else the team's worker, with a short name. An exact name wins."""
     if name is None or not name.rpartition("-")[2].isdigit() or store.count_tasks(worker=name):
         return name
     from tessera.monitoring.triage.agent_list import only_name

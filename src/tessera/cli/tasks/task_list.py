@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from tessera.changes.names import helper_queues
 from tessera.cli.common import render
 from tessera.cli.tasks import retries
-from tessera.cli.tasks.swarm_queues import swarm_queues
+from tessera.cli.tasks.coding_queues import coding_queues
 from tessera.cli.tasks.views import TitledTasks
 from tessera.models import Overview, TaskLine, TaskView
 
@@ -18,13 +18,13 @@ if TYPE_CHECKING:
 def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
     """Print a page of the tasks that match `filters`."""
     is_filtered = filters["state"] or filters["kind"] or filters["labels"]
-    swarms = [] if is_filtered else swarm_queues(store, filters["queue"])
-    folded = {*swarms, *helper_queues(swarms)}
+    teams = [] if is_filtered else coding_queues(store, filters["queue"])
+    folded = {*teams, *helper_queues(teams)}
     listing = retries.Listing()
     lines: dict[str, TaskLine] = {}
 
     def is_shown(task: TaskView) -> bool:
-        if task.queue in folded:  # the swarm's table finds its rows by their first ids
+        if task.queue in folded:  # the team's table finds its rows by their first ids
             return True
         retried_as = lines[task.task_id].requeued_as if task.task_id in lines else None
         return listing.shows(task.task_id, task.state, retried_as=retried_as, retry_of=task.requeued_from)
@@ -37,13 +37,13 @@ def show(store: Tessera, limit: int, after: str | None, **filters: Any) -> None:
 
     tasks, cursor = retries.filled_page(read, limit, after)
     plain = [task for task in tasks if task.queue not in folded]
-    swarm_table = None
+    team_table = None
     if len(plain) < len(tasks):
         from tessera.cli.tasks import user_tasks
 
-        swarm_table = user_tasks.table(store, swarms, {task.task_id for task in tasks})
+        team_table = user_tasks.table(store, teams, {task.task_id for task in tasks})
     titles = {task_id: line.title for task_id, line in lines.items()}
-    render.show(TitledTasks(plain, cursor, titles=titles, swarm_table=swarm_table))
+    render.show(TitledTasks(plain, cursor, titles=titles, team_table=team_table))
     listing.explain()
 
 

@@ -22,7 +22,7 @@ from tessera.library import Tessera
 @click.argument("text", type=options.TEXT)
 @click.option("--mailbox", metavar="NAME", help=f"A Python task's mailbox. Default: {DEFAULT_MAILBOX}.")
 @click.option("--idempotency-key", "key", metavar="KEY", help="A Python task receives one message per key.")
-@options.takes_swarm_store
+@options.takes_team_store
 def tell(store: Tessera, task_id: str, text: str, mailbox: str | None, key: str | None) -> None:
     """Send text to an unfinished task.
 

@@ -1,4 +1,4 @@
-"""Show a swarm's tasks as their user sees them: one row each, without their rounds and landings."""
+"""Show a team's tasks as their user sees them: one row each, without their rounds and landings."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ from tessera.team.supervisor.target_check import COMMIT_CHARS
 COSTLIEST_MAX: Final = 20
 
 
-def table(store: Tessera, swarms: Sequence[str], task_ids: Container[str]) -> text_layout.Renderable:
-    """Return a table of the user's tasks in `swarms` whose original task is among `task_ids`."""
+def table(store: Tessera, teams: Sequence[str], task_ids: Container[str]) -> text_layout.Renderable:
+    """Return a table of the user's tasks in `teams` whose original task is among `task_ids`."""
     run, target = last_run.find(root_of(Path.cwd()))
     cells = []
-    for queue in swarms:
+    for queue in teams:
         tasks = [task for task in reported.of_queue(store, queue) if task.task_ids[0] in task_ids]
         rows = report.rows_of(store, tasks, target if run is None or queue in run.queues else None, Advice())
         cells += [
             (
                 row.task_id,
-                queue if len(swarms) > 1 else None,
+                queue if len(teams) > 1 else None,
                 _state(task, row),
                 row.commit and row.commit[:COMMIT_CHARS],
                 summary.cost_of(row) or None,
@@ -40,22 +40,22 @@ def table(store: Tessera, swarms: Sequence[str], task_ids: Container[str]) -> te
             )
             for task, row in zip(tasks, rows, strict=True)
         ]
-    none = "This page has only rounds and landings of the swarm's earlier tasks."
+    none = "This page has only rounds and landings of the team's earlier tasks."
     return text_layout.table("task, queue?, state, commit?, cost?, title*", cells, none)
 
 
-def show_costs(store: Tessera, swarms: Sequence[str], costs: models.Costs, *, by_task: bool) -> None:
-    """Print costs that include those of `swarms`, where a job is an agent's run with many model requests."""
-    has_only_runs = {each.name for each in costs.queues} <= {*swarms, *helper_queues(swarms)}
+def show_costs(store: Tessera, teams: Sequence[str], costs: models.Costs, *, by_task: bool) -> None:
+    """Print costs that include those of `teams`, where a job is an agent's run with many model requests."""
+    has_only_runs = {each.name for each in costs.queues} <= {*teams, *helper_queues(teams)}
     unit, column = ("agent run", "runs") if has_only_runs else ("model call", "calls or agent runs")
     text_layout.write(cost_tables(costs, unit, column))
     if by_task:
-        text_layout.write(text_layout.Group(text_layout.Text(), _cost_table(store, swarms)))
+        text_layout.write(text_layout.Group(text_layout.Text(), _cost_table(store, teams)))
 
 
-def _cost_table(store: Tessera, swarms: Sequence[str]) -> text_layout.Renderable:
-    """Return a table of the most expensive tasks in `swarms`, each with all its rounds and reviews."""
-    tasks = [task for queue in swarms for task in reported.of_queue(store, queue)]
+def _cost_table(store: Tessera, teams: Sequence[str]) -> text_layout.Renderable:
+    """Return a table of the most expensive tasks in `teams`, each with all its rounds and reviews."""
+    tasks = [task for queue in teams for task in reported.of_queue(store, queue)]
     titles = report.titles_of(store, tasks)
     costs = report.costs_of(store, tasks)
     totals = {task_id: sum(filter(None, runs)) for task_id, runs in costs.items() if runs}

@@ -28,7 +28,7 @@ class TitledTasks(models.Tasks, frozen=True, kw_only=True):
     """A page of tasks, plus their titles keyed by task id, and a table of the page's coding tasks."""
 
     titles: dict[str, str]
-    swarm_table: Renderable | None = None
+    team_table: Renderable | None = None
 
 
 def shown_state(state: str, wait_reason: str | None) -> str:
@@ -90,8 +90,8 @@ def _tasks(answer: models.Tasks) -> Renderable:
         "failures-, worker-?, updated-, error*?"
     )
     table = text_layout.table(columns, rows, none="No matching tasks.")
-    if isinstance(answer, TitledTasks) and answer.swarm_table:
-        return text_layout.Group(answer.swarm_table, Text(), table) if answer.tasks else answer.swarm_table
+    if isinstance(answer, TitledTasks) and answer.team_table:
+        return text_layout.Group(answer.team_table, Text(), table) if answer.tasks else answer.team_table
     return table
 
 

@@ -217,9 +217,9 @@ def _why_unclaimed(store: Tessera, task: TaskView) -> str:
 
 def start_command(store: Tessera, queue: str) -> str:
     """Return the command that starts the right kind of worker for a queue."""
-    from tessera.cli.tasks.swarm_queues import swarm_queues
+    from tessera.cli.tasks.coding_queues import coding_queues
     from tessera.monitoring.queue_advice import worker_arguments
 
-    if swarm_queues(store, queue):
+    if coding_queues(store, queue):
         return "tessera up"
     return command(*worker_arguments(store, queue, "claude", "-p"))

@@ -63,19 +63,19 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
     checkout = Checkout(_root(records, earlier), runtime)
     clients = leads.choose(records.repository, programs, is_set_up=earlier is not None)
     source = settings_source.find(checkout, earlier, programs, no_sandbox=answers.no_sandbox)
-    _require_agents(source.swarm, programs)
-    requested, proposal = _proposal(checkout, source.swarm, answers)
-    offered = _offered(records, source.swarm, answers)
+    _require_agents(source.settings, programs)
+    requested, proposal = _proposal(checkout, source.settings, answers)
+    offered = _offered(records, source.settings, answers)
     requested = {**offered, **requested}
     chosen = {**requested, **proposal.edits}
-    swarm = edits.applied(source.swarm, chosen)
+    settings = edits.applied(source.settings, chosen)
     key_file = str(Path(key_file).absolute()) if key_file else (earlier.key_file if earlier else None)
     pending = leads.pending(records.repository, clients, url, key_file)
     is_here = earlier is not None and earlier.root == str(checkout.root)
-    changed = consents.changes(earlier, swarm) if earlier else []
-    rows = summary.settings(swarm, checkout, is_own=bool(source.draft))
+    changed = consents.changes(earlier, settings) if earlier else []
+    rows = summary.settings(settings, checkout, is_own=bool(source.draft))
     rows["settings"] = _KEPT if source.is_from_consent else ""
-    files = [*([source.path] if source.draft or swarm != source.swarm else []), *pending.files]
+    files = [*([source.path] if source.draft or settings != source.settings else []), *pending.files]
     if is_here and not (files or changed or proposal.needs_answer or records.refusal()):
         with _opened(records, key_file) as store:
             _resume(records, store)
@@ -86,9 +86,9 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
             _verify(records, checkout, runtime, answers)
         return
     _require_user()
-    rows |= summary.consequences(swarm, files, changed)
+    rows |= summary.consequences(settings, files, changed)
     summary.show(f"A lead will start agents in {checkout.root} without asking you:", rows)
-    for warning in missing_access.all_warnings(swarm, checkout, os.environ):
+    for warning in missing_access.all_warnings(settings, checkout, os.environ):
         click.echo(f"warning: {warning}", err=True)
     if offered:
         click.echo(
@@ -104,16 +104,16 @@ def run(programs: list[str], url: str, key_file: str | None, answers: Answers) -
             records.discard_proposal()
             click.echo("The proposal was discarded.", err=True)
         raise
-    if earlier is None and _prefers_branches(checkout, swarm, answers):
+    if earlier is None and _prefers_branches(checkout, settings, answers):
         chosen = {**chosen, _BRANCHES: True}
     if earlier and not is_here:
         relocation.end_supervisor(records)
-    swarm = edits.applied(source.swarm, chosen)
+    settings = edits.applied(source.settings, chosen)
     created = source.save(chosen, earlier.created if earlier else "")
     state_directory.confirm_settings(checkout)
     leads.install(records.repository, clients, url, key_file)
-    _prepare(checkout, swarm, runtime)
-    consent = consents.renewed(earlier, checkout.root, swarm)
+    _prepare(checkout, settings, runtime)
+    consent = consents.renewed(earlier, checkout.root, settings)
     added = list(dict.fromkeys([*consent.added_leads, *pending.new_clients]))
     with _opened(records, key_file) as store:
         team_service.define_queue(store)
@@ -159,22 +159,22 @@ def remove(url: str, key_file: str | None, *, yes: bool) -> None:
     click.echo(f"Removed. Restart any running agents. Tasks and results stay in {kept}.")
 
 
-def _offered(records: Records, swarm: config.Swarm, answers: Answers) -> dict[str, object]:
+def _offered(records: Records, settings: config.TeamConfig, answers: Answers) -> dict[str, object]:
     """Return the settings that a lead has proposed, if the user is to decide on them now."""
     proposal = records.proposal()
     if proposal is None or marker_in(os.environ) or answers.yes or answers.verify or answers.accept_failures:
         return {}
     with suppress(InvalidRequest):  # it no longer suits the file
-        if proposals.applied(swarm, proposal) != swarm:
+        if proposals.applied(settings, proposal) != settings:
             return proposal.settings
     records.discard_proposal()
     return {}
 
 
-def _prefers_branches(checkout: Checkout, swarm: config.Swarm, answers: Answers) -> bool:
+def _prefers_branches(checkout: Checkout, settings: config.TeamConfig, answers: Answers) -> bool:
     """Ask where changes land, if the repository has a remote on which pull requests could be opened."""
-    is_decided = answers.yes or answers.branch_per_change is not None or swarm.landing.branch_per_change
-    if is_decided or swarm.landing.into or not (plan_prompt.is_possible() and checkout.git.text("remote")):
+    is_decided = answers.yes or answers.branch_per_change is not None or settings.landing.branch_per_change
+    if is_decided or settings.landing.into or not (plan_prompt.is_possible() and checkout.git.text("remote")):
         return False
     return click.confirm("Commit each change to a new branch instead, for a pull request?", default=False)
 
@@ -215,19 +215,19 @@ def _root(records: Records, earlier: Consent | None) -> Path:
 
 
 def _proposal(
-    checkout: Checkout, swarm: config.Swarm, answers: Answers
+    checkout: Checkout, settings: config.TeamConfig, answers: Answers
 ) -> tuple[edits.Edits, confinement.Proposal]:
     """Return the edits that the flags request, and what is left for the user to decide."""
     requested: dict[str, object] = {
         **(confinement.NO_SANDBOX if answers.no_sandbox else {}),
         **(confinement.OPEN_NETWORK if answers.open_network else {}),
     }
-    if answers.branch_per_change not in (None, swarm.landing.branch_per_change):
+    if answers.branch_per_change not in (None, settings.landing.branch_per_change):
         requested[_BRANCHES] = answers.branch_per_change
     is_decided = answers.keep_settings or answers.no_sandbox  # without a sandbox, the rest protects nothing
-    unsafe = [] if is_decided else confinement.unconfirmed(checkout, swarm)
+    unsafe = [] if is_decided else confinement.unconfirmed(checkout, settings)
     undecided = [each for each in unsafe if each.name not in requested]
-    return requested, confinement.propose(edits.applied(swarm, requested), undecided)
+    return requested, confinement.propose(edits.applied(settings, requested), undecided)
 
 
 def _resume(records: Records, store: Tessera) -> None:
@@ -242,26 +242,26 @@ def _resume(records: Records, store: Tessera) -> None:
         click.echo(f"warning: no agent continues the work. {problem}", err=True)
 
 
-def _require_agents(swarm: config.Swarm, programs: list[str]) -> None:
-    startable = consents.startable(swarm)
+def _require_agents(settings: config.TeamConfig, programs: list[str]) -> None:
+    startable = consents.startable(settings)
     if not startable:
         raise InvalidRequest(
             f"{config.FILE} has no agents that a lead can start: add an [[agents]] block without `live` and"
             " `effect_classes`"
         )
-    listed = {block.runs for block in swarm.agents}
+    listed = {block.runs for block in settings.agents}
     if unknown := [name for name in programs if name not in (*TESTED, *listed)]:
         raise InvalidRequest(f"{config.FILE} exists: to start {unknown[0]}, add an [[agents]] block to it")
 
 
-def _prepare(checkout: Checkout, swarm: config.Swarm, runtime: Runtime) -> None:
+def _prepare(checkout: Checkout, settings: config.TeamConfig, runtime: Runtime) -> None:
     """Store the agreed hosts. Create the private clone and install the adapters, so that no task waits."""
-    repository = git_repository.Repository(checkout, runtime, swarm.landing, forge=swarm.forge)
-    if swarm.sandbox.network == "packages":
-        allowed_hosts.remember(checkout, swarm.workspace, repository.clone.state)
+    repository = git_repository.Repository(checkout, runtime, settings.landing, forge=settings.forge)
+    if settings.sandbox.network == "packages":
+        allowed_hosts.remember(checkout, settings.workspace, repository.clone.state)
     try:
-        for block in filter(None, (*swarm.agents, swarm.review.agent)):
-            validation.require_program(block, swarm, confinement.warn)
+        for block in filter(None, (*settings.agents, settings.review.agent)):
+            validation.require_program(block, settings, confinement.warn)
     except InvalidRequest as error:  # the other programs work, and the lead is told about this one
         click.echo(f"warning: {error.detail}", err=True)
 

@@ -27,7 +27,7 @@ class Source:
     """A team's settings. `draft` is the text of a new `swarm.toml`, which has not been written yet."""
 
     path: Path
-    swarm: config.Swarm
+    settings: config.TeamConfig
     draft: str = ""
     warnings: Sequence[str] = ()
     is_from_consent: bool = False
@@ -37,7 +37,7 @@ class Source:
         if self.draft:
             created = edits.in_text(self.draft, chosen)
             self.path.write_text(created, encoding="utf-8")
-        elif edits.applied(self.swarm, chosen) != self.swarm and not self.is_from_consent:
+        elif edits.applied(self.settings, chosen) != self.settings and not self.is_from_consent:
             created = proposals.write(self.path, chosen, created)
         return created
 

@@ -18,7 +18,7 @@ from tessera.core.text.money import amount_text, measured_text
 from tessera.core.text.safe_text import one_line
 from tessera.landing.review import unchecked
 from tessera.library import Tessera
-from tessera.repository.config import FILE, Agents, Swarm
+from tessera.repository.config import FILE, Agents, TeamConfig
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.processes import environment, included_files
 from tessera.repository.sandbox import allowed_hosts
@@ -41,33 +41,33 @@ def show(heading: str, rows: Mapping[str, str]) -> None:
     click.echo("\n".join([heading, *lines]))
 
 
-def settings(swarm: Swarm, checkout: Checkout, *, is_own: bool) -> Rows:
+def settings(team_config: TeamConfig, checkout: Checkout, *, is_own: bool) -> Rows:
     """Describe the settings. `is_own` is True if Tessera has generated them, so that none is a surprise.
 
     Raise `InvalidRequest` if they ask for a sandbox that this machine cannot enforce.
     """
-    blocks = [block for block in swarm.agents if block.is_startable]
-    sandbox = Sandbox.open(swarm.sandbox, lambda _: None)
+    blocks = [block for block in team_config.agents if block.is_startable]
+    sandbox = Sandbox.open(team_config.sandbox, lambda _: None)
     return {
         "agents": f"up to {', '.join(map(_block, blocks))} at a time, {_LIFETIME}",
-        "logins": _logins(swarm, blocks),
-        "budget": f"{_budget(swarm, blocks)}; beyond that, you are asked",
-        "install": swarm.workspace.install or "",
-        "setup": swarm.workspace.setup or "",
-        "check": _check(swarm),
-        "review": _review(swarm, blocks),
+        "logins": _logins(team_config, blocks),
+        "budget": f"{_budget(team_config, blocks)}; beyond that, you are asked",
+        "install": team_config.workspace.install or "",
+        "setup": team_config.workspace.setup or "",
+        "check": _check(team_config),
+        "review": _review(team_config, blocks),
         "sandbox": _sandbox(sandbox),
-        "network": _network(swarm, sandbox, checkout),
-        "copies": _copies(swarm, checkout),
-        "also": "" if is_own else "; ".join(_further(swarm, blocks)),
+        "network": _network(team_config, sandbox, checkout),
+        "copies": _copies(team_config, checkout),
+        "also": "" if is_own else "; ".join(_further(team_config, blocks)),
     }
 
 
-def consequences(swarm: Swarm, files: list[Path], changed: list[str]) -> Rows:
+def consequences(team_config: TeamConfig, files: list[Path], changed: list[str]) -> Rows:
     """Describe what the user agrees to besides the settings, and the `files` that the set-up edits."""
     return {
         "privacy": "the providers of these programs see your files, including uncommitted ones",
-        "changes": _changes(swarm),
+        "changes": _changes(team_config),
         "edits": ", ".join(map(_short, files)),
         "changed": ", ".join(changed) and f"{', '.join(changed)} in {FILE}, since you last agreed",
     }
@@ -95,23 +95,23 @@ def state(records: Records, store: Tessera) -> Rows:
     return rows | {"log": _short(records.log) if records.log.exists() else "", "web UI": WEB_UI}
 
 
-def _changes(swarm: Swarm) -> str:
-    if swarm.landing.branch_per_change:
+def _changes(team_config: TeamConfig) -> str:
+    if team_config.landing.branch_per_change:
         return "are each committed to a new branch, and not pushed"
-    return f"are committed to {swarm.landing.into or 'your current branch'}, and not pushed"
+    return f"are committed to {team_config.landing.into or 'your current branch'}, and not pushed"
 
 
-def _budget(swarm: Swarm, blocks: list[Agents]) -> str:
+def _budget(team_config: TeamConfig, blocks: list[Agents]) -> str:
     """Describe the lowest daily limits of the agents that a lead starts."""
     included = [is_subscription(block.executable, block.model) for block in blocks]
-    own = swarm.budgets[TEAM_QUEUE]
+    own = team_config.budgets[TEAM_QUEUE]
     chosen = own.day_usd, own.day_tokens
-    daily_usd, daily_tokens = daily_limits(swarm.budget, *chosen, is_included=all(included))
+    daily_usd, daily_tokens = daily_limits(team_config.budget, *chosen, is_included=all(included))
     prices = ""
     if any(included):
         prices = (
             " at list prices"
-            if swarm.budget.day_usd or own.day_usd or own.usd
+            if team_config.budget.day_usd or own.day_usd or own.usd
             else " (not for subscriptions)"
         )
 
@@ -132,10 +132,10 @@ def _block(block: Agents) -> str:
     return f"{block.count} x {block.runs}" + (f" ({details})" if details else "")
 
 
-def _logins(swarm: Swarm, blocks: list[Agents]) -> str:
-    env = environment.extended(os.environ, swarm.workspace.env)
+def _logins(team_config: TeamConfig, blocks: list[Agents]) -> str:
+    env = environment.extended(os.environ, team_config.workspace.env)
     logins = []
-    for block in filter(None, (*blocks, swarm.review.agent)):
+    for block in filter(None, (*blocks, team_config.review.agent)):
         others = ((each.program or block.runs, each.model) for each in block.fallback)
         for command, model in ((block.runs, block.model), *others):
             name = Path(command.split()[0]).name
@@ -145,31 +145,31 @@ def _logins(swarm: Swarm, blocks: list[Agents]) -> str:
     return "; ".join(dict.fromkeys(logins))
 
 
-def _copies(swarm: Swarm, checkout: Checkout) -> str:
+def _copies(team_config: TeamConfig, checkout: Checkout) -> str:
     """List the ignored files that agents will get, and the patterns that may select more."""
-    selected = included_files.select(checkout, swarm.workspace)
+    selected = included_files.select(checkout, team_config.workspace)
     names = [
         each
         for entry, files in group_by(sorted(selected), selected.__getitem__).items()
         for each in (files if len(files) <= FILES_NAMED_MAX else [f"{len(files):,} files in {entry}"])
     ]
-    patterns = included_files.patterns_of(checkout.root, swarm.workspace)
+    patterns = included_files.patterns_of(checkout.root, team_config.workspace)
     if others := [each for each in patterns if each.removeprefix("/") not in selected]:
         names.append(f"any ignored file that matches {' '.join(others)}")
     return ", ".join(names) and f"{', '.join(names)}; agents can read these"
 
 
-def _check(swarm: Swarm) -> str:
-    if unchecked.is_missing(swarm.landing):
+def _check(team_config: TeamConfig) -> str:
+    if unchecked.is_missing(team_config.landing):
         return f'none, so you approve each change; set `check` in {FILE}, to "true" if there are no tests'
-    return swarm.landing.tests or "none, because you have stated that there are no tests"
+    return team_config.landing.tests or "none, because you have stated that there are no tests"
 
 
-def _review(swarm: Swarm, blocks: list[Agents]) -> str:
-    person = "; you approve each change" if swarm.review.person else ""
-    if swarm.review.agent:
-        return f"every change, by {swarm.review.agent.runs}{person}"
-    if not swarm.review.by_default:
+def _review(team_config: TeamConfig, blocks: list[Agents]) -> str:
+    person = "; you approve each change" if team_config.review.person else ""
+    if team_config.review.agent:
+        return f"every change, by {team_config.review.agent.runs}{person}"
+    if not team_config.review.by_default:
         return f"by no agent, unless you ask for one{person}"
     return default_reviewers.describe(blocks, os.environ) + person
 
@@ -178,25 +178,29 @@ def _sandbox(sandbox: Sandbox | None) -> str:
     return "none, so agents run with your permissions" if sandbox is None else f"on ({sandbox.backend.name})"
 
 
-def _network(swarm: Swarm, sandbox: Sandbox | None, checkout: Checkout) -> str:
-    if sandbox is None or swarm.sandbox.network == "open":
+def _network(team_config: TeamConfig, sandbox: Sandbox | None, checkout: Checkout) -> str:
+    if sandbox is None or team_config.sandbox.network == "open":
         return "open, so agents can send what they read to any host"
-    asks = swarm.sandbox.network == "packages"
-    detected = allowed_hosts.preview(checkout, swarm.workspace) if asks else ()
-    names = dict.fromkeys(each.removesuffix(":443") for each in (*detected, *swarm.sandbox.listed_hosts))
+    asks = team_config.sandbox.network == "packages"
+    detected = allowed_hosts.preview(checkout, team_config.workspace) if asks else ()
+    names = dict.fromkeys(
+        each.removesuffix(":443") for each in (*detected, *team_config.sandbox.listed_hosts)
+    )
     local = () if sandbox.backend.isolates_ports() else ("all of your servers on localhost",)
     return f"only {', '.join(['the models', *names, *local])}" + "; for others, you are asked" * asks
 
 
-def _further(swarm: Swarm, blocks: list[Agents]) -> Iterator[str]:
+def _further(team_config: TeamConfig, blocks: list[Agents]) -> Iterator[str]:
     """Yield the other settings that run a command, or that give agents more access."""
-    sandbox = swarm.sandbox
+    sandbox = team_config.sandbox
     found = {
         "fallback": [each.program for block in blocks for each in block.fallback if each.program],
         "allow": [rule for block in blocks for rule in block.allow],
-        "teardown": [swarm.workspace.teardown] if swarm.workspace.teardown else [],
-        "token_command": [swarm.forge.token_command] if swarm.forge and swarm.forge.token_command else [],
-        "env": [*swarm.workspace.env, *sandbox.env],
+        "teardown": [team_config.workspace.teardown] if team_config.workspace.teardown else [],
+        "token_command": [team_config.forge.token_command]
+        if team_config.forge and team_config.forge.token_command
+        else [],
+        "env": [*team_config.workspace.env, *sandbox.env],
         "read": sandbox.read,
         "write": sandbox.write,
         "wrapper": [shlex.join(sandbox.wrapper)] if sandbox.wrapper else [],

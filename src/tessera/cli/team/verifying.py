@@ -20,7 +20,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.runtime import Runtime
 from tessera.core.text.safe_text import visible
 from tessera.repository.checks import known_failures
-from tessera.repository.config import Swarm
+from tessera.repository.config import TeamConfig
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import HEADS, Checkout
 from tessera.repository.sandbox import allowed_hosts
@@ -45,10 +45,10 @@ def run(
     `again` runs the check in any case, and `accepts` agrees to the failing tests. Both wait for the outcome.
     If `asks` is false, there are no questions, and a long verification continues in the background.
     """
-    swarm = consents.approved(records).swarm
-    last = current(records, swarm)
-    if again or (_is_needed(swarm, checkout) and (last is None or _is_outdated(last, checkout))):
-        last = _verify(records, checkout, swarm, runtime, waits=again or accepts, is_attended=asks)
+    settings = consents.approved(records).settings
+    last = current(records, settings)
+    if again or (_is_needed(settings, checkout) and (last is None or _is_outdated(last, checkout))):
+        last = _verify(records, checkout, settings, runtime, waits=again or accepts, is_attended=asks)
     elif last and not last.is_clean:
         _show(last.describe())
     if last is None or last.is_clean:
@@ -60,15 +60,15 @@ def run(
         allowed_hosts.decide(state, last.hosts, is_allowed=True)
         return run(records, checkout, runtime, again=True, accepts=accepts, asks=asks)
     unagreed = set(last.failing) - known_failures.read(state).agreed
-    if asks and not (accepts or last.comparison) and in_checkout.is_possible(swarm):
-        last = _compare(records, checkout.root, swarm, last)
+    if asks and not (accepts or last.comparison) and in_checkout.is_possible(settings):
+        last = _compare(records, checkout.root, settings, last)
     _conclude(last, state, is_agreed=not unagreed, accepts=accepts, asks=asks)
     return not last.holds_changes
 
 
 def show(records: Records) -> None:
     """Print what the last verification of the agreed settings has found, if anything."""
-    last = current(records, consents.approved(records).swarm)
+    last = current(records, consents.approved(records).settings)
     if last and not last.is_clean:
         _show(last.describe())
 
@@ -79,32 +79,38 @@ def _is_outdated(last: Verification, checkout: Checkout) -> bool:
     return has_moved and bool(last.failing or last.obstacle)
 
 
-def _is_needed(swarm: Swarm, checkout: Checkout) -> bool:
+def _is_needed(settings: TeamConfig, checkout: Checkout) -> bool:
     hooks = checkout.hooks_directory()
-    has_hooks = swarm.landing.hooks and any((hooks / name).is_file() for name in HOOKS)
-    return swarm.landing.preflight != "skip" and bool(
-        swarm.workspace.commands or swarm.landing.parts or has_hooks
+    has_hooks = settings.landing.hooks and any((hooks / name).is_file() for name in HOOKS)
+    return settings.landing.preflight != "skip" and bool(
+        settings.workspace.commands or settings.landing.parts or has_hooks
     )
 
 
 def _verify(
-    records: Records, checkout: Checkout, swarm: Swarm, runtime: Runtime, *, waits: bool, is_attended: bool
+    records: Records,
+    checkout: Checkout,
+    settings: TeamConfig,
+    runtime: Runtime,
+    *,
+    waits: bool,
+    is_attended: bool,
 ) -> Verification | None:
     """Run the verification in a separate process. Return its outcome, unless the user leaves before."""
     try:
-        target = swarm.landing.into or Checkout(Path.cwd()).current_branch()
+        target = settings.landing.into or Checkout(Path.cwd()).current_branch()
     except InvalidRequest:
         click.echo("No branch is checked out, so the check is verified before the first change starts.")
         return None
     earlier = records.verification()
     leave = " Press Enter to leave it to finish in the background." if is_attended else ""
     click.echo(f"Verifying the setup, the check and the hooks on {target}.{leave}")
-    is_running = background.start(records, checkout.root, target, digest_of(swarm))
+    is_running = background.start(records, checkout.root, target, digest_of(settings))
     seconds = inf if is_attended or waits else UNATTENDED_SECONDS
     if not _follow(is_running, records.verification_log, seconds, runtime):
         click.echo("It continues in the background, and changes wait for it. For the outcome: tessera team")
         return None
-    last = current(records, swarm)
+    last = current(records, settings)
     if last is None or last == earlier:
         if waits:
             raise InvalidRequest("the verification has not finished: fix the cause above, and run it again")
@@ -128,13 +134,13 @@ def _follow(is_running: Callable[[], bool], log: Path, seconds: float, runtime: 
     return False
 
 
-def _compare(records: Records, root: Path, swarm: Swarm, last: Verification) -> Verification:
+def _compare(records: Records, root: Path, settings: TeamConfig, last: Verification) -> Verification:
     """Offer a run in the checkout, once for each verification."""
-    _show(f"A run in your checkout shows what only works there. The check is: {swarm.landing.tests}")
+    _show(f"A run in your checkout shows what only works there. The check is: {settings.landing.tests}")
     if not plan_prompt.agrees("Run the check in your checkout too, without a sandbox?"):
         result = replace(last, comparison=("It was not compared with your checkout.",))
     else:
-        result = in_checkout.compared(last, in_checkout.run(root, swarm, click.echo))
+        result = in_checkout.compared(last, in_checkout.run(root, settings, click.echo))
         _show("\n".join(result.comparison))
     if records.verification() == last:
         records.save(result)

@@ -16,7 +16,7 @@ from tessera.core.errors import InvalidRequest
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
-    from tessera.repository.config import Forge, Swarm
+    from tessera.repository.config import Forge, TeamConfig
     from tessera.repository.git.checkout import Checkout
     from tessera.team.setup.detection import Detected
     from tessera.team.setup.sandbox import SandboxPlan
@@ -128,17 +128,17 @@ def init(
         programs, count, live, setup, check, into, push, pull_requests, issues, command
     )
     text = template.render(choices, detected, plan, forge)
-    swarm = config.parse(text.encode(errors="surrogateescape"), path)
+    settings = config.parse(text.encode(errors="surrogateescape"), path)
     if print_only:
         click.echo(text, nl=False)
     else:
         path.write_text(text, encoding="utf-8")
-        click.echo("\n".join([f"Created {path}", *_summary(swarm, detected, plan, runtime)]))
-        if gaps := detected.not_covered(swarm.landing.tests):
+        click.echo("\n".join([f"Created {path}", *_summary(settings, detected, plan, runtime)]))
+        if gaps := detected.not_covered(settings.landing.tests):
             click.echo(
                 "\n  ".join(["The check may not cover these. Add those that matter to `check`:", *gaps])
             )
-    for warning in _warnings(checkout, swarm, detected):
+    for warning in _warnings(checkout, settings, detected):
         click.echo(f"warning: {warning}", err=True)
     if note := _sandbox_note(plan):
         click.echo(note, err=True)
@@ -207,23 +207,23 @@ def _with_models(programs: Sequence[str], models: Sequence[str]) -> dict[str, st
     return selected
 
 
-def _summary(swarm: Swarm, detected: Detected, plan: SandboxPlan, runtime: Runtime) -> Iterator[str]:
+def _summary(settings: TeamConfig, detected: Detected, plan: SandboxPlan, runtime: Runtime) -> Iterator[str]:
     """Yield one line for each important setting."""
     rows = {
         "detected": ", ".join(
             f"{tool.name} ({Path(tool.directory, tool.manifest)})" for tool in detected.toolchains
         ),
         "CI": ", ".join(sorted({tool.workflow for tool in detected.toolchains if tool.workflow})),
-        "agents": ", ".join(f"{block.count} x {block.runs}" for block in swarm.agents),
+        "agents": ", ".join(f"{block.count} x {block.runs}" for block in settings.agents),
         "sandbox": (plan.backend and f"on ({plan.backend}), with a closed network")
         if plan.is_wanted
         else "off",
-        "install": swarm.workspace.install,
-        "setup": swarm.workspace.setup,
-        "check": ("\n" + " " * 12).join(part.text for part in swarm.landing.listed_parts),
-        "reads": ", ".join(swarm.sandbox.read),
-        "forge": f"{swarm.forge.url} ({swarm.forge.kind})" if swarm.forge else None,
-        "token": _token_note(swarm.forge, runtime) if swarm.forge else None,
+        "install": settings.workspace.install,
+        "setup": settings.workspace.setup,
+        "check": ("\n" + " " * 12).join(part.text for part in settings.landing.listed_parts),
+        "reads": ", ".join(settings.sandbox.read),
+        "forge": f"{settings.forge.url} ({settings.forge.kind})" if settings.forge else None,
+        "token": _token_note(settings.forge, runtime) if settings.forge else None,
     }
     return (f"  {name + ':':10}{value}" for name, value in rows.items() if value)
 
@@ -244,27 +244,27 @@ def _sandbox_note(plan: SandboxPlan) -> str | None:
     return None
 
 
-def _warnings(checkout: Checkout, swarm: Swarm, detected: Detected) -> Iterator[str]:
+def _warnings(checkout: Checkout, settings: TeamConfig, detected: Detected) -> Iterator[str]:
     """Yield the problems that the user should fix before running `tessera up`."""
     from tessera.landing.review import unchecked
     from tessera.team.agents.launching import missing_access
 
-    yield from missing_access.all_warnings(swarm, checkout, os.environ)
-    commands = f"{swarm.workspace.commands} {swarm.landing.tests}".split()
+    yield from missing_access.all_warnings(settings, checkout, os.environ)
+    commands = f"{settings.workspace.commands} {settings.landing.tests}".split()
     tools = [tool.program for tool in detected.toolchains if tool.program in commands]
     for program in dict.fromkeys(
-        [*(block.program.split()[0] for block in swarm.agents if block.program), *tools]
+        [*(block.program.split()[0] for block in settings.agents if block.program), *tools]
     ):
         if not shutil.which(program):
             yield f"{program} is not installed, or not in the PATH"
     for name in dict.fromkeys(detected.uncommitted):
         yield f"{name} is not committed, so agents will not see it: commit it first"
-    if unchecked.is_missing(swarm.landing, swarm.forge):
+    if unchecked.is_missing(settings.landing, settings.forge):
         yield (
             "no tests found, so each change will wait for your approval: set `check` in the [landing]"
             ' section, to "true" if there are no tests'
         )
-    if swarm.landing.into is None:
+    if settings.landing.into is None:
         try:
             checkout.current_branch()
         except InvalidRequest as error:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="The git repository.",
 )
-@options.swarm_config
+@options.team_config
 @options.sandbox
 @options.keep_settings
 @click.option("--push", metavar="REMOTE", help="Land on this remote's branch, then update the local branch.")

@@ -14,7 +14,7 @@ from tessera.cli.common import options
 
 if TYPE_CHECKING:
     from tessera.core.runtime import Runtime
-    from tessera.repository.config import Agents, Swarm
+    from tessera.repository.config import Agents, TeamConfig
     from tessera.repository.workspace.workspaces import Workspaces
 
 INTERRUPTED: Final = 130
@@ -101,12 +101,12 @@ def plan(
     checkout = Checkout(Path.cwd())
     file = checkout.root / config.FILE
     if agent is None or file.exists():
-        swarm = read_settings(checkout, file, keep=keep_settings)
+        team_config = read_settings(checkout, file, keep=keep_settings)
     else:
-        swarm = config.Swarm((config.Agents(program=agent),))
-    block = _block(swarm, agent, overrides)
-    workspaces = _workspaces(checkout.root, swarm, url, real_runtime())
-    into = swarm.landing.into
+        team_config = config.TeamConfig((config.Agents(program=agent),))
+    block = _block(team_config, agent, overrides)
+    workspaces = _workspaces(checkout.root, team_config, url, real_runtime())
+    into = team_config.landing.into
     commit = (into and checkout.git.resolve(f"refs/heads/{into}")) or checkout.commit_of("HEAD")
     say(f"planning with {choices_of(block)[0]}, from the files of commit {commit[:8]}")
     if workspaces.sandbox is not None:
@@ -114,18 +114,20 @@ def plan(
     elif block.command is not None:
         say("warning: without a sandbox, a plain command runs with all of your permissions")
     is_included = is_subscription(block.executable, block.model)
-    allowance = Allowance(Ledger(checkout.root, real_runtime()), swarm.budget, is_included, 2, None, {})
-    draft = Planner(block, allowance, workspaces, partial(drafts.validate, swarm), say).run(goal, commit)
+    allowance = Allowance(Ledger(checkout.root, real_runtime()), team_config.budget, is_included, 2, None, {})
+    draft = Planner(block, allowance, workspaces, partial(drafts.validate, team_config), say).run(
+        goal, commit
+    )
     if draft is None:
         say("interrupted: no plan was written")
         raise click.exceptions.Exit(INTERRUPTED)
     drafts.publish(draft, output, replace=force)
-    click.echo(drafts.tree(swarm, output))
+    click.echo(drafts.tree(team_config, output))
     command = shlex.join(["tessera", "up", str(output)])
     click.echo(f"Wrote {output}. Review it, then run: {'' if file.exists() else 'tessera init && '}{command}")
 
 
-def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents:
+def _block(team_config: TeamConfig, agent: str | None, overrides: dict[str, Any]) -> Agents:
     """Return the `swarm.toml` settings for the agent program `agent`, with `overrides` applied.
 
     If `agent` is None, use the first `[[agents]]` table. A program that is not configured gets default
@@ -135,13 +137,13 @@ def _block(swarm: Swarm, agent: str | None, overrides: dict[str, Any]) -> Agents
 
     from tessera.repository.config import Agents
 
-    first = swarm.agents[0]
-    matching = (block for block in swarm.agents if agent in (None, block.runs))
+    first = team_config.agents[0]
+    matching = (block for block in team_config.agents if agent in (None, block.runs))
     block = next(matching, None) or Agents(agent, task_usd=first.task_usd, task_tokens=first.task_tokens)
     return replace(block, **{name: value for name, value in overrides.items() if value is not None})
 
 
-def _workspaces(root: Path, swarm: Swarm, store: str, runtime: Runtime) -> Workspaces:
+def _workspaces(root: Path, team_config: TeamConfig, store: str, runtime: Runtime) -> Workspaces:
     """Return the worktree manager that gives the planning agent its temporary worktree.
 
     It uses the sandbox and environment variables from `swarm.toml`. The setup command is skipped, because the
@@ -152,8 +154,12 @@ def _workspaces(root: Path, swarm: Swarm, store: str, runtime: Runtime) -> Works
     from tessera.repository.workspace.workspaces import Workspaces
     from tessera.team.supervisor.progress import say
 
-    settings = Workspace(env=swarm.workspace.env, caches=swarm.workspace.caches, ports=swarm.workspace.ports)
-    workspaces = Workspaces.open(Repository(root, runtime, swarm.landing, say), settings, swarm.sandbox, say)
+    settings = Workspace(
+        env=team_config.workspace.env, caches=team_config.workspace.caches, ports=team_config.workspace.ports
+    )
+    workspaces = Workspaces.open(
+        Repository(root, runtime, team_config.landing, say), settings, team_config.sandbox, say
+    )
     if workspaces.sandbox is not None and os.path.isfile(store):
         workspaces.sandbox.hide(Path(os.path.realpath(store) + suffix) for suffix in ("", "-wal", "-shm"))
     return workspaces

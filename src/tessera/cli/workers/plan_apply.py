@@ -35,7 +35,7 @@ def apply(
 ) -> None:
     """Print the difference between a plan and its tasks, and apply it. The plan keeps its earlier flags."""
     checkout = Checkout(Path.cwd())
-    swarm = config.read(checkout.root / config.FILE)
+    settings = config.read(checkout.root / config.FILE)
     record = plan_record.read(checkout.root)
     url = default_store.find(checkout, url)
     run, target = last_run.find(checkout.root)
@@ -50,7 +50,7 @@ def apply(
     with options.opened(url, key, makes=False) as store:
         plan = PlanFile(
             path,
-            swarm.queues[0],
+            settings.queues[0],
             format,
             encoding,
             sequential=sequential,
@@ -58,7 +58,7 @@ def apply(
             checkout=checkout,
             open_store=lambda: nullcontext(store),
         )
-        validation.require_agents_for(plan.tasks, swarm)
+        validation.require_agents_for(plan.tasks, settings)
         edit = plan.edit(store, target, advice)
         click.echo("\n".join(difference.lines(edit.changes)) or _UNCHANGED)
         if not (before or sequential) and any(difference.NEW_RULES in each.details for each in edit.changes):

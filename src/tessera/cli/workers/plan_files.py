@@ -232,7 +232,7 @@ def _next_target() -> Target | None:
     return None
 
 
-def surroundings(url: str) -> tuple[config.Swarm | None, str]:
+def surroundings(url: str) -> tuple[config.TeamConfig | None, str]:
     """Return the `swarm.toml` settings and the store URL for `tessera up --dry-run`.
 
     The URL is the one that `tessera up` would use without `--dry-run`. The settings are None if there is no

@@ -17,7 +17,7 @@ from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle.listing import tasks_in
 from tessera.library import Tessera
 from tessera.plans import difference, preview, reading
-from tessera.repository.config import Swarm
+from tessera.repository.config import TeamConfig
 from tessera.team.supervisor import plan_record, validation
 from tessera.team.supervisor.advice import LINES_MAX, Advice
 from tessera.team.supervisor.report import Run
@@ -35,7 +35,7 @@ class PlanWatch:
 
     def __init__(
         self,
-        swarm: Swarm,
+        settings: TeamConfig,
         store: Tessera,
         target: Target,
         advice: Advice,
@@ -44,7 +44,7 @@ class PlanWatch:
         stored: plan_record.StoredPlan,
     ) -> None:
         self._stored = stored
-        self._swarm = swarm
+        self._settings = settings
         self._store = store
         self._target = target
         self._advice = advice
@@ -89,7 +89,7 @@ class PlanWatch:
     def _warn_of_started_tasks(self) -> None:
         """Warn if an agent has started a task that the waiting edit would change or cancel."""
         affected = {change.task_id for change in self._shown if change.action != "add"} - self._started
-        running = tasks_in(self._store, self._swarm.queues[0], "leased") if affected else ()
+        running = tasks_in(self._store, self._settings.queues[0], "leased") if affected else ()
         # A task that waits for a landing is claimed too, but gets no checkpoint.
         for task in (each for each in running if each.task_id in affected):
             if self._store.handover(task.task_id).checkpoint is not None:
@@ -131,7 +131,7 @@ class PlanWatch:
     def _read(self, stored: plan_record.StoredPlan) -> PlanFile:
         plan = PlanFile(
             self._path,
-            self._swarm.queues[0],
+            self._settings.queues[0],
             stored.format,
             stored.encoding,
             sequential=stored.sequential,
@@ -139,7 +139,7 @@ class PlanWatch:
             open_store=lambda: nullcontext(self._store),
             may_ask=False,
         )
-        validation.require_agents_for(plan.tasks, self._swarm)
+        validation.require_agents_for(plan.tasks, self._settings)
         return plan
 
     def _warn(self, refused: list[str]) -> None:
@@ -166,7 +166,7 @@ class PlanWatch:
 
     @contextmanager
     def _reporting_errors(self) -> Iterator[None]:
-        """Keep an invalid plan from stopping the swarm."""
+        """Keep an invalid plan from stopping the team."""
         try:
             yield
         except (Unavailable, RateLimited):

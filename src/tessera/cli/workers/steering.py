@@ -34,7 +34,7 @@ def person() -> str:
 @click.command()
 @options.task
 @click.argument("comment", type=options.TEXT)
-@options.takes_swarm_store
+@options.takes_team_store
 def redo(store: Tessera, task_id: str, comment: str) -> None:
     """Have an agent do a finished task again, with your comment.
 
@@ -54,7 +54,7 @@ def redo(store: Tessera, task_id: str, comment: str) -> None:
 @click.command("take-over")
 @options.task
 @click.option("--done", is_flag=True, help="Return the branch to the merge queue.")
-@options.takes_swarm_store
+@options.takes_team_store
 def take_over(store: Tessera, task_id: str, done: bool) -> None:
     """Stop a task's agent, and finish its branch yourself.
 
@@ -93,7 +93,7 @@ def take_over(store: Tessera, task_id: str, done: bool) -> None:
 
 @click.command("try")
 @options.task
-@options.takes_swarm_store
+@options.takes_team_store
 def try_(store: Tessera, task_id: str) -> None:
     """Prepare a directory in which you can run a task's change.
 

@@ -19,7 +19,7 @@ from tessera.core.text.safe_text import visible
 from tessera.landing.lifecycle.listing import tasks_in
 from tessera.library import Tessera
 from tessera.plans import reading, removed_items
-from tessera.repository.config import Swarm
+from tessera.repository.config import TeamConfig
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
 from tessera.team.supervisor import plan_record
@@ -35,19 +35,19 @@ class WatchedPlans:
 
     def __init__(
         self,
-        swarm: Swarm,
+        settings: TeamConfig,
         repository: Repository,
         store: Tessera,
         advice: Advice,
         say: Callable[[str], object],
     ) -> None:
         target = Target(repository.checkout, repository.target, repository.landing.push)
-        self._queue = swarm.queues[0]
+        self._queue = settings.queues[0]
         self._repository = repository
         self._store = store
         self._say = say
         self._offer = KeyOffer(KEY)
-        self._new_watch = partial(PlanWatch, swarm, store, target, advice, say, self._offer)
+        self._new_watch = partial(PlanWatch, settings, store, target, advice, say, self._offer)
         self._watches: dict[str, PlanWatch] = {}  # by path
         self._known: dict[str, plan_record.StoredPlan] = {}
         self._given = ""

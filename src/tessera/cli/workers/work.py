@@ -234,7 +234,7 @@ def _runnable(program: str, *arguments: str) -> list[str] | None:
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="Git repository for agents.",
 )
-@options.swarm_config
+@options.team_config
 @options.sandbox
 @options.keep_settings
 @click.option("--base", metavar="BRANCH", help="Base of agents' branches.  [default: current]")

@@ -144,17 +144,17 @@ def sections(
     found = None
     if path.exists():
         found = config.read(path) if use_sandbox is False else read_settings(checkout, path, keep=keep)
-    swarm = found if file else None
-    workspace, landing = (swarm.workspace, swarm.landing) if swarm else (Workspace(), Landing())
+    settings = found if file else None
+    workspace, landing = (settings.workspace, settings.landing) if settings else (Workspace(), Landing())
     sandbox = found.sandbox if found else Sandbox()
     if use_sandbox is not None:
         sandbox = msgspec.structs.replace(sandbox, enabled=use_sandbox)
     overrides = {name: value for name, value in landing_flags.items() if value not in (None, False)}
     landing = Landing(**msgspec.structs.asdict(landing) | overrides)
-    review, forge = (swarm.review, swarm.forge) if swarm else (Review(), None)
-    provenance = swarm.provenance if swarm else config.Provenance(publish=False)
+    review, forge = (settings.review, settings.forge) if settings else (Review(), None)
+    provenance = settings.provenance if settings else config.Provenance(publish=False)
     return Sections(
-        budget=swarm.budget if swarm else config.DailyBudget(),
+        budget=settings.budget if settings else config.DailyBudget(),
         workspace=workspace,
         landing=landing,
         sandbox=sandbox,

@@ -83,7 +83,7 @@ _OTHER_VARIABLE: Final = (
 def is_secret_variable(name: str) -> bool:
     """Return True if steps are matched by an environment variable's name instead of its value.
 
-    The swarm also keeps such a value from landing.
+    The team also keeps such a value from landing.
     """
     words = _words(name)
     return re.search(_SECRET_VARIABLE, words) is not None and not re.fullmatch(_OTHER_VARIABLE, words)

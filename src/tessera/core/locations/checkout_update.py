@@ -1,6 +1,6 @@
 """The journal of a landing that is replacing files in the user's checkout, which every interface reads.
 
-Why: docs/decisions/swarm.md#git-may-be-killed-too
+Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """
 
 from __future__ import annotations

@@ -10,14 +10,14 @@ from tessera.core.locations.repository_store import STATE, recorded, repository_
 from tessera.core.locations.store_paths import DEFAULT_STORE
 from tessera.core.locations.worktree_owner import git_directory_of_owner, is_tried
 
-_SWARM_FILE: Final = "swarm.toml"
+_TEAM_FILE: Final = "swarm.toml"
 
 
 def of_repository() -> str | None:
     """Return the store to use in place of `./tessera.db`, in a repository that has recorded one.
 
     Return None anywhere else, and if `./tessera.db` exists. A `tessera.db` next to `swarm.toml` takes
-    precedence in its whole checkout, so that a swarm keeps its tasks.
+    precedence in its whole checkout, so that a team keeps its tasks.
     """
     if os.path.lexists(DEFAULT_STORE):
         return None
@@ -30,14 +30,14 @@ def of_repository() -> str | None:
     if repository is None or is_agents:
         return None
     location = recorded(repository)
-    of_swarm = repository.root / DEFAULT_STORE
-    has_swarm = os.path.lexists(of_swarm) and os.path.exists(repository.root / _SWARM_FILE)
-    if has_swarm and (location or is_tried(here)):
-        return os.path.realpath(of_swarm)
+    of_team = repository.root / DEFAULT_STORE
+    has_team = os.path.lexists(of_team) and os.path.exists(repository.root / _TEAM_FILE)
+    if has_team and (location or is_tried(here)):
+        return os.path.realpath(of_team)
     return location
 
 
-def of_swarm(path: str) -> str:
+def of_team(path: str) -> str:
     """Locate the default store file, whose relative path is `path`.
 
     Look in the current directory first. Inside a git repository that has a `swarm.toml`, look next in the
@@ -48,7 +48,7 @@ def of_swarm(path: str) -> str:
     """
     here = directory = os.getcwd()
     while not os.path.exists(path) and directory != os.path.dirname(directory):
-        if all(os.path.exists(os.path.join(directory, name)) for name in (_SWARM_FILE, ".git")):
+        if all(os.path.exists(os.path.join(directory, name)) for name in (_TEAM_FILE, ".git")):
             usual = os.path.join(directory, path)
             real = os.path.join(directory, ".git", STATE, path)
             if not os.path.lexists(usual) and os.path.exists(real):

@@ -54,11 +54,11 @@ def resolve_store_url(given: Where | None) -> str:
 def default_store_path(path: str) -> str:
     """Return the path or URL of a command's default store. `path` is the relative path of `tessera.db`.
 
-    Unlike the library, commands also find a swarm's store in a repository that has recorded none.
+    Unlike the library, commands also find a team's store in a repository that has recorded none.
     """
     from tessera.core.locations import default_store
 
-    return default_store.of_repository() or default_store.of_swarm(path)
+    return default_store.of_repository() or default_store.of_team(path)
 
 
 def file_of(url: Where | None) -> str:

@@ -34,7 +34,7 @@ async def unused_budget_question(execution: Execution) -> Park | None:
         return None
     history = execution.history
     work = [each.name for each in history.members(history.results) if not each.name.startswith("enqueue ")]
-    if not work or CALL_KIND in work:  # a swarm reports the costs of its agents
+    if not work or CALL_KIND in work:  # a team reports the costs of its agents
         return None
     if any(isinstance(each.event, events.Forked) for each in history.entries):
         return None  # the original of a copy has paid for the steps that it reuses

@@ -4,7 +4,7 @@ Git merges by ancestry. If the user has amended, rebased or dropped a commit fro
 ordinary merge of the task's branch brings that commit back. Every merge of a task's work therefore first
 records such commits as merged, without their changes.
 
-Why: docs/decisions/swarm.md#a-task-is-a-change
+Why: docs/decisions/coding-agents.md#a-task-is-a-change
 """
 
 from __future__ import annotations

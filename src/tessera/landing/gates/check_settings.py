@@ -17,7 +17,7 @@ WORKFLOWS: Final = (
 _ALL: Final = r".+"
 _BLOCK: Final = r".*(?:\n\1[ \t)\]].*)*"  # the rest of a line, and the lines indented deeper than group 1
 _SECTION: Final = r".*(?:\n(?!\[).*)*"
-_SWARM: Final = rf"^()(?:landing\.)?(?:check|gates) *={_BLOCK}"
+_TEAM: Final = rf"^()(?:landing\.)?(?:check|gates) *={_BLOCK}"
 # File names, and the parts of those files that configure a check. The rest, such as dependencies, is code.
 _SETTINGS: Final = {
     r"pyproject\.toml|setup\.cfg": (
@@ -87,7 +87,7 @@ def changed(changes: Sequence[Change], *, ci: bool, has_failed: bool) -> Iterato
         is_workflow = ci and re.fullmatch(WORKFLOWS, path)
         parts: Counter[str] = Counter()
         if re.search(r"(^|/)swarm\.toml$", path) or (is_workflow and has_failed):
-            pattern = _ALL if is_workflow else _SWARM
+            pattern = _ALL if is_workflow else _TEAM
             parts = _lost(pattern, before, after) + _lost(pattern, after, before)
         if is_workflow and re.search(_CI_STEP, before, re.M):
             parts += _lost(_CI_STEP, before, after) + _lost(_CI_BYPASS, after, before)

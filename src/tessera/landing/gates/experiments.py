@@ -1,6 +1,6 @@
 """Judge a change that has passed the check: run the old tests on the new code, and then the reverse.
 
-Why: docs/decisions/swarm.md#tests-are-judged-by-running-them
+Why: docs/decisions/coding-agents.md#tests-are-judged-by-running-them
 """
 
 from __future__ import annotations

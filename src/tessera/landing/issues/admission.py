@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from tessera.landing.issues import status_comment, text
-from tessera.landing.issues.other_swarms import OtherSwarms
+from tessera.landing.issues.other_teams import OtherTeams
 from tessera.landing.issues.tasks import IssueTasks
 from tessera.repository.forges.model import Forge, ForgeNotFound, Issue
 
@@ -42,7 +42,7 @@ class Admission:
     ended: Mapping[int, str]  # the ids of tasks from before an issue was closed or lost its label
     cleared: set[int]  # the listed issues that may be admitted now
     room: int  # how many more may be admitted
-    others: OtherSwarms | None  # None if the swarm uses no pull requests
+    others: OtherTeams | None  # None if the team uses no pull requests
     decisions: dict[int, Decision] = field(default_factory=dict)
 
     def consider(self, number: int, depth: int = 0) -> None:

@@ -1,6 +1,6 @@
 """Store what trusted accounts write on an issue as messages to its task and the unfinished subtasks.
 
-Why: docs/decisions/swarm.md#a-comment-is-a-message
+Why: docs/decisions/coding-agents.md#a-comment-is-a-message
 """
 
 from __future__ import annotations

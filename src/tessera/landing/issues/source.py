@@ -22,7 +22,7 @@ from tessera.landing.dependencies.task_status import UNFINISHED, UserTask
 from tessera.landing.issues import edits, relay, status_comment, topics, unread
 from tessera.landing.issues.admission import Admission, read
 from tessera.landing.issues.conversation import READS
-from tessera.landing.issues.other_swarms import OtherSwarms
+from tessera.landing.issues.other_teams import OtherTeams
 from tessera.landing.issues.tasks import IssueTasks, id_of, latest_id
 from tessera.landing.lifecycle import resolution
 from tessera.landing.lifecycle import tasks as landing_tasks
@@ -139,7 +139,7 @@ class IssueSource:
             return
         active = {number: task_ids[number] for number in self._active if number in self.listed}
         cleared = set(filter(self._is_cleared, new))
-        others = OtherSwarms(self._forge, self._store, self._tasks) if self._settings.pull_requests else None
+        others = OtherTeams(self._forge, self._store, self._tasks) if self._settings.pull_requests else None
         admission = Admission(
             self._forge,
             self._tasks,

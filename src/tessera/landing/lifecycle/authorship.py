@@ -1,6 +1,6 @@
 """Find out who wrote a change and what each run did, for its commit message and its provenance statement.
 
-Why: docs/decisions/swarm.md#a-commit-describes-the-whole-change
+Why: docs/decisions/coding-agents.md#a-commit-describes-the-whole-change
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decide whether a task that delivered nothing counts as finished, or needs a person's acceptance.
 
-Why: docs/decisions/swarm.md#a-task-that-delivers-nothing-needs-acceptance
+Why: docs/decisions/coding-agents.md#a-task-that-delivers-nothing-needs-acceptance
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""List a swarm's stored tasks, and read their titles."""
+"""List a team's stored tasks, and read their titles."""
 
 from __future__ import annotations
 

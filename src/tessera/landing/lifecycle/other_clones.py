@@ -22,7 +22,7 @@ _HASH_CHARS: Final = 8  # at the end of a worker name that was too long
 
 
 def worker_name(name: str, root: Path) -> str:
-    """Append the host name and checkout path to `name`, so that no two swarms share a worker name."""
+    """Append the host name and checkout path to `name`, so that no two teams share a worker name."""
     return _shortened(f"{name}@{host_name(per_boot=True)}:{root}")
 
 

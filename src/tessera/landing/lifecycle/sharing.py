@@ -1,7 +1,7 @@
 """Keep unchecked commits on the remote only while another machine may need them.
 
 Each finished commit has a file in the state directory that names its task. The file's directory says whether
-the commit is on the remote. A clone cleans up only after itself, because other swarms may use the remote.
+the commit is on the remote. A clone cleans up only after itself, because other teams may use the remote.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tessera.library import Tessera
 from tessera.repository import blockers
 from tessera.repository.git.repository import Repository
 
-ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the swarm after its last task
+ACTIVE_US: Final = 3_600 * SECOND_US  # how long a clone counts as a part of the team after its last task
 _PRIVATE: Final = "private-work"
 _SHARED: Final = "shared-work"
 _NEEDED: Final = (

@@ -1,6 +1,6 @@
 """Judge a commit by its check, in comparison with the target branch, and with as few runs as possible.
 
-Why: docs/decisions/swarm.md#a-red-branch-is-normal
+Why: docs/decisions/coding-agents.md#a-red-branch-is-normal
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ Each waiting branch has its own thread. One thread at a time merges and checks a
 other threads wait for their results. The queue is kept only in memory: after a crash, the target branch's
 history shows what was merged.
 
-Why: docs/decisions/swarm.md#the-merge-queue
+Why: docs/decisions/coding-agents.md#the-merge-queue
 """
 
 from __future__ import annotations

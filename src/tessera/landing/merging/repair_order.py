@@ -3,7 +3,7 @@
 `schedule.ahead_of` decides who waits. The line is in memory. A landing that waits saves its place and the one
 ahead of it, from which another lander rebuilds the line. A lost place can only cost an extra repair.
 
-Why: docs/decisions/swarm.md#repairs-take-turns
+Why: docs/decisions/coding-agents.md#repairs-take-turns
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decide what the merge queue does next, from its checks and conflicts. This module has no side effects.
 
-Why: docs/decisions/swarm.md#the-merge-queue
+Why: docs/decisions/coding-agents.md#the-merge-queue
 """
 
 from __future__ import annotations

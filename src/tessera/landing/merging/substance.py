@@ -1,6 +1,6 @@
 """Ask a person about a branch that has a diff, but may not deliver its task.
 
-Why: docs/decisions/swarm.md#a-task-that-delivers-nothing-needs-acceptance
+Why: docs/decisions/coding-agents.md#a-task-that-delivers-nothing-needs-acceptance
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
 """Sign a provenance record (an in-toto statement) for each merge, and verify it from a clone.
 
-Why: docs/decisions/swarm.md#provenance
+Why: docs/decisions/coding-agents.md#provenance
 """

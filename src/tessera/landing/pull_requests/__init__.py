@@ -1,4 +1,4 @@
 """Merge agents' branches through pull requests on a forge.
 
-Why: docs/decisions/swarm.md#pull-requests
+Why: docs/decisions/coding-agents.md#pull-requests
 """

@@ -1,6 +1,6 @@
 """Find out whether the CI jobs that fail on a pull request also fail on its target branch.
 
-Why: docs/decisions/swarm.md#a-failing-target-is-not-the-agents-fault
+Why: docs/decisions/coding-agents.md#a-failing-target-is-not-the-agents-fault
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ def inert(text: str) -> str:
     """
     text = _MENTION.sub(rf"\1{_JOINER}", without_actions(recording.current().redact(text)))
     text = _MARKUP.sub(rf"\1{_JOINER}", text)
-    from markdown_it import MarkdownIt  # deferred: a swarm without a forge does not need it
+    from markdown_it import MarkdownIt  # deferred: a team without a forge does not need it
 
     last = MarkdownIt().parse(f"{text}\n\nend")[-1]
     return f"{text}\n{last.markup}" if last.type == "fence" else text

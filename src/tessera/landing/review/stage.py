@@ -7,7 +7,7 @@ Each commit is merged by its own task, which also stores the review: the diff, t
 approvers. A person gives a verdict by answering a question on that task. A new commit gets a new task, so no
 approval carries over, unless the agent has only replied to a comment (see `landing.replies`).
 
-Why: docs/decisions/swarm.md#a-review-is-a-question-about-one-commit
+Why: docs/decisions/coding-agents.md#a-review-is-a-question-about-one-commit
 """
 
 from __future__ import annotations

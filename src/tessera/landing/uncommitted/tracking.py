@@ -3,7 +3,7 @@
 Each commit is a snapshot. It descends from the previous one, from the user's HEAD and from the changes that
 have been applied since, so ordinary merges separate an agent's work from the user's.
 
-Why: docs/decisions/swarm.md#uncommitted-files-are-a-target-like-any-other
+Why: docs/decisions/coding-agents.md#uncommitted-files-are-a-target-like-any-other
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 -- name: questions_to_tell
 -- row: UnalertedQuestion
--- Open questions without an alert in the given queues (a JSON array of numbers), oldest first. A swarm's task that
+-- Open questions without an alert in the given queues (a JSON array of numbers), oldest first. A team's task that
 -- is only blocked by another task asks nothing.
 select q.question_id, q.serial, t.task_id, u.name as queue, q.park, q.worker, substr(q.text, 1, :chars) as text, q.asked_at,
   case when q.wait_key is null then t.due else q.expires_at end as due, q.answer_schema, q.wait_key, q.purpose, q.subject

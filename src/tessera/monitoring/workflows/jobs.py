@@ -1,6 +1,6 @@
 """Present a workflow with delegated tasks as a job: a tree with one node for each piece of work.
 
-The swarm board's cards supply the nodes, so a change's rounds, reviews and landings count as one task.
+The team board's cards supply the nodes, so a change's rounds, reviews and landings count as one task.
 
 Why: docs/decisions/web-ui.md#a-job-is-a-workflow
 """
@@ -18,7 +18,7 @@ from tessera.access.grants import Caller
 from tessera.changes import attempts, stored
 from tessera.changes.cards import Card, CardMaker
 from tessera.changes.chains import Chain
-from tessera.changes.loading import CardTask, Loader, swarm_queues
+from tessera.changes.loading import CardTask, Loader, coding_queues
 from tessera.changes.names import STARTED_WORKER, with_landings
 from tessera.changes.stages import Stage, Stages
 from tessera.core.agent_names import agent_name
@@ -56,8 +56,8 @@ class Job:
         cards = self.maker.cards([(chain, stages.position(chain)) for chain in self.chains.values()])
         self.cards = dict(zip(self.chains, cards, strict=True))
         self._questions = stages.questions
-        swarms = with_landings({row.name for row in tx.all("all_queues")})
-        self._unreadable = {*swarms} - {*swarm_queues(tx, caller)}  # the key cannot read their landings
+        teams = with_landings({row.name for row in tx.all("all_queues")})
+        self._unreadable = {*teams} - {*coding_queues(tx, caller)}  # the key cannot read their landings
         senders = [value_of(step.row.labels, SENDER) for _, step in sorted(self.loader.steps.items())]
         self.lead = next(filter(None, senders), "")
         names = {*filter(None, senders), *(card.worker for card in cards)}
@@ -67,7 +67,7 @@ class Job:
     def short_name(self, name: str | None, task_id: str = "") -> str:
         """Return an agent's name without its machine and directory, unless that would be ambiguous."""
         name = agent_name(name, task_id, self._queues.get(task_id))
-        if started := STARTED_WORKER.fullmatch(name):  # a swarm has taken a part, or a retry
+        if started := STARTED_WORKER.fullmatch(name):  # a team has taken a part, or a retry
             return f"{started[1]} (started)"
         found = _JOINED_NAME.fullmatch(name)
         if found and self._namesakes[found[1]] <= 1:

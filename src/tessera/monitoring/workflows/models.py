@@ -26,7 +26,7 @@ class TeamTask(Answer, frozen=True):
     """The number of tasks above it."""
     title: str
     stage: str
-    """A column of the swarm board, `done` if nothing had to land, or `submitted` if the API key cannot read
+    """A column of the team board, `done` if nothing had to land, or `submitted` if the API key cannot read
     what became of the work."""
     note: str
     """What the task is doing or waits for, or why it has failed."""

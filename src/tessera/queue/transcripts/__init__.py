@@ -2,5 +2,5 @@
 
 An attempt's entries are numbered. Numbers that are already stored are skipped, so an append is safe to retry.
 
-Why: docs/decisions/swarm.md#transcripts
+Why: docs/decisions/coding-agents.md#transcripts
 """

@@ -3,7 +3,7 @@
 Variables make every Python and Node process load a file from `observers/`. In a test runner, that records
 each result, and removes the variables before any test sees them. Other runners supply JUnit files.
 
-Why: docs/decisions/swarm.md#a-check-returns-its-tests
+Why: docs/decisions/coding-agents.md#a-check-returns-its-tests
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ class _Ruleset(Struct):
 
 
 class AccessCheck:
-    """Collects all that would stop a swarm in `errors`, and what may hinder it in `warnings`."""
+    """Collects all that would stop a team in `errors`, and what may hinder it in `warnings`."""
 
     def __init__(self, forge: Forge, client: Client, settings: config.Forge) -> None:
         self.errors: list[str] = []
@@ -218,7 +218,7 @@ class AccessCheck:
 def _violation(
     rule: github_rules.Rule, branch: str, landing: config.Landing, env: Mapping[str, str], *, is_pushed: bool
 ) -> tuple[str, bool]:
-    """Return how the swarm's commits on `branch` may break a rule, or "", and whether they certainly will."""
+    """Return how the team's commits on `branch` may break a rule, or "", and whether they certainly will."""
     exclude = f"exclude {BRANCH_PREFIX}* from it"
     match rule.type:
         case "creation" | "update" if branch == PROBE_BRANCH:

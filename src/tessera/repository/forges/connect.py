@@ -32,9 +32,9 @@ def check(
 ) -> Iterator[str]:
     """Check the token's permissions and the repository's rules, and yield messages for the user.
 
-    Raise `InvalidRequest`, with one line for each problem, if the swarm could not work.
+    Raise `InvalidRequest`, with one line for each problem, if the team could not work.
 
-    An unreachable forge causes only a warning, because the swarm can start and retry later.
+    An unreachable forge causes only a warning, because the team can start and retry later.
     """
     forge, client = _connect(settings, env, runtime)
     access = AccessCheck(forge, client, settings)

@@ -7,7 +7,7 @@ the two.
 The directory borrows git objects from Tessera's private clone through git alternates, and has a snapshot of
 the clone's refs.
 
-Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
+Why: docs/decisions/coding-agents.md#each-worktree-has-two-git-directories
 """
 
 from __future__ import annotations

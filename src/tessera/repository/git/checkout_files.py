@@ -3,7 +3,7 @@
 Git writes the new files into a staging directory, from which they are renamed into place. A full disk, a
 failing filter or a kill therefore never leaves a partly written file in the checkout.
 
-Why: docs/decisions/swarm.md#one-routine-updates-the-checkout
+Why: docs/decisions/coding-agents.md#one-routine-updates-the-checkout
 """
 
 from __future__ import annotations

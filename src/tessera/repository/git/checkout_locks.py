@@ -4,7 +4,7 @@ Git's lock files are not enough. `git switch` reads a branch before it takes a l
 before it moves HEAD. `git commit` holds no lock while its editor is open. An update therefore also waits
 for the commands that are running.
 
-Why: docs/decisions/swarm.md#one-routine-updates-the-checkout
+Why: docs/decisions/coding-agents.md#one-routine-updates-the-checkout
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Undo an interrupted update of the user's checkout, without guessing whose bytes a file holds.
 
-Why: docs/decisions/swarm.md#git-may-be-killed-too
+Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """
 
 from __future__ import annotations

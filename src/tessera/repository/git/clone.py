@@ -7,7 +7,7 @@ Tessera writes to the clone. Agents and other commands in a worktree get their o
 Before each task, the clone copies the checkout's settings, so that filters, identities and signing work as
 they do for the user.
 
-Why: docs/decisions/swarm.md#worktrees-belong-to-a-private-clone
+Why: docs/decisions/coding-agents.md#worktrees-belong-to-a-private-clone
 """
 
 from __future__ import annotations

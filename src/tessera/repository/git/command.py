@@ -1,6 +1,6 @@
 """Run git commands against an explicitly named repository, independently of the user's display settings.
 
-Why: docs/decisions/swarm.md#git-may-be-killed-too
+Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ changed one of them since the last sync, the agent's version is verified and cop
 Otherwise Tessera's version is copied to the agent's directory. Every step is idempotent, so the next sync
 completes an interrupted one.
 
-Why: docs/decisions/swarm.md#each-worktree-has-two-git-directories
+Why: docs/decisions/coding-agents.md#each-worktree-has-two-git-directories
 """
 
 from __future__ import annotations

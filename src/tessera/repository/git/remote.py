@@ -1,7 +1,7 @@
-"""Fetch from and push to the git remote that a swarm uses.
+"""Fetch from and push to the git remote that a team uses.
 
 Fetches and pushes run in the user's repository, so credentials, URL rewrites and Git LFS work as they do for
-the user. Without credentials, they use the forge's token. If a swarm runs on several machines, they share
+the user. Without credentials, they use the forge's token. If a team runs on several machines, they share
 agents' commits by pushing them to `refs/tessera/finished/COMMIT`. These refs are not branches, so they start
 no CI run and appear in no branch list.
 """

@@ -1,4 +1,4 @@
-"""A swarm's entry point to git: the user's checkout, Tessera's private clone and the remote."""
+"""A team's entry point to git: the user's checkout, Tessera's private clone and the remote."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tessera.repository.git.worktrees import Worktrees
 
 
 class Repository:
-    """A swarm's access to git: the user's checkout, Tessera's own clone, and the remote, if any.
+    """A team's access to git: the user's checkout, Tessera's own clone, and the remote, if any.
 
     `branches` and `worktrees` manage the agents' branches and worktrees.
     """

@@ -1,6 +1,6 @@
 """Remove the lock files that a killed git process leaves behind. Git itself never removes them.
 
-Why: docs/decisions/swarm.md#git-may-be-killed-too
+Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """
 
 from __future__ import annotations

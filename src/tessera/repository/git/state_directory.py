@@ -45,7 +45,7 @@ def worktrees_home() -> Path:
     It is next to the hidden directory that contains the state. If the state is not hidden, or that place is
     shared with other users or is a project's checkout, the worktrees stay with the state.
 
-    Why: docs/decisions/swarm.md#worktrees-have-a-visible-path
+    Why: docs/decisions/coding-agents.md#worktrees-have-a-visible-path
     """
     state = state_home()
     parent = visible_part(state)
@@ -126,7 +126,7 @@ def ensure(checkout: Checkout, runtime: Runtime) -> Path:
             area.parent.mkdir(mode=0o700, exist_ok=True)
             area.mkdir(mode=0o700, exist_ok=True)
             if _read(area / OWNER_FILE) != str(checkout.git_dir):
-                area.chmod(0o700)  # a running swarm may have recreated it after the user deleted it
+                area.chmod(0o700)  # a running team may have recreated it after the user deleted it
                 _write(area / OWNER_FILE, str(checkout.git_dir))
     return directory
 

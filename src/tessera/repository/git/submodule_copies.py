@@ -3,7 +3,7 @@
 Only the user's git config selects them. An agent can change `.gitmodules` and the paths of submodules, so
 those could name any repository on this machine.
 
-Why: docs/decisions/swarm.md#submodules-come-from-the-checkout
+Why: docs/decisions/coding-agents.md#submodules-come-from-the-checkout
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The files change first, then the index, and the branch last. An update has therefore finished exactly if the
 branch has moved, and is undone otherwise.
 
-Why: docs/decisions/swarm.md#one-routine-updates-the-checkout
+Why: docs/decisions/coding-agents.md#one-routine-updates-the-checkout
 """
 
 from __future__ import annotations

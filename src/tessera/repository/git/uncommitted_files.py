@@ -3,7 +3,7 @@
 The update is that of a fast-forward. In place of the branch's move, its last step saves the patch with which
 the user can undo it.
 
-Why: docs/decisions/swarm.md#uncommitted-files-are-a-target-like-any-other
+Why: docs/decisions/coding-agents.md#uncommitted-files-are-a-target-like-any-other
 """
 
 from __future__ import annotations

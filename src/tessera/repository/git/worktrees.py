@@ -1,6 +1,6 @@
 """Create and remove the private clone's worktrees. A worktree's files are committed before it is removed.
 
-Why: docs/decisions/swarm.md#git-may-be-killed-too
+Why: docs/decisions/coding-agents.md#git-may-be-killed-too
 """
 
 from __future__ import annotations

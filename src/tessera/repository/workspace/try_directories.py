@@ -2,7 +2,7 @@
 
 No other clean-up sees them, because `Worktrees.all` leaves them out.
 
-Why: docs/decisions/swarm.md#a-directory-for-trying-belongs-to-the-user
+Why: docs/decisions/coding-agents.md#a-directory-for-trying-belongs-to-the-user
 """
 
 from __future__ import annotations

@@ -59,9 +59,9 @@ from tessera.server.pages.questions.reviews import ReviewPage
 from tessera.server.pages.task_pages.adding import AddTask
 from tessera.server.pages.task_pages.changes import Changes
 from tessera.server.pages.task_pages.steps import StepPages
-from tessera.server.pages.task_pages.swarm import SwarmPages
 from tessera.server.pages.task_pages.task_page import TaskPage
 from tessera.server.pages.task_pages.tasks import Tasks
+from tessera.server.pages.task_pages.team_board import TeamPages
 from tessera.server.pages.task_pages.transcripts import Transcripts
 from tessera.server.pages.task_pages.workflow import WorkflowPage
 from tessera.server.pages.templates_rendering import static, static_names
@@ -142,7 +142,7 @@ class Pages:
         schedules = SchedulePages(*shared)
         retention = RetentionPage(*shared)
         adding = AddTask(*shared)
-        swarm = SwarmPages(*shared)
+        team = TeamPages(*shared)
         workflow = WorkflowPage(*shared)
         alerts = AlertPages(actions, self._attention, notifier)
         store = StorePages(*shared)
@@ -174,15 +174,15 @@ class Pages:
             PageRoute("/admin/tasks/{task_id}/note", post=admin.note),
             PageRoute("/admin/queues/{queue}/pause", post=admin.pause),
             PageRoute("/admin/queues/{queue}/resume", post=admin.resume),
-            PageRoute("/admin/swarm", get=swarm.board),
-            PageRoute("/admin/swarm/tasks", post=adding.add),
-            PageRoute("/admin/swarm/tasks/{task_id}", get=swarm.card),
-            PageRoute("/admin/swarm/tasks/{task_id}/retry", post=swarm.retry),
-            PageRoute("/admin/swarm/tasks/{task_id}/cancel", post=swarm.cancel),
-            PageRoute("/admin/swarm/tasks/{task_id}/accept", post=partial(swarm.decide, ACCEPT)),
-            PageRoute("/admin/swarm/tasks/{task_id}/refuse", post=partial(swarm.decide, REFUSE)),
-            PageRoute("/admin/swarm/tasks/{task_id}/tell", post=swarm.tell),
-            PageRoute("/admin/swarm/tasks/{task_id}/redo", post=swarm.redo),
+            PageRoute("/admin/team", get=team.board),
+            PageRoute("/admin/team/tasks", post=adding.add),
+            PageRoute("/admin/team/tasks/{task_id}", get=team.card),
+            PageRoute("/admin/team/tasks/{task_id}/retry", post=team.retry),
+            PageRoute("/admin/team/tasks/{task_id}/cancel", post=team.cancel),
+            PageRoute("/admin/team/tasks/{task_id}/accept", post=partial(team.decide, ACCEPT)),
+            PageRoute("/admin/team/tasks/{task_id}/refuse", post=partial(team.decide, REFUSE)),
+            PageRoute("/admin/team/tasks/{task_id}/tell", post=team.tell),
+            PageRoute("/admin/team/tasks/{task_id}/redo", post=team.redo),
             PageRoute("/admin/alerts", get=alerts.show),
             PageRoute("/admin/alerts/test", post=alerts.test),
             PageRoute("/admin/alerts/{alert_id}/dismiss", post=alerts.dismiss),
@@ -270,13 +270,13 @@ class Pages:
     async def _home(self, request: PageRequest) -> Response:
         """Redirect the root URL to the user's start page.
 
-        That is the coding agents' board (`/admin/swarm`) if there is a swarm, and otherwise the overview. A
+        That is the coding agents' board (`/admin/team`) if there is a team, and otherwise the overview. A
         signed-out visitor gets the public status board.
         """
         await self._actions.load_session(request)
         if request.session is None:
             return self._sign_in.show_form(request) if request.lacks_prefix else redirect("/board")
-        return redirect("/admin/swarm" if (await self._attention.summary(request)).swarms else "/admin")
+        return redirect("/admin/team" if (await self._attention.summary(request)).teams else "/admin")
 
     async def _dispatch(self, request: PageRequest, route: PageRoute) -> Response:
         method = request.http.method

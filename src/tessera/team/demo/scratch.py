@@ -28,7 +28,7 @@ _GIT_SETTINGS: Final = {
     "core.excludesFile": os.devnull,  # git reads the user's files for these two even without a setting
     "core.attributesFile": os.devnull,
 }
-_SWARM: Final = f"""\
+_TEAM: Final = f"""\
 [[agents]]
 name = "coder"
 program = "scripted-coder"  # in a real project: "claude", "codex" or "opencode"
@@ -147,7 +147,7 @@ def _create_repository(scratch: Scratch) -> None:
     files = {
         **{scratch.repository / name: text for name, text in agent.SCRIPT["project"].items()},
         **{path: f"#!/bin/sh\nexec {command}\n" for path, command in scripts.items()},
-        scratch.repository / config.FILE: _SWARM,
+        scratch.repository / config.FILE: _TEAM,
     }
     for path, text in files.items():
         path.parent.mkdir(parents=True, exist_ok=True)

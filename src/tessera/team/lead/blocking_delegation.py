@@ -1,4 +1,4 @@
-"""Enqueue, follow, steer and cancel the tasks that a user's own agent delegates to a swarm."""
+"""Enqueue, follow, steer and cancel the tasks that a user's own agent delegates to a team."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FILES_CHARS_MAX: Final = 2_000
 TEXT_CHARS_MAX: Final = 800  # of a question, an error or a progress line
 TITLE_CHARS_MAX: Final = 100
 _UNFINISHED: Final = (chains.Status.TO_DO, chains.Status.WAITING)
-_NO_SWARM: Final = "No swarm is running, so the task cannot continue. Ask the user to run `tessera up`."
+_NO_TEAM: Final = "No team is running, so the task cannot continue. Ask the user to run `tessera up`."
 
 
 class Progress(msgspec.Struct, omit_defaults=True):
@@ -57,7 +57,7 @@ class Progress(msgspec.Struct, omit_defaults=True):
 
 @dataclass(frozen=True)
 class Delegation:
-    """The delegation tools of one swarm. `queues` are those from which its agents take tasks."""
+    """The delegation tools of one team. `queues` are those from which its agents take tasks."""
 
     store: Tessera
     queues: Sequence[str]
@@ -150,7 +150,7 @@ class Delegation:
         else:
             progress.waits_for = "its agent" if last.state == "leased" else "a free agent"
         if not self.is_running:
-            progress.user_action = f"{_NO_SWARM} {progress.user_action}".strip()
+            progress.user_action = f"{_NO_TEAM} {progress.user_action}".strip()
 
 
 def _add_work(progress: Progress, output: dict[str, Any], offset: int) -> None:

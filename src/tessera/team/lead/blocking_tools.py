@@ -1,4 +1,4 @@
-"""The MCP tools with which a user's own agent gives tasks to a swarm: their arguments and descriptions.
+"""The MCP tools with which a user's own agent gives tasks to a team: their arguments and descriptions.
 
 `delegation` implements them. It is a separate module so that listing the tools does not load the store.
 """
@@ -84,27 +84,27 @@ TOOLS: Final = by_name(
     _tool(
         "delegate",
         Delegate,
-        lambda swarm, request: swarm.delegate(request),
+        lambda settings, request: settings.delegate(request),
         "Delegate a task to a background coding agent. It works in its own git worktree, and its changes are "
         "checked and merged. Repeating a call returns the same task.",
     ),
     _tool(
         "status",
         Status,
-        lambda swarm, request: swarm.progress(request.task_id, request.answer_offset),
+        lambda settings, request: settings.progress(request.task_id, request.answer_offset),
         "Wait until a delegated task finishes or needs the user. Return its status, the agent's answer, the "
         "changed files, the merged commit or pull request, and what it waits for.",
     ),
     _tool(
         "tell",
         Tell,
-        lambda swarm, request: swarm.tell(request),
+        lambda settings, request: settings.tell(request),
         "Send a message to the agent that works on a delegated task. A message approves nothing.",
     ),
     _tool(
         "cancel",
         Cancel,
-        lambda swarm, request: swarm.cancel(request),
+        lambda settings, request: settings.cancel(request),
         "Cancel a delegated task, or withdraw its branch from the merge queue. Merged work stays.",
     ),
 )

@@ -82,7 +82,7 @@ class Sender:
     def cancel_parts(self, task_id: str) -> None:
         """Cancel what is left of the parts of a task that was cancelled while the agent held it.
 
-        The store leaves a part that was added during the cancellation, and a swarm's later rounds and
+        The store leaves a part that was added during the cancellation, and a team's later rounds and
         landings.
         """
         canceller = Canceller(self._session.store(), PART_CANCELLED.format(task_id))
@@ -209,7 +209,7 @@ class Sender:
                 next="Cancel it, and delegate it again.",
             )
         task_id = self._unfinished(task.task_id).task_id
-        if steering.is_coding_task(store, task_id):  # a swarm shares the queue
+        if steering.is_coding_task(store, task_id):  # a team shares the queue
             try:
                 return steering.tell(
                     store, task_id, attributed("message", text, f"The AI agent {name}"), name

@@ -23,7 +23,7 @@ from tessera.core.locations import repository_store, store_urls, worktree_owner
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing.uncommitted import snapshots
-from tessera.repository.config import FILE, Swarm, Workspace
+from tessera.repository.config import FILE, TeamConfig, Workspace
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, Checkout
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
@@ -39,7 +39,7 @@ LOG_BYTES_MAX: Final = 2_000_000  # a longer log is emptied at the next start
 LOCK_SECONDS_MAX: Final = 90  # for an exiting supervisor, which first stops its workers
 LOCK_POLL_SECONDS: Final = 0.05
 EXIT_POLL_SECONDS: Final = 1.0
-_OTHER_SWARM: Final = (
+_OTHER_TEAM: Final = (
     "`tessera up` was started before `tessera team`, or with another store. Restart it, or stop it and run"
     " `tessera team`."
 )
@@ -74,7 +74,7 @@ def main() -> None:
 
 
 def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
-    consent, swarm, notice = consents.approved(records)
+    consent, team_config, notice = consents.approved(records)
     root = Path(consent.root)
     if not records.running():
         _require_permission(records, root)
@@ -82,24 +82,26 @@ def _prepare(request: Start, records: Records, runtime: Runtime) -> Started:
         return Started()
     directory = Path.cwd()
     checkout = Checkout(directory)
-    settings = Workspace(include=()) if request.worktree == "read" else swarm.workspace  # a copy gets none
+    settings = (
+        Workspace(include=()) if request.worktree == "read" else team_config.workspace
+    )  # a copy gets none
     ignored = named_files.lacking(checkout, directory, request.text, settings)
     if request.worktree == "read":
-        return Started(call=_snapshot(records, consent, swarm, ignored, runtime), notice=notice)
-    change = changes.describe(checkout, directory, swarm.landing, request.text, request.place, ignored)
-    if change.is_uncommitted and (snapshot := _snapshot(records, consent, swarm, (), runtime).snapshot):
+        return Started(call=_snapshot(records, consent, team_config, ignored, runtime), notice=notice)
+    change = changes.describe(checkout, directory, team_config.landing, request.text, request.place, ignored)
+    if change.is_uncommitted and (snapshot := _snapshot(records, consent, team_config, (), runtime).snapshot):
         omitted = tuple(each for each in snapshot.omitted if not each.startswith(f"{FILE} "))
         change = msgspec.structs.replace(change, missing=omitted)
     owner = checkout if checkout.root == root else Checkout(root)
-    baseline = briefing.for_change(records, owner, swarm, change.base or change.target)
+    baseline = briefing.for_change(records, owner, team_config, change.base or change.target)
     return Started(call=Call(change=change), notice=notice, baseline=baseline)
 
 
 def _snapshot(
-    records: Records, consent: Consent, swarm: Swarm, ignored: Sequence[str], runtime: Runtime
+    records: Records, consent: Consent, team_config: TeamConfig, ignored: Sequence[str], runtime: Runtime
 ) -> Call:
-    repository = Repository(Path(consent.root), runtime, swarm.landing, forge=swarm.forge)
-    secrets = known_secrets.of_worker(parts.lander_spec(swarm, records.repository.root), runtime)
+    repository = Repository(Path(consent.root), runtime, team_config.landing, forge=team_config.forge)
+    secrets = known_secrets.of_worker(parts.lander_spec(team_config, records.repository.root), runtime)
     return snapshots.take(repository, Path.cwd(), redaction.Redactor(secrets), consent.created, ignored)
 
 
@@ -107,7 +109,7 @@ def _require_permission(records: Records, root: Path) -> None:
     if refusal := records.refusal():
         raise InvalidRequest(refusal)
     if processes.is_held(root / CONTROL_DIRECTORY / processes.LOCK):
-        raise InvalidRequest(_OTHER_SWARM)
+        raise InvalidRequest(_OTHER_TEAM)
 
 
 def _fork_supervisor(records: Records, runtime: Runtime) -> str:

@@ -51,16 +51,16 @@ def main() -> None:
 
 
 def _offer(records: Records, name: str, runtime: Runtime) -> Offer:
-    consent, swarm, _ = consents.approved(records)
+    consent, settings, _ = consents.approved(records)
     if refusal := records.refusal():
         raise InvalidRequest(refusal)
-    block = swarm.named_blocks[name]
+    block = settings.named_blocks[name]
     if block.program is None:
         return Offer("it is a command, which has no models")
     if any(word.partition("=")[0] == "--model" for word in block.program.split()):
         return Offer(f"the user's {FILE} sets its model in `program`, which cannot be overridden")
-    repository = Repository(Path(consent.root), runtime, swarm.landing, forge=swarm.forge)
-    workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, lambda _: None)
+    repository = Repository(Path(consent.root), runtime, settings.landing, forge=settings.forge)
+    workspaces = Workspaces.open(repository, settings.workspace, settings.sandbox, lambda _: None)
     head = Checkout(Path.cwd()).commit_of("HEAD")  # the project's settings can add or restrict models
     with (
         worktree_at(workspaces, head, "models.", is_disposable=True) as worktree,

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from tessera.core.credentials.redaction import redact
 from tessera.core.errors import InvalidRequest
 from tessera.repository import config
-from tessera.repository.config import FILE, Swarm
+from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.clone import content_of
 from tessera.team.setup import edits
 from tessera.team.setup.edits import Edits
@@ -26,33 +26,33 @@ from tessera.team.supervisor import consent as consents
 TRIED: Final = ("workspace.install", "workspace.setup", "landing.check")
 
 
-def applied(swarm: Swarm, proposal: Proposal) -> Swarm:
+def applied(settings: TeamConfig, proposal: Proposal) -> TeamConfig:
     """Return the settings after a proposal. Raise `InvalidRequest` if a lead may not make it."""
     if not proposal.settings.keys() <= set(NAMES):
         raise InvalidRequest(f"you can propose only {', '.join(NAMES)}. Only the user can edit the others")
     if any(redact(line) != line for line in proposal.lines):
         raise InvalidRequest("a value seems to be a secret. Name its variable in sandbox.env instead")
     try:
-        return edits.applied(swarm, proposal.settings)
+        return edits.applied(settings, proposal.settings)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"the settings are not valid: {error}") from None
 
 
-def for_trial(swarm: Swarm, proposal: Proposal) -> Swarm:
+def for_trial(settings: TeamConfig, proposal: Proposal) -> TeamConfig:
     """Return the agreed settings, with the part of a proposal that may run before the user accepts it."""
     tried = {name: value for name, value in proposal.settings.items() if name in TRIED}
-    return edits.applied(swarm, tried) if swarm.sandbox.enabled else swarm
+    return edits.applied(settings, tried) if settings.sandbox.enabled else settings
 
 
 def accept(records: Records, consent: Consent, proposal: Proposal) -> None:
     """Add a proposal to `swarm.toml` and to the consent. Other edits of the file still need consent."""
     root = Path(consent.root)
-    swarm = applied(consents.agreed(consent), proposal)
+    settings = applied(consents.agreed(consent), proposal)
     created = consent.created
     if (root / FILE).exists():
         config.read(root / FILE)  # raises if it cannot be edited
         created = write(root / FILE, proposal.settings, created)
-    records.save(replace(consent, settings=msgspec.to_builtins(swarm), created=created))
+    records.save(replace(consent, settings=msgspec.to_builtins(settings), created=created))
     records.discard_proposal()
 
 

@@ -16,7 +16,7 @@ from tessera.core.limits import SECOND_US
 from tessera.core.locations import repository_store, worktree_owner
 from tessera.core.runtime import Runtime, real_runtime
 from tessera.core.text.safe_text import last_lines
-from tessera.repository.config import FILE, Swarm
+from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import CONTROL_DIRECTORY, HEADS, Checkout
 from tessera.repository.git.clone import content_of
 from tessera.repository.git.command import GitError
@@ -56,9 +56,9 @@ class _Repair:
             raise InvalidRequest(refusal)
         self._records = records
         self._runtime = runtime
-        self._consent, self._swarm, _ = consents.approved(records)
+        self._consent, self._settings, _ = consents.approved(records)
         self._root = Path(self._consent.root)
-        self._target = self._swarm.landing.into or Checkout(Path.cwd()).current_branch()
+        self._target = self._settings.landing.into or Checkout(Path.cwd()).current_branch()
 
     def run(self, request: Repair) -> str:
         proposal = request.proposal
@@ -69,7 +69,7 @@ class _Repair:
             return f"The user has accepted the settings.{restart}\n{self._of_agreed()}"
         if not proposal.settings:
             return f"{self._of_agreed()}\nRead {self._root / FILE}. You can propose: {', '.join(NAMES)}."
-        if proposals.applied(self._swarm, proposal) == self._swarm:
+        if proposals.applied(self._settings, proposal) == self._settings:
             if request.step == "store":
                 raise InvalidRequest("these settings are in effect already")
             return f"These settings are in effect already.\n{self._of_agreed()}"
@@ -77,12 +77,12 @@ class _Repair:
         return self._try(proposal) if request.step == "try" else ""
 
     def _of_agreed(self) -> str:
-        swarm = consents.approved(self._records).swarm
-        return self._outcome(swarm, self._records.verification, "Call again without settings")
+        settings = consents.approved(self._records).settings
+        return self._outcome(settings, self._records.verification, "Call again without settings")
 
     def _try(self, proposal: Proposal) -> str:
-        tried = proposals.for_trial(self._swarm, proposal)
-        if tried == self._swarm:
+        tried = proposals.for_trial(self._settings, proposal)
+        if tried == self._settings:
             return (
                 "Nothing was tried: before the user accepts, only the commands can be, and only in a"
                 f" sandbox. {_NEXT}"
@@ -93,9 +93,9 @@ class _Repair:
         ending = "" if outcome.startswith(_RUNNING) else f"\n{_NEXT}"
         return f"A trial in the sandbox{without}. No setting has changed.\n{outcome}{ending}"
 
-    def _outcome(self, swarm: Swarm, read: Callable[[], Verification | None], again: str) -> str:
-        """Describe the verification of the target's last commit with `swarm`. Start it if necessary."""
-        wanted = digest_of(swarm), Checkout(self._root).git.resolve(HEADS + self._target)
+    def _outcome(self, settings: TeamConfig, read: Callable[[], Verification | None], again: str) -> str:
+        """Describe the verification of the target's last commit with `settings`. Start it if necessary."""
+        wanted = digest_of(settings), Checkout(self._root).git.resolve(HEADS + self._target)
         earlier = found = read()
         if not (found and (found.settings, found.commit) == wanted):
             has_ended = self._wait(background.start(self._records, self._root, self._target, wanted[0]))

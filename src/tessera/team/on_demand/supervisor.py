@@ -56,21 +56,21 @@ class OnDemand:
         runtime: Runtime,
     ) -> None:
         """Prepare the run. Raise `InvalidRequest` without the user's consent."""
-        consent, swarm, _ = consents.approved(records)
+        consent, settings, _ = consents.approved(records)
         root = Path(consent.root)
-        self.settings = swarm
+        self.settings = settings
         self._records = records
         self._store = store
         self._env = env
         self._say = say
         self._runtime = runtime
-        own = only_for_team(swarm)
-        self._repository = Repository(root, runtime, own.landing, say, swarm.forge)
-        self._workspaces = Workspaces.open(self._repository, swarm.workspace, swarm.sandbox, say)
+        own = only_for_team(settings)
+        self._repository = Repository(root, runtime, own.landing, say, settings.forge)
+        self._workspaces = Workspaces.open(self._repository, settings.workspace, settings.sandbox, say)
         self._service = TeamService(records, consent, runtime, is_on_demand=True)
-        specs = self._service.join(store, swarm, parts.agent_specs(own, root))
+        specs = self._service.join(store, settings, parts.agent_specs(own, root))
         self._specs = [replace(spec, poll_seconds=POLL_SECONDS) for spec in specs if spec.addresses]
-        self._lander = self._service.lander(swarm)
+        self._lander = self._service.lander(settings)
         self._processes: dict[str, SupervisedProcess] = {}  # by the worker's name
         self._broken: dict[str, tuple[str, int]] = {}  # the reason, and when to try again
         self._monitor = Monitor(store, [TEAM_QUEUE])
@@ -108,8 +108,8 @@ class OnDemand:
             self._reap()
             now_us = self._runtime.elapsed_us()
             if self._processes or now_us >= self._look_at_us or self._store.counts().queues != self._counts:
-                _, swarm, notice = consents.approved(self._records)
-                if swarm != self.settings:
+                _, settings, notice = consents.approved(self._records)
+                if settings != self.settings:
                     return False
                 self._service.publish(notice=notice)
                 self._counts = self._store.counts().queues

@@ -41,18 +41,18 @@ def main() -> None:
 
 
 def _verify(records: Records, target: str, digest: str, signals: processes.Signals, runtime: Runtime) -> None:
-    consent, swarm, _ = consents.approved(records)
+    consent, settings, _ = consents.approved(records)
     root = Path(consent.root)
     proposal = records.proposal()
-    is_trial = digest != digest_of(swarm)
+    is_trial = digest != digest_of(settings)
     if is_trial and proposal:
-        swarm = proposals.for_trial(swarm, proposal)
-    if digest != digest_of(swarm):
+        settings = proposals.for_trial(settings, proposal)
+    if digest != digest_of(settings):
         raise InvalidRequest("the settings have changed meanwhile")
-    landing = replace(team_service.only_for_team(swarm).landing, into=target)
-    repository = Repository(root, runtime, landing, progress.say, swarm.forge)
-    workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, lambda _: None)
-    secrets = known_secrets.of_worker(parts.lander_spec(swarm, root), runtime)
+    landing = replace(team_service.only_for_team(settings).landing, into=target)
+    repository = Repository(root, runtime, landing, progress.say, settings.forge)
+    workspaces = Workspaces.open(repository, settings.workspace, settings.sandbox, lambda _: None)
+    secrets = known_secrets.of_worker(parts.lander_spec(settings, root), runtime)
     verifier = Verifier(workspaces, digest, secrets, progress.say, signals.any_arrived, is_trial=is_trial)
     earlier = records.verification()
     with gate.turn(records, runtime, signals.any_arrived):

@@ -7,20 +7,20 @@ from pathlib import Path
 from tessera.core.errors import InvalidRequest
 from tessera.core.system.atomic_write import atomic_write
 from tessera.plans import doubts, preview, reading, tasks
-from tessera.repository.config import Swarm
+from tessera.repository.config import TeamConfig
 from tessera.team.supervisor import validation
 
 
-def validate(swarm: Swarm, draft: Path, allow_warnings: bool) -> None:
-    """Raise `InvalidRequest` if a drafted plan has no open task or cannot be run by this swarm.
+def validate(settings: TeamConfig, draft: Path, allow_warnings: bool) -> None:
+    """Raise `InvalidRequest` if a drafted plan has no open task or cannot be run by this team.
 
     Warnings from parsing the plan also count as errors, unless `allow_warnings` is set.
     """
     plan = doubts.settled(reading.read(draft))
     if not any(item.is_open and item.box is not None for item in plan.items):
         raise InvalidRequest(f"{draft}:1: the plan has no open task. Start each task with `- [ ]`")
-    planned = tasks.of(plan, swarm.queues[0])
-    validation.require_agents_for(planned, swarm)
+    planned = tasks.of(plan, settings.queues[0])
+    validation.require_agents_for(planned, settings)
     if not allow_warnings and (warnings := preview.warnings(plan)):
         raise InvalidRequest("\n".join(warnings))
 
@@ -38,7 +38,7 @@ def publish(draft: Path, output: Path, *, replace: bool) -> None:
         raise InvalidRequest(f"cannot write {output}: {error.strerror}. The plan is in {draft}") from None
 
 
-def tree(swarm: Swarm, file: Path) -> str:
+def tree(settings: TeamConfig, file: Path) -> str:
     """Return the tasks of a plan as `tessera up --dry-run` shows them."""
     plan = reading.read(file)
-    return preview.tree(plan, tasks.of(plan, swarm.queues[0]))
+    return preview.tree(plan, tasks.of(plan, settings.queues[0]))

@@ -12,14 +12,14 @@ import tomlkit
 from tessera.core.documents.toml_documents import with_line_feeds
 from tessera.core.system.atomic_write import write_atomically
 from tessera.core.text.text_decoding import decoded
-from tessera.repository.config import Swarm
+from tessera.repository.config import TeamConfig
 
 Edits = Mapping[str, object]  # values by a name such as `sandbox.enabled`; None restores the default
 
 
-def applied(swarm: Swarm, edits: Edits) -> Swarm:
+def applied(team_config: TeamConfig, edits: Edits) -> TeamConfig:
     """Return the settings as they would be after the edits."""
-    return msgspec.convert(_edited(msgspec.to_builtins(swarm), edits), Swarm)
+    return msgspec.convert(_edited(msgspec.to_builtins(team_config), edits), TeamConfig)
 
 
 def in_text(text: str, edits: Edits) -> str:

@@ -111,7 +111,7 @@ class _NoResponse(Exception):
 
 
 class _Program:
-    """A module of `swarm.on_demand`, which responds to lines of JSON. It exits once this object is gone."""
+    """A module of `team.on_demand`, which responds to lines of JSON. It exits once this object is gone."""
 
     def __init__(self, module: str, directory: Path, environ: Mapping[str, str]) -> None:
         self.env = _public(environ)

@@ -1,6 +1,6 @@
 """What leads, the supervisor and `tessera team` tell each other, mostly through files in the git directory.
 
-Why: docs/decisions/team.md#a-lead-starts-the-swarms-agents
+Why: docs/decisions/team.md#a-lead-starts-the-teams-agents
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ class Unsafe(NamedTuple):
 
 
 def find(settings: Mapping[str, Any]) -> list[Unsafe]:
-    """Return the unsafe values among a swarm's settings."""
+    """Return the unsafe values among a team's settings."""
     sandbox = settings.get("sandbox") or {}
     copied = settings.get("workspace", {}).get("copy", ())
     secrets = [each for each in copied if _is_secret(each)]

@@ -1,1 +1,1 @@
-"""`tessera up` and `tessera down`: start, supervise and clean up after the processes of a swarm."""
+"""`tessera up` and `tessera down`: start, supervise and clean up after the processes of a team."""

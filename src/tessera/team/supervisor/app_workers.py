@@ -28,7 +28,7 @@ REPLAY_SECONDS: Final = 30
 
 
 class AppWorkers:
-    """An app's worker process, and optionally one run of a workflow. The swarm stops when that has ended.
+    """An app's worker process, and optionally one run of a workflow. The team stops when that has ended.
 
     A file names the run until its result has been shown, so the same command continues it after a crash.
     """
@@ -52,7 +52,7 @@ class AppWorkers:
             and self._app.location != App(env["TESSERA_STORE"]).location
         ):
             raise InvalidRequest(
-                f"{self._address} uses {self._app.location}, which is not the swarm's store: remove the"
+                f"{self._address} uses {self._app.location}, which is not the team's store: remove the"
                 " store from `tessera.App(...)`, or pass it as --store"
             )
         return SupervisedProcess(

@@ -21,7 +21,7 @@ from tessera.core.grouping import group_by
 from tessera.core.locations.repository_store import repository_of
 from tessera.core.system.atomic_write import write_atomically
 from tessera.repository import config
-from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, Swarm
+from tessera.repository.config import DEFAULT_DAY_TOKENS, DEFAULT_DAY_USD, FILE, Budget, TeamConfig
 from tessera.repository.processes import included_files
 from tessera.team.agents.costs.allowance import is_subscription
 from tessera.team.started.records import Consent, Records, Startable, team_id
@@ -38,54 +38,56 @@ class Approved(NamedTuple):
     """What started agents run with. `notice` names the edits of `swarm.toml` that are not in effect."""
 
     consent: Consent
-    swarm: Swarm
+    settings: TeamConfig
     notice: str
 
 
-def read(root: Path) -> Swarm:
+def read(root: Path) -> TeamConfig:
     """Read a checkout's settings, as they apply to the agents that a lead starts."""
     return for_team(config.read(root / FILE), root)
 
 
-def for_team(swarm: Swarm, root: Path) -> Swarm:
+def for_team(team_config: TeamConfig, root: Path) -> TeamConfig:
     """Return the settings of the checkout `root` in the form in which the user agrees to them."""
-    return _with_included(with_budget(swarm), root)
+    return _with_included(with_budget(team_config), root)
 
 
-def _with_included(swarm: Swarm, root: Path) -> Swarm:
+def _with_included(team_config: TeamConfig, root: Path) -> TeamConfig:
     """Make `.worktreeinclude` part of the settings, so that a later pattern needs consent too."""
-    if swarm.workspace.include is not None:
-        return swarm
-    return replace(swarm, workspace=replace(swarm.workspace, include=included_files.in_file(root)))
+    if team_config.workspace.include is not None:
+        return team_config
+    return replace(
+        team_config, workspace=replace(team_config.workspace, include=included_files.in_file(root))
+    )
 
 
-def with_budget(swarm: Swarm) -> Swarm:
+def with_budget(team_config: TeamConfig) -> TeamConfig:
     """Return the settings with only the team's queue under `budgets`, by default like the first queue."""
-    own = swarm.budgets.get(TEAM_QUEUE) or swarm.budgets.get(swarm.queues[0]) or Budget()
-    return replace(swarm, budgets={TEAM_QUEUE: own}, port=None)
+    own = team_config.budgets.get(TEAM_QUEUE) or team_config.budgets.get(team_config.queues[0]) or Budget()
+    return replace(team_config, budgets={TEAM_QUEUE: own}, port=None)
 
 
-def startable(swarm: Swarm) -> list[Startable]:
+def startable(team_config: TeamConfig) -> list[Startable]:
     """Return the `[[agents]]` blocks whose agents a lead may start."""
     return [
         Startable(name, block.executable, block.model, is_subscription(block.executable, block.model))
-        for name, block in swarm.named_blocks.items()
+        for name, block in team_config.named_blocks.items()
         if block.is_startable
     ]
 
 
-def renewed(earlier: Consent | None, root: Path, swarm: Swarm) -> Consent:
-    """Return a consent to `swarm`, the settings of the checkout `root`."""
+def renewed(earlier: Consent | None, root: Path, team_config: TeamConfig) -> Consent:
+    """Return a consent to `team_config`, the settings of the checkout `root`."""
     known = earlier or Consent(str(root), team_id(root), {}, [])
     team = team_id(root) if original_of(known, root) else known.team  # a moved repository keeps its tasks
     return replace(
         known,
         root=str(root),
         team=team,
-        settings=msgspec.to_builtins(swarm),
-        agents=startable(swarm),
+        settings=msgspec.to_builtins(team_config),
+        agents=startable(team_config),
         is_confirmed=True,
-        reviewer=swarm.review.agent.executable if swarm.review.agent else "",
+        reviewer=team_config.review.agent.executable if team_config.review.agent else "",
     )
 
 
@@ -99,23 +101,31 @@ def original_of(consent: Consent, root: Path) -> Records | None:
     return records if (other := records.consent()) and other.team == consent.team else None
 
 
-def agreed(consent: Consent) -> Swarm:
+def agreed(consent: Consent) -> TeamConfig:
     """Return the settings of a consent, with the defaults of any that a later version has added."""
     try:
-        swarm = _with_included(msgspec.convert(_without_nulls(consent.settings), Swarm), Path(consent.root))
+        team_config = _with_included(
+            msgspec.convert(_without_nulls(consent.settings), TeamConfig), Path(consent.root)
+        )
     except msgspec.ValidationError:
         raise InvalidRequest(_OTHER_VERSION) from None
     if "budget" in consent.settings:
-        return swarm
-    own = swarm.budgets.get(TEAM_QUEUE, Budget())  # 0.8 stored the defaults as limits of the team's queue
+        return team_config
+    own = team_config.budgets.get(
+        TEAM_QUEUE, Budget()
+    )  # 0.8 stored the defaults as limits of the team's queue
     defaults = {name: None for name in ("day_usd", "day_tokens") if getattr(own, name) == _DEFAULTS[name]}
-    return replace(swarm, budgets={TEAM_QUEUE: replace(own, **defaults)})
+    return replace(team_config, budgets={TEAM_QUEUE: replace(own, **defaults)})
 
 
-def changes(consent: Consent, swarm: Swarm) -> list[str]:
-    """Return the names of the settings in `swarm` that the consent does not cover."""
+def changes(consent: Consent, team_config: TeamConfig) -> list[str]:
+    """Return the names of the settings in `team_config` that the consent does not cover."""
     try:
-        return list(_differences(msgspec.to_builtins(_tightened(consent, swarm)), msgspec.to_builtins(swarm)))
+        return list(
+            _differences(
+                msgspec.to_builtins(_tightened(consent, team_config)), msgspec.to_builtins(team_config)
+            )
+        )
     except InvalidRequest:
         return ["settings of another version"]
 
@@ -126,7 +136,7 @@ def approved(records: Records) -> Approved:
     if (problem := records.missing_consent()) or consent is None:
         raise InvalidRequest(problem)
     root = Path(consent.root)
-    last = lenient.read(records.limits, Swarm) or agreed(consent)
+    last = lenient.read(records.limits, TeamConfig) or agreed(consent)
     try:
         current = read(root) if (root / FILE).exists() else None
     except (InvalidRequest, OSError):
@@ -152,10 +162,10 @@ def _notice(what: str, purpose: str) -> str:
     return f"{FILE} {what}. Agents keep the settings that were agreed to. To {purpose}, run `tessera team`."
 
 
-def _tightened(consent: Consent, current: Swarm) -> Swarm:
+def _tightened(consent: Consent, current: TeamConfig) -> TeamConfig:
     limited = _with_lower_limits(msgspec.to_builtins(agreed(consent)), msgspec.to_builtins(current))
     try:
-        return msgspec.convert(limited, Swarm)
+        return msgspec.convert(limited, TeamConfig)
     except msgspec.ValidationError:  # a limit does not suit the agreed program
         return agreed(consent)
 

@@ -1,6 +1,6 @@
 """Divide the messages of `tessera up` between its terminal and its log.
 
-Why: docs/decisions/swarm.md#only-a-terminal-gets-the-short-form
+Why: docs/decisions/coding-agents.md#only-a-terminal-gets-the-short-form
 """
 
 from __future__ import annotations

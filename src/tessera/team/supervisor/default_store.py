@@ -1,4 +1,4 @@
-"""Keep a swarm's default store in the git directory, where `git clean -fdx` cannot delete it.
+"""Keep a team's default store in the git directory, where `git clean -fdx` cannot delete it.
 
 `tessera.db` in the checkout is a symbolic link to the real file, so that all commands find the store in its
 usual place. Auxiliary files such as SQLite's write-ahead log are created next to the real file.

@@ -24,12 +24,12 @@ BLOCKED_POLL_SECONDS: Final = 2
 
 
 class Drain:
-    """Checks whether a swarm's task queues and their merge queues still have work to do."""
+    """Checks whether a team's task queues and their merge queues still have work to do."""
 
     def __init__(
         self, store: Tessera, queues: Sequence[str], runtime: Runtime, others: Sequence[str] = ()
     ) -> None:
-        """Watch a swarm's `queues`. `others` are the queues of workflows, which may start further tasks."""
+        """Watch a team's `queues`. `others` are the queues of workflows, which may start further tasks."""
         self._others = others
         self._store = store
         self._runtime = runtime
@@ -44,7 +44,7 @@ class Drain:
     def is_empty(self) -> bool:
         """Return True if no task is ready, running or waiting, including merge tasks.
 
-        Tasks that wait for a recipient do not count, because the swarm never gets them.
+        Tasks that wait for a recipient do not count, because the team never gets them.
         """
         before = self._store.counts().queues
         counts = {name: before[name] for name in (*self._queues, *self._others)}
@@ -163,7 +163,7 @@ class Drain:
         )
 
     def _waits_for_other_queues(self) -> bool:
-        """Return True if any of this swarm's tasks is waiting for unfinished work in an outside queue."""
+        """Return True if any of this team's tasks is waiting for unfinished work in an outside queue."""
         waiting: set[str] = set()
         awaited: set[str] = set()
         for queue in self._queues:

@@ -1,4 +1,4 @@
-"""Pause the whole swarm on Ctrl-Z, and continue it on `fg` or `bg`.
+"""Pause the whole team on Ctrl-Z, and continue it on `fg` or `bg`.
 
 Workers, agents and checks have their own sessions, so the terminal's signal reaches only `tessera up`. Two
 kinds of process keep running: Tessera's git commands, which may hold locks in the user's checkout, and the
@@ -23,7 +23,7 @@ from tessera.storage.writers import exclusive_writers
 
 TRIES_MAX: Final = 50
 SETTLE_SECONDS: Final = 0.02  # for a signal to take effect, or for a transaction to end
-PAUSED: Final = b"\nthe swarm is paused. To continue it: fg\n"
+PAUSED: Final = b"\nthe team is paused. To continue it: fg\n"
 
 
 @contextmanager

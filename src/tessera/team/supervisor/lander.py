@@ -94,7 +94,7 @@ def create_worker(
     batch_size = 1 if once else spec.landing.batch
     turns = Turns(spec, store, runtime, batch_size)
     attester = Attester(repository, say, runtime, publishes=spec.provenance.publish)
-    lanes: dict[str | None, _Lane] = {}  # by the target of leads' changes; None is the swarm's own
+    lanes: dict[str | None, _Lane] = {}  # by the target of leads' changes; None is the team's own
     opening = threading.Lock()
 
     def lane_of(change: Change | None) -> _Lane:

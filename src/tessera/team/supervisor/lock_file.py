@@ -12,7 +12,7 @@ LOCK: Final = "up.lock"
 
 
 def was_killed(path: Path) -> bool:
-    """Return True if the last swarm exited without cleaning up, and none has started since."""
+    """Return True if the last team exited without cleaning up, and none has started since."""
     with suppress(OSError, ValueError):
         return started(int(path.read_text())) is None
     return False

@@ -1,4 +1,4 @@
-"""Derive a swarm's processes from `swarm.toml`: agent workers, the merge worker and services."""
+"""Derive a team's processes from `swarm.toml`: agent workers, the merge worker and services."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final
 from tessera.core.runtime import Runtime
 from tessera.core.settings import from_environ
 from tessera.landing.lifecycle.other_clones import worker_name
-from tessera.repository.config import Agents, Budget, Swarm
+from tessera.repository.config import Agents, Budget, TeamConfig
 from tessera.repository.spec import WorkerSpec
 from tessera.wake import Client, WakeError
 from tessera.wake.gita import gita_registry
@@ -19,8 +19,8 @@ POLL_SECONDS: Final = 2  # between an idle agent's claims
 LIVE_POLLS_PER_SECOND: Final = 4  # for all sessions of a block together, because each has its own worker
 
 
-def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
-    """Return the configuration of each agent worker that `swarm` needs.
+def agent_specs(settings: TeamConfig, root: Path) -> list[WorkerSpec]:
+    """Return the configuration of each agent worker that `settings` needs.
 
     Each `[[agents]]` block gets one worker. A block with `live = true` gets one for each interactive session.
     """
@@ -30,72 +30,72 @@ def agent_specs(swarm: Swarm, root: Path) -> list[WorkerSpec]:
             str(root),
             tuple(block.all_queues),
             block,
-            resumes=_resumable_by(block, swarm),
-            budget=swarm.budget,
-            slots=_slots(swarm),
-            budgets={queue: swarm.budgets.get(queue, Budget()) for queue in block.all_queues},
-            workspace=swarm.workspace,
-            sandbox=swarm.sandbox,
-            landing=swarm.landing,
-            review=swarm.review,
-            forge=swarm.forge,
+            resumes=_resumable_by(block, settings),
+            budget=settings.budget,
+            slots=_slots(settings),
+            budgets={queue: settings.budgets.get(queue, Budget()) for queue in block.all_queues},
+            workspace=settings.workspace,
+            sandbox=settings.sandbox,
+            landing=settings.landing,
+            review=settings.review,
+            forge=settings.forge,
             is_supervised=True,
             poll_seconds=max(POLL_SECONDS, block.count / LIVE_POLLS_PER_SECOND if block.live else 0),
         )
-        for name, block in named_agents(swarm)
+        for name, block in named_agents(settings)
     ]
 
 
-def named_agents(swarm: Swarm) -> Iterator[tuple[str, Agents]]:
+def named_agents(settings: TeamConfig) -> Iterator[tuple[str, Agents]]:
     """Yield each agent worker's name, as `tessera top` shows it, with its `[[agents]]` settings."""
-    for name, block in swarm.named_blocks.items():
+    for name, block in settings.named_blocks.items():
         if block.live and block.count > 1:
             yield from ((f"{name}-{session + 1}", block) for session in range(block.count))
         else:
             yield name, block
 
 
-def lander_spec(swarm: Swarm, root: Path) -> WorkerSpec:
+def lander_spec(settings: TeamConfig, root: Path) -> WorkerSpec:
     """Return the configuration of the merge worker, which merges finished tasks from all queues."""
     return WorkerSpec(
-        worker_name(f"landing-{swarm.queues[0]}", root),
+        worker_name(f"landing-{settings.queues[0]}", root),
         str(root),
-        tuple(swarm.queues),
-        budget=swarm.budget,
-        slots=_slots(swarm),
-        budgets=swarm.budgets,
-        workspace=swarm.workspace,
-        sandbox=swarm.sandbox,
-        landing=swarm.landing,
-        review=swarm.review,
-        forge=swarm.forge,
-        provenance=swarm.provenance,
+        tuple(settings.queues),
+        budget=settings.budget,
+        slots=_slots(settings),
+        budgets=settings.budgets,
+        workspace=settings.workspace,
+        sandbox=settings.sandbox,
+        landing=settings.landing,
+        review=settings.review,
+        forge=settings.forge,
+        provenance=settings.provenance,
         is_supervised=True,
         poll_seconds=1,
     )
 
 
-def web_ui(swarm: Swarm, env: Mapping[str, str]) -> list[str]:
+def web_ui(settings: TeamConfig, env: Mapping[str, str]) -> list[str]:
     """Return the `tessera` arguments that serve the web UI.
 
     Without a `port` setting, the web UI uses the default port, or a free port if the default is taken.
     """
-    if swarm.port is None:
+    if settings.port is None:
         return ["serve", "--link-only", "--port", str(from_environ(env).port), "--port-fallback"]
-    return ["serve", "--link-only", "--port", str(swarm.port)]
+    return ["serve", "--link-only", "--port", str(settings.port)]
 
 
-def needs_wake_service(swarm: Swarm, root: Path, env: Mapping[str, str], runtime: Runtime) -> bool:
-    """Return True if this swarm should start the wake service, which sends prompts to idle agents.
+def needs_wake_service(settings: TeamConfig, root: Path, env: Mapping[str, str], runtime: Runtime) -> bool:
+    """Return True if this team should start the wake service, which sends prompts to idle agents.
 
     All of these must hold:
 
-    - The swarm has interactive agents.
+    - The team has interactive agents.
     - No wake service is running yet.
     - The repository is registered with gita, the multi-repository tool whose list the service uses.
     """
     registry = gita_registry.Registry(gita_registry.registry_path(env), runtime)
-    if any(block.live for block in swarm.agents) and registry.name_of(root) is not None:
+    if any(block.live for block in settings.agents) and registry.name_of(root) is not None:
         try:
             Client().ping()
         except WakeError:
@@ -112,12 +112,12 @@ def is_free(port: int) -> bool:
     return True
 
 
-def _slots(swarm: Swarm) -> int:
+def _slots(settings: TeamConfig) -> int:
     """Return into how many shares a budget is divided. One is for reviews."""
-    return sum(block.count for block in swarm.agents) + 1
+    return sum(block.count for block in settings.agents) + 1
 
 
-def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
+def _resumable_by(block: Agents, settings: TeamConfig) -> tuple[Agents, ...]:
     """Return the other `[[agents]]` sections whose interrupted tasks the worker for `block` may resume.
 
     These are the sections that share a queue with `block`. Interactive agents and plain commands neither take
@@ -127,7 +127,7 @@ def _resumable_by(block: Agents, swarm: Swarm) -> tuple[Agents, ...]:
         return ()
     return tuple(
         other
-        for other in swarm.agents
+        for other in settings.agents
         if not other.live
         and other.program is not None
         and other is not block

@@ -89,6 +89,6 @@ def updating(checkout: Checkout) -> Iterator[Record]:
     with exclusive(checkout):
         record = read(checkout.root)
         yield record
-        # Neither a full disk nor a file name that is not Unicode may stop the swarm.
+        # Neither a full disk nor a file name that is not Unicode may stop the team.
         with suppress(OSError, UnicodeError), atomic_write(checkout.control_path(_RECORD)) as file:
             file.write(msgspec.json.encode(record))

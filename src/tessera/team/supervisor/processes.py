@@ -1,4 +1,4 @@
-"""Start, watch, restart and stop the processes of a swarm."""
+"""Start, watch, restart and stop the processes of a team."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Signals:
             signal.signal(number, handler)
 
     def any_arrived(self) -> bool:
-        """Return True if a signal has asked the swarm to stop, or to finish its running tasks and exit."""
+        """Return True if a signal has asked the team to stop, or to finish its running tasks and exit."""
         return self._has_arrived or self.stop.is_set()
 
     @contextmanager
@@ -102,7 +102,7 @@ class Signals:
 
 @contextmanager
 def only_one(path: Path) -> Iterator[None]:
-    """Context manager that locks the file `path`, so that only one swarm runs in a checkout.
+    """Context manager that locks the file `path`, so that only one team runs in a checkout.
 
     The file holds this process's id, for `tessera down`.
 

@@ -1,4 +1,4 @@
-"""The branch in which a swarm's reports look for the work that the store lists as landed."""
+"""The branch in which a team's reports look for the work that the store lists as landed."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ from tessera.landing.review import unchecked
 from tessera.library import Tessera
 from tessera.monitoring.triage.models import FoundTask
 from tessera.repository import blockers
-from tessera.repository.config import Agents, Provenance, Swarm
+from tessera.repository.config import Agents, Provenance, TeamConfig
 from tessera.repository.git.clone import SNAPSHOT_REFS
 from tessera.repository.git.repository import Repository
 from tessera.repository.spec import WorkerSpec
@@ -57,18 +57,18 @@ class TeamService:
         self._routes: list[Route] = []
         self._settings = ""  # a digest
 
-    def join(self, store: Tessera, swarm: Swarm, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
-        """Return the settings of a swarm's agent workers, so that they also take the team's tasks."""
+    def join(self, store: Tessera, settings: TeamConfig, specs: Sequence[WorkerSpec]) -> list[WorkerSpec]:
+        """Return the settings of a team's agent workers, so that they also take the team's tasks."""
         define_queue(store)
-        self._settings = digest_of(swarm)
-        if not unchecked.is_missing(swarm.landing):
+        self._settings = digest_of(settings)
+        if not unchecked.is_missing(settings.landing):
             unchecked.release(store, TEAM_LANDINGS)
-        budgets = consents.with_budget(swarm).budgets
+        budgets = consents.with_budget(settings).budgets
         root = Path(self._consent.root)
-        allowance = Allowance(Ledger(root, self._runtime), swarm.budget, False, 1, store, budgets)
+        allowance = Allowance(Ledger(root, self._runtime), settings.budget, False, 1, store, budgets)
         # This withdraws the question about a budget that has been raised, for which no worker would start.
         Approvals(store, TEAM_QUEUE, lambda _: None, self._runtime).may_start(allowance, TEAM_QUEUE)
-        block_names = {other_clones.worker_name(name, root): name for name in swarm.named_blocks}
+        block_names = {other_clones.worker_name(name, root): name for name in settings.named_blocks}
         joined = []
         for spec in specs:
             assert spec.agents is not None
@@ -83,11 +83,11 @@ class TeamService:
         self._routes += (self._route(to, spec, spec.agents) for spec in joined for to in spec.addresses)
         return joined
 
-    def lander(self, swarm: Swarm) -> WorkerSpec:
+    def lander(self, settings: TeamConfig) -> WorkerSpec:
         """Return the settings of the worker that reviews and lands the changes, in their leads' branches."""
         consent = self._consent
         root = Path(consent.root)
-        team = only_for_team(consents.with_budget(swarm))
+        team = only_for_team(consents.with_budget(settings))
         reviewers: dict[str, Agents] = {}
         for name, block in team.named_blocks.items():
             for each in (name, block.executable, ANY) if block.is_startable else ():
@@ -95,15 +95,15 @@ class TeamService:
         spec = replace(
             parts.lander_spec(team, root),
             name=other_clones.worker_name("team-landing", root),
-            forge=swarm.forge and replace(swarm.forge, pull_requests=None, issues=None),
+            forge=settings.forge and replace(settings.forge, pull_requests=None, issues=None),
             provenance=Provenance(publish=False),
             addresses=(consent.lander(), *reviewers),
             reviewers=reviewers,
         )
-        needed = {to: [reviewers.get(to, swarm.review.agent)] for to in spec.addresses}
+        needed = {to: [reviewers.get(to, settings.review.agent)] for to in spec.addresses}
         programs = [block for block in reviewers.values() if block.program]
-        if not swarm.review.agent:  # this address stands for the default review
-            needed[consent.lander(ANY)] = [*programs] if programs and swarm.review.by_default else [None]
+        if not settings.review.agent:  # this address stands for the default review
+            needed[consent.lander(ANY)] = [*programs] if programs and settings.review.by_default else [None]
         self._routes += (self._route(to, spec, block) for to, blocks in needed.items() for block in blocks)
         return spec
 
@@ -185,10 +185,10 @@ def unblocked(store: Tessera, tasks: Iterable[FoundTask]) -> Iterator[FoundTask]
             yield task
 
 
-def only_for_team(swarm: Swarm) -> Swarm:
+def only_for_team(settings: TeamConfig) -> TeamConfig:
     """Return settings whose agents take no other tasks, and use no remote."""
-    blocks = (replace(block, queue=None, queues=(TEAM_QUEUE,)) for block in swarm.agents)
-    return replace(swarm, agents=tuple(blocks), landing=replace(swarm.landing, push=None))
+    blocks = (replace(block, queue=None, queues=(TEAM_QUEUE,)) for block in settings.agents)
+    return replace(settings, agents=tuple(blocks), landing=replace(settings.landing, push=None))
 
 
 def define_queue(store: Tessera) -> None:
@@ -209,7 +209,7 @@ def taken_over(root: Path, store_url: str, runtime: Runtime) -> Iterator[TeamSer
     if not (records and consent) or consent.root != str(root):
         yield None
         return
-    _end_on_demand(records, signal.SIGTERM)  # it would mistake this swarm's workers for its own
+    _end_on_demand(records, signal.SIGTERM)  # it would mistake this team's workers for its own
     if store_id(store_url) != store_id(repository_store.recorded(records.repository) or ""):
         yield None
         return

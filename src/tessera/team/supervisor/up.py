@@ -21,7 +21,7 @@ from tessera.landing.lifecycle import tasks as landing_tasks
 from tessera.landing.merging import destinations
 from tessera.library import Tessera
 from tessera.repository.blockers import Blocked
-from tessera.repository.config import FILE, Swarm
+from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import CONTROL_DIRECTORY
 from tessera.repository.git.command import GitError
 from tessera.repository.git.repository import Repository
@@ -75,12 +75,12 @@ class Plans(Protocol):
         """Return `run` with what the applied edits have changed about it."""
 
 
-class RunningSwarm:
-    """Runs and supervises a checkout's swarm: its agent workers, merge worker and services."""
+class RunningTeam:
+    """Runs and supervises a checkout's team: its agent workers, merge worker and services."""
 
     def __init__(
         self,
-        swarm: Swarm,
+        settings: TeamConfig,
         repository: Repository,
         store: Tessera,
         env: Mapping[str, str],
@@ -92,50 +92,52 @@ class RunningSwarm:
         drain: bool = False,
         team: TeamService | None = None,
     ) -> None:
-        """Set up the swarm and create any missing queues, without starting a process.
+        """Set up the team and create any missing queues, without starting a process.
 
-        `env` is the environment for the swarm's processes, and must contain `TESSERA_STORE`. With `drain`,
-        the swarm also stops when there is nothing left to do. With `team`, its agents also take the tasks for
+        `env` is the environment for the team's processes, and must contain `TESSERA_STORE`. With `drain`,
+        the team also stops when there is nothing left to do. With `team`, its agents also take the tasks for
         which leads start agents.
 
         Raise `InvalidRequest` if another clone is working on the same queues and `swarm.toml` sets no remote
         through which the clones could share their commits, or if unfinished work is meant for another branch.
         """
-        landing = msgspec.structs.replace(swarm.landing, into=repository.target)  # the user may switch branch
+        landing = msgspec.structs.replace(
+            settings.landing, into=repository.target
+        )  # the user may switch branch
         self._repository = repository
-        self._workspaces = Workspaces.open(repository, swarm.workspace, swarm.sandbox, say)
-        self._swarm = swarm = msgspec.structs.replace(swarm, landing=landing)
+        self._workspaces = Workspaces.open(repository, settings.workspace, settings.sandbox, say)
+        self._settings = settings = msgspec.structs.replace(settings, landing=landing)
         self._store = store
         self._store_url = env["TESSERA_STORE"]
         self._advice = advice
         self._say = say
         self._runtime = runtime
-        self._polls = swarm.forge is not None and swarm.forge.is_polled
+        self._polls = settings.forge is not None and settings.forge.is_polled
         self._has_lost_forge = False
         self._define_queues()
-        last_target.require_unchanged(store, repository, swarm.queues)
+        last_target.require_unchanged(store, repository, settings.queues)
         root = repository.root
-        if not landing.push and (others := other_clones.holding_leases(store, swarm.queues, root)):
+        if not landing.push and (others := other_clones.holding_leases(store, settings.queues, root)):
             raise InvalidRequest(other_clones.explanation(others))
         workflows = [app.process(other_clones.worker_name("workflows", root), env, runtime)] if app else []
         self._app = app
         app_queues = app.start(store, say, runtime) if app else []
-        specs = parts.agent_specs(swarm, root)
-        specs = team.join(store, swarm, specs) if team else specs
+        specs = parts.agent_specs(settings, root)
+        specs = team.join(store, settings, specs) if team else specs
         self._team = team
         if team:
             team.needs_space_for(repository)
-        self._drain = Drain(store, swarm.queues, runtime, app_queues)
-        self._questions = OpenQuestions(store, [*swarm.queues, *app_queues], say)
+        self._drain = Drain(store, settings.queues, runtime, app_queues)
+        self._questions = OpenQuestions(store, [*settings.queues, *app_queues], say)
         self._serves_web_ui = not is_service(env["TESSERA_STORE"])
-        agents = sum(block.count for block in swarm.agents)
-        self._people = PeopleWatch(store, swarm.queues, root, agents, runtime, app_queues)
+        agents = sum(block.count for block in settings.agents)
+        self._people = PeopleWatch(store, settings.queues, root, agents, runtime, app_queues)
         state = repository.clone.state
         self._agents = [supervised_worker(spec, state, env, runtime) for spec in specs]
         self._drains = drain
         ends_by_itself = drain or bool(app and app.task)
-        lander_spec = msgspec.structs.replace(parts.lander_spec(swarm, root), drains=ends_by_itself)
-        lander_specs = [lander_spec, team.lander(swarm)] if team else [lander_spec]
+        lander_spec = msgspec.structs.replace(parts.lander_spec(settings, root), drains=ends_by_itself)
+        lander_specs = [lander_spec, team.lander(settings)] if team else [lander_spec]
         landers = [supervised_worker(spec, state, env, runtime) for spec in lander_specs]
         self._processes = [*self._services(env), *self._agents, *landers, *workflows]
         self._exited: set[str] = set()  # the names of processes that have not been cleaned up after
@@ -161,17 +163,17 @@ class RunningSwarm:
                 self._say(f"warning: {warning}")
         else:
             self._say(choice.TURNED_OFF)
-            if self._swarm.forge is not None and self._swarm.forge.is_polled:
+            if self._settings.forge is not None and self._settings.forge.is_polled:
                 self._say(choice.FORGE_WARNING)
-        self._clean_up_after_all()  # an earlier swarm may have been killed
-        spec = parts.lander_spec(self._swarm, self._repository.root)
+        self._clean_up_after_all()  # an earlier team may have been killed
+        spec = parts.lander_spec(self._settings, self._repository.root)
         if not Preflight(spec, self._workspaces, agreement, self._say).run(signals):
             self._say("stopped before any agent started")
             return self._drain.is_empty()
-        last_target.record(self._repository, self._swarm.queues)
+        last_target.record(self._repository, self._settings.queues)
         reporter = RunReporter(self._store, self._repository, self._advice, self._say)
         run = msgspec.structs.replace(
-            run, queues=tuple(self._swarm.queues), started_at=self._drain.started_at
+            run, queues=tuple(self._settings.queues), started_at=self._drain.started_at
         )
         run = reporter.begin(run)
         self._say(f"{STARTED}: {self._advice.command('top')}")
@@ -196,28 +198,29 @@ class RunningSwarm:
         run = plans.updated(run)
         self._clean_up_after_all()
         with suppress(OSError):  # a full disk must not prevent the summary
-            last_target.record(self._repository, self._swarm.queues, self._store.counts().as_of)
+            last_target.record(self._repository, self._settings.queues, self._store.counts().as_of)
         self._warn_of_other_clones()
         self._sync_checkout()
         with suppress(GitError, OSError):
-            sharing.reconcile(self._store, self._repository, self._swarm.queues)
+            sharing.reconcile(self._store, self._repository, self._settings.queues)
         return self._summarize(reporter, run) and not self._has_lost_forge
 
     def _define_queues(self) -> None:
-        queues = self._swarm.queues
+        queues = self._settings.queues
         polling = [queues[0] + POLLING_QUEUE_SUFFIX] if self._polls else []
         define_queues(self._store, [*queues, *map(landing_tasks.queue_for, queues), *polling])
 
     def _services(self, env: Mapping[str, str]) -> list[SupervisedProcess]:
-        swarm = self._swarm
+        settings = self._settings
         services = {}
         if self._serves_web_ui:
-            services["the web UI"] = parts.web_ui(swarm, env)
-            if swarm.port and not parts.is_free(swarm.port):
+            services["the web UI"] = parts.web_ui(settings, env)
+            if settings.port and not parts.is_free(settings.port):
                 self._say(
-                    f"the web UI cannot start, because port {swarm.port} is in use: change `port` in {FILE}"
+                    f"the web UI cannot start, because port {settings.port} is in use: "
+                    f"change `port` in {FILE}"
                 )
-        if parts.needs_wake_service(swarm, self._repository.root, env, self._runtime):
+        if parts.needs_wake_service(settings, self._repository.root, env, self._runtime):
             services["the wake service"] = ["wake", "serve"]
         env = {"TESSERA_LOG_REQUESTS": "errors", **env}  # an open page would flood the terminal
         return [
@@ -274,12 +277,12 @@ class RunningSwarm:
             return self._drain.is_empty() or self._drain.is_stuck()
 
     def _has_polled(self) -> bool:
-        """Return True if the swarm is in sync with the forge (such as GitHub), so that `--drain` may exit.
+        """Return True if the team is in sync with the forge (such as GitHub), so that `--drain` may exit.
 
         In sync means that the forge's issues have been imported as tasks, and the tasks' results have been
         posted back. Also return True if there is no forge to poll, or if polling keeps failing.
         """
-        queues = self._swarm.queues
+        queues = self._settings.queues
         if not self._polls:
             return True
         from tessera.landing import poller
@@ -310,7 +313,7 @@ class RunningSwarm:
 
     def _warn_of_other_clones(self) -> None:
         if self._repository.remote is None:
-            queues = self._swarm.queues
+            queues = self._settings.queues
             root = self._repository.root
             active = other_clones.active_since(self._store, queues, root, self._drain.started_at)
             if new := active - self._other_clones:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from tessera.core.errors import InvalidRequest
 from tessera.core.names import EFFECT_CLASSES
 from tessera.core.runtime import Runtime
-from tessera.repository.config import FILE, Agents, Swarm
+from tessera.repository.config import FILE, Agents, TeamConfig
 from tessera.repository.git import remote
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.git.command import GitError
@@ -35,24 +35,24 @@ _GITHUB_PUSH: Final = (
 )
 
 
-def require_programs(swarm: Swarm, checkout: Checkout, say: Callable[[str], object]) -> None:
-    """Raise `InvalidRequest` if an agent program or command that `swarm` uses is not installed.
+def require_programs(settings: TeamConfig, checkout: Checkout, say: Callable[[str], object]) -> None:
+    """Raise `InvalidRequest` if an agent program or command that `settings` uses is not installed.
 
     If a program needs an Agent Client Protocol adapter (an npm package), this installs the adapter.
     """
-    for warning in missing_access.all_warnings(swarm, checkout, os.environ):
+    for warning in missing_access.all_warnings(settings, checkout, os.environ):
         say(f"warning: {warning}")
-    for block in filter(None, (*swarm.agents, swarm.review.agent)):
-        require_program(block, swarm, say)
+    for block in filter(None, (*settings.agents, settings.review.agent)):
+        require_program(block, settings, say)
 
 
-def require_program(block: Agents, swarm: Swarm, say: Callable[[str], object]) -> None:
-    """Do what `require_programs` does for one of the swarm's blocks."""
+def require_program(block: Agents, settings: TeamConfig, say: Callable[[str], object]) -> None:
+    """Do what `require_programs` does for one of the team's blocks."""
     if block.live:
         from tessera.repository.sandbox.sandbox import Sandbox
         from tessera.team.agents.live import session
 
-        session.check(block.runs, Sandbox.open(swarm.sandbox, say))
+        session.check(block.runs, Sandbox.open(settings.sandbox, say))
     elif block.program is not None:
         for name in (block.program, *(one.program for one in block.fallback if one.program)):
             programs.program(name, say)
@@ -61,19 +61,23 @@ def require_program(block: Agents, swarm: Swarm, say: Callable[[str], object]) -
 
 
 def require_forge(
-    swarm: Swarm, checkout: Checkout, env: Mapping[str, str], say: Callable[[str], object], runtime: Runtime
+    settings: TeamConfig,
+    checkout: Checkout,
+    env: Mapping[str, str],
+    say: Callable[[str], object],
+    runtime: Runtime,
 ) -> None:
-    """Check that git can push, and that the token and rules of the swarm's forge allow its work.
+    """Check that git can push, and that the token and rules of the team's forge allow its work.
 
     Raise `InvalidRequest` with all problems that were found.
     """
-    forge = swarm.forge
+    forge = settings.forge
     if forge is None:
         return
     from tessera.repository.forges import access, connect
 
     require_command_outside(forge, checkout.root)
-    landing = replace(swarm.landing, sign=checkout.signs(swarm.landing.sign))
+    landing = replace(settings.landing, sign=checkout.signs(settings.landing.sign))
     problems = []
     uses_token = False
     env = {**env, **{name: checkout.git.env[name] for name in ("GIT_AUTHOR_EMAIL", "GIT_COMMITTER_EMAIL")}}
@@ -102,14 +106,14 @@ def require_forge(
         raise InvalidRequest("\n".join(problems))
 
 
-def require_agents_for(tasks: Sequence[PlannedTask], swarm: Swarm) -> None:
+def require_agents_for(tasks: Sequence[PlannedTask], settings: TeamConfig) -> None:
     """Raise `InvalidRequest` if any of `tasks` has no agent that is allowed to run it.
 
     An agent may run a task if it works on the task's queue and its `effect_classes` setting includes the
     task's level of side effects, such as `write-repo`.
     """
     for task in tasks:
-        blocks = [block for block in swarm.agents if task.request["queue"] in block.all_queues]
+        blocks = [block for block in settings.agents if task.request["queue"] in block.all_queues]
         effect = task.request.get("effect_class", "read")
         if not any(effect in (block.effect_classes or EFFECT_CLASSES) for block in blocks):
             raise InvalidRequest(

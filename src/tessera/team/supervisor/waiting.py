@@ -1,4 +1,4 @@
-"""Notice when a swarm has unfinished tasks, and only people can make progress on them."""
+"""Notice when a team has unfinished tasks, and only people can make progress on them."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class PeopleWatch:
         return True
 
     def other_questions(self) -> Iterator[Question]:
-        """Yield the swarm's open questions that belong to no coding task, such as those about its budget."""
+        """Yield the team's open questions that belong to no coding task, such as those about its budget."""
         for queue in (approvals.QUEUE, self._queues[0] + POLLING_QUEUE_SUFFIX, *self._app_queues):
             with suppress(Forbidden, NotFound, ScopeDenied):
                 for asked in blockers.all_open_questions(self._store, queue):
@@ -84,7 +84,7 @@ class PeopleWatch:
                         yield asked
 
     def _stopped_by(self, asked: Question) -> Sequence[str]:
-        """Return the swarm's queues from which agents stop claiming until a question is answered."""
+        """Return the team's queues from which agents stop claiming until a question is answered."""
         if asked.queue != approvals.QUEUE:
             return ()
         if queue := asked.subject.get("queue"):
@@ -92,7 +92,7 @@ class PeopleWatch:
         return self._queues if other_clones.is_own(asked.asked_by or "", self._root) else ()
 
     def _situation(self) -> object:
-        """Return a value that identifies what people must do, or None if the swarm does not wait for them."""
+        """Return a value that identifies what people must do, or None if the team does not wait for them."""
         store = self._store
         counts = {name: each for name, each in store.counts().queues.items() if name in self._watched}
         unfinished = sum(each.ready + each.leased + each.waiting for each in counts.values())

@@ -1,4 +1,4 @@
-"""The API key with which the user signs in to a swarm's web UI. It is renewed before it expires.
+"""The API key with which the user signs in to a team's web UI. It is renewed before it expires.
 
 This is an admin key, so it is stored outside the repository, in Tessera's state directory. The checkout has
 only a symbolic link to the key, `.tessera/key`, so copying the repository does not copy the secret.

@@ -6,7 +6,7 @@ from tessera.api.briefing.untrusted import quote
 from tessera.core.credentials.redaction import redact
 from tessera.repository.checks import known_failures
 from tessera.repository.checks.results import listed
-from tessera.repository.config import Swarm
+from tessera.repository.config import TeamConfig
 from tessera.repository.git import state_directory
 from tessera.repository.git.checkout import Checkout
 from tessera.team.started.records import Records
@@ -14,9 +14,9 @@ from tessera.team.started.verification import REPAIR
 from tessera.team.verification.settings_digest import current
 
 
-def for_change(records: Records, checkout: Checkout, swarm: Swarm, target: str) -> str:
+def for_change(records: Records, checkout: Checkout, settings: TeamConfig, target: str) -> str:
     """Return the obstacle or the tests that already fail, with the likely causes, or ""."""
-    last = current(records, swarm)
+    last = current(records, settings)
     state = state_directory.find(checkout)
     if last is None or state is None:
         return ""

@@ -15,7 +15,7 @@ from tessera.core.failures.causes import error_summary
 from tessera.core.system.child_process import ChildProcess
 from tessera.repository.checks.observation import Observation
 from tessera.repository.checks.results import CheckResult, PartResult, Status, listed
-from tessera.repository.config import Part, Swarm
+from tessera.repository.config import Part, TeamConfig
 from tessera.repository.processes import environment, strays
 from tessera.team.started.verification import Verification
 
@@ -26,19 +26,23 @@ _FOR_WORKTREES: Final = re.compile(
 )
 
 
-def is_possible(swarm: Swarm) -> bool:
+def is_possible(team_config: TeamConfig) -> bool:
     """Return True unless the check needs what Tessera gives a worktree, such as the port of its database."""
-    needs_port = any("TESSERA_PORT" in value for value in swarm.workspace.env.values())
-    return bool(swarm.landing.parts) and not needs_port and "TESSERA_" not in (swarm.landing.tests or "")
+    needs_port = any("TESSERA_PORT" in value for value in team_config.workspace.env.values())
+    return (
+        bool(team_config.landing.parts)
+        and not needs_port
+        and "TESSERA_" not in (team_config.landing.tests or "")
+    )
 
 
-def run(root: Path, swarm: Swarm, say: Callable[[str], object]) -> CheckResult:
+def run(root: Path, team_config: TeamConfig, say: Callable[[str], object]) -> CheckResult:
     """Run the check as the user would: without a sandbox, and without the setup command."""
     results = []
-    for part in swarm.landing.parts:
+    for part in team_config.landing.parts:
         own = _with_users_python(root, part)
         say(f"your checkout: running the check `{own.text}`")
-        results.append(_run_part(root, own, swarm))
+        results.append(_run_part(root, own, team_config))
     return CheckResult(tuple(results))
 
 
@@ -83,13 +87,13 @@ def _with_users_python(root: Path, part: Part) -> Part:
     return Part(part.directory, re.sub(r"(?<!\S)\.venv/bin/", prefix, part.command))
 
 
-def _run_part(root: Path, part: Part, swarm: Swarm) -> PartResult:
-    settings = swarm.workspace.env.items()
+def _run_part(root: Path, part: Part, team_config: TeamConfig) -> PartResult:
+    settings = team_config.workspace.env.items()
     variables = {name: value for name, value in settings if not _FOR_WORKTREES.search(f"{name}={value}")}
     env = environment.extended({**os.environ, "TESSERA_WORKTREE": str(root)}, variables)
-    seconds = swarm.landing.timeout_seconds
+    seconds = team_config.landing.timeout_seconds
     with tempfile.TemporaryDirectory() as scratch, tempfile.TemporaryFile() as output:
-        observation = Observation(root, part, Path(scratch).resolve(), swarm.landing.junit)
+        observation = Observation(root, part, Path(scratch).resolve(), team_config.landing.junit)
         env |= observation.start(env)
         process = ChildProcess(["/bin/sh", "-c", part.text], env=env, cwd=root, stdout=output, stderr=output)
         try:

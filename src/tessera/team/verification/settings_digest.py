@@ -7,14 +7,14 @@ import hashlib
 import msgspec
 from msgspec.structs import replace
 
-from tessera.repository.config import Swarm
+from tessera.repository.config import TeamConfig
 from tessera.repository.spec import WorkerSpec
 from tessera.team.started.records import Records
 from tessera.team.started.verification import Verification
 
 
-def digest_of(settings: Swarm | WorkerSpec) -> str:
-    """Return a digest that is the same for a swarm and its workers."""
+def digest_of(settings: TeamConfig | WorkerSpec) -> str:
+    """Return a digest that is the same for a team and its workers."""
     landing = settings.landing
     workspace = replace(settings.workspace, timeout_seconds=float(settings.workspace.timeout_seconds))
     relevant = (landing.check, landing.junit, float(landing.timeout_seconds), landing.hooks)
@@ -22,7 +22,7 @@ def digest_of(settings: Swarm | WorkerSpec) -> str:
     return hashlib.sha256(msgspec.json.encode((workspace, settings.sandbox, relevant, skips))).hexdigest()
 
 
-def current(records: Records, swarm: Swarm) -> Verification | None:
+def current(records: Records, team_config: TeamConfig) -> Verification | None:
     """Return the last verification, unless it is of other settings."""
     last = records.verification()
-    return last if last and last.settings == digest_of(swarm) else None
+    return last if last and last.settings == digest_of(team_config) else None

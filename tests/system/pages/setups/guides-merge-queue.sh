@@ -3,7 +3,7 @@ scripted_agent "sh perl -pi -e s/19/21/ tax.py test_tax.py
 say The rate is now 21%."
 team
 
-# Before the review, the reader requires one, adds an item, and starts the swarm in another terminal.
+# Before the review, the reader requires one, adds an item, and starts the team in another terminal.
 tessera() {
     if [ "$1" = review ]; then
         scripted_agent "sh echo 'Prices include 21% tax.' >> README.md"

@@ -1,5 +1,5 @@
 . "$CHECKOUT/tests/system/pages/setups/shop.sh"
-# The swarm of the reader's first terminal. Its agent asks a question, and finishes once it has the answer.
+# The team of the reader's first terminal. Its agent asks a question, and finishes once it has the answer.
 cat > swarm.toml <<'END'
 [[agents]]
 command = "sh agent.sh"
@@ -19,11 +19,11 @@ echo "- [ ] Add a product search id=search" > tasks.md
 git add .
 git commit --quiet -m "Add a plan"
 tessera up tasks.md --drain > ~/up.log 2>&1 &
-swarm=$!
-until grep -q 'Waiting for you' ~/up.log 2> /dev/null; do kill -0 $swarm; sleep 0.2; done
+team=$!
+until grep -q 'Waiting for you' ~/up.log 2> /dev/null; do kill -0 $team; sleep 0.2; done
 
 # The reader lets the work land before undoing it.
 git() {
-    if [ "$1" = revert ]; then wait $swarm; fi
+    if [ "$1" = revert ]; then wait $team; fi
     command git "$@"
 }

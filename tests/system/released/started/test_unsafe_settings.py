@@ -84,7 +84,7 @@ def test_a_team_waits_for_the_answer_and_finishes(repository, tmp_path):
         assert {"README", ".env"} & set((tmp_path / "sessions" / "files").read_text().split()) == {"README"}
 
 
-def test_a_swarm_finishes(repository, tmp_path):
+def test_a_team_finishes(repository, tmp_path):
     def enqueue(name, *steps):
         repository.run("enqueue", "tasks", "\n".join([name, *(f"> {step}" for step in steps)]), "--id", name)
 

@@ -1,1 +1,1 @@
-"""A swarm that a release left half finished."""
+"""A team that a release left half finished."""

@@ -17,7 +17,7 @@ HERE = Path(__file__).parent
 
 
 @pytest.mark.costly
-def test_a_half_finished_swarm_finishes(tmp_path):
+def test_a_half_finished_team_finishes(tmp_path):
     project, url = unpack(HERE / "ce57eb98.tar.xz", tmp_path) / "project", str(tmp_path / "tessera.db")
     env = os.environ | IDENTITY | {"XDG_STATE_HOME": str(tmp_path / "state")}
     env |= {"TESSERA_STORE": url, "TESSERA_PORT": "0"}

@@ -63,7 +63,7 @@ class Attention(attention.Report, frozen=True):
     destinations: Destinations
     agents: AgentList
     as_of: str
-    swarms: tuple[str, ...] = ()  # the names of the swarms that the key can see
+    teams: tuple[str, ...] = ()  # the names of the teams that the key can see
     stalls: Sequence[attention.Finding] = ()  # of started agents, which every page shows
     mail: Sequence[Any] = ()  # never cached, because it depends on the connection as well as the key
 
@@ -208,7 +208,7 @@ class AttentionCache:
             dismissed={name: handled.dismissed[name] for name in covered},
             destinations=await self._actions.read(request, DESTINATIONS, None),
             as_of=failures.as_of,
-            swarms=tuple(with_landings(covered)),
+            teams=tuple(with_landings(covered)),
             stalls=stalls,
         )
 

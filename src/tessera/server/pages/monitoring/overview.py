@@ -14,7 +14,7 @@ from tessera.server.pages.monitoring.attention import LABELS, ROOT_CAUSES, total
 from tessera.server.pages.monitoring.chart_page import overview_charts
 from tessera.server.pages.page_request import PageRequest, check_query
 from tessera.server.pages.periods import DAY, read_statistics, requested, stamp
-from tessera.server.pages.task_pages import swarm
+from tessera.server.pages.task_pages import team_board
 
 CAUSES_SHOWN_MAX: Final = 20
 
@@ -29,17 +29,17 @@ class Overview(Handlers):
         period = requested({}, self._actions.runtime.now_us())
         found = await read_statistics(self._actions, request, period)
         hours_today = (period.until - period.now // DAY * DAY) // period.bucket
-        polling = {name + POLLING_QUEUE_SUFFIX for name in attention.swarms}
+        polling = {name + POLLING_QUEUE_SUFFIX for name in attention.teams}
         running = [
             (worker.worker, task)
             for worker in attention.busy_workers
             for task in worker.tasks
             if task.queue not in polling
         ]
-        board = await swarm.summary(self._actions, request) if attention.swarms else None
-        # A swarm counts as the user's tasks, without their landings and rework tasks.
+        board = await team_board.summary(self._actions, request) if attention.teams else None
+        # A team counts as the user's tasks, without their landings and rework tasks.
         counted = board.states if board and board.is_complete else Counter[str]()
-        hidden = helper_queues(attention.swarms) | set(attention.swarms if counted else ())
+        hidden = helper_queues(attention.teams) | set(attention.teams if counted else ())
         plain = totals_by_state(
             {name: each for name, each in attention.health.queues.items() if name not in hidden}
         )
@@ -53,7 +53,7 @@ class Overview(Handlers):
             labels=await self._actions.read(request, LABELS, asking),
             causes=await self._actions.read(request, ROOT_CAUSES, attention.failures),
             key_remedy=REMEDY,
-            swarm=board,
+            team=board,
             jobs=(await self._actions.read(request, "team_jobs", ListTeamJobs(limit=1))).jobs,
             statistics=found,
             charts=overview_charts(found, period),

@@ -1,4 +1,4 @@
-"""Add a task in words, at `/admin/add-task` or on the swarm's board."""
+"""Add a task in words, at `/admin/add-task` or on the team's board."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class AddTask(Handlers):
         queue = new_queue or request.form_value("queue")
         try:
             recipient = await self._recipient(request)
-            # The swarm's workers take no task that is for an agent, so that is a task in words.
+            # The team's workers take no task that is for an agent, so that is a task in words.
             kind = None if recipient else allowed.kinds.get(queue)
             task = _task(request, queue, kind or text_tasks.DEFAULT_KIND, recipient)
             if queue not in allowed.kinds:
@@ -48,7 +48,7 @@ class AddTask(Handlers):
         self._attention.invalidate(request)
         if task.kind == CODING_KIND:
             shown = queue if request.form_value("only") else None
-            return redirect(path_of("admin", "swarm", queue=shown, added=added.task_id))
+            return redirect(path_of("admin", "team", queue=shown, added=added.task_id))
         return redirect(path_of("admin", "tasks", added.task_id, did="added"))
 
     async def _destinations(self, request: PageRequest) -> Destinations:
@@ -102,7 +102,7 @@ def _task(request: PageRequest, queue: str, kind: str, recipient: str | None) ->
     words = request.form_value("text").replace("\r\n", "\n").strip()
     fields = text_tasks.fields(words)
     if kind == CODING_KIND:
-        del fields["labels"]  # a swarm's runners read JSON
+        del fields["labels"]  # a team's runners read JSON
     submitted = strict_json([request.form_value("form"), request.form_value("seen"), queue, words, recipient])
     task_id = f"web-{hashlib.sha256(submitted).hexdigest()[:12]}"
     body = strict_json({"queue": queue, "kind": kind, "task_id": task_id, "recipient": recipient, **fields})

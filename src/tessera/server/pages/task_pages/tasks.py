@@ -129,18 +129,18 @@ class Tasks(RetryHandlers):
         shown = {task.task_id: _shown_state(task, details.get(task.task_id)) for task in found.tasks}
         if is_complete and not has_history:
             counts = dict.fromkeys(STATES, 0) | Counter(shown.values())
-        swarms = (await self._attention.summary(request)).swarms
-        swarm_queues = {name + suffix for name in swarms for suffix in ("", LANDING_QUEUE_SUFFIX)}
+        teams = (await self._attention.summary(request)).teams
+        coding_queues = {name + suffix for name in teams for suffix in ("", LANDING_QUEUE_SUFFIX)}
         return await self._attention.page(
             request,
             "tasks.html",
             status,
             is_folded=is_folded,
-            has_swarm=given["queue"] in swarm_queues if "queue" in given else bool(swarms),
+            has_team=given["queue"] in coding_queues if "queue" in given else bool(teams),
             internal={
                 task.task_id: "landing" if task.queue.endswith(LANDING_QUEUE_SUFFIX) else "repair"
                 for task in found.tasks
-                if task.queue in swarm_queues and original_id(task.task_id) != task.task_id
+                if task.queue in coding_queues and original_id(task.task_id) != task.task_id
             },
             found=found,
             details=details,

@@ -2,7 +2,7 @@
 
 Each socket is tied to one lease. A process that connects to the socket can act only on that lease's task.
 
-Why: docs/decisions/swarm.md#an-agents-authority-is-its-own-task
+Why: docs/decisions/coding-agents.md#an-agents-authority-is-its-own-task
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Work out what an agent may spend under its repository's daily budget and its queue's budget.
 
-Why: docs/decisions/swarm.md#one-daily-budget
+Why: docs/decisions/coding-agents.md#one-daily-budget
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Keep what a repository's agents have spent today, and what is set aside for those that are running.
 
-The ledger is a file, because a repository's team, swarm and planner may use different stores, or none.
+The ledger is a file, because started agents, `tessera up` and the planner may use different stores.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Most programs report as they go, and stop at the first report after which nothing is left. Claude Code reports
 its cost only after a turn, so a part of what remains is reserved for it, at which it stops by itself.
 
-Why: docs/decisions/swarm.md#one-daily-budget
+Why: docs/decisions/coding-agents.md#one-daily-budget
 """
 
 from __future__ import annotations

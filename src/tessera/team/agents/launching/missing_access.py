@@ -11,7 +11,7 @@ from typing import Final
 
 from tessera.agent_programs import PROGRAMS, claude, opencode
 from tessera.core.text.safe_text import visible
-from tessera.repository.config import FILE, Swarm
+from tessera.repository.config import FILE, TeamConfig
 from tessera.repository.git.checkout import Checkout
 from tessera.repository.hosts import AllowList
 from tessera.repository.processes import program_settings
@@ -25,30 +25,30 @@ _AWS: Final = (
 )
 
 
-def all_warnings(swarm: Swarm, checkout: Checkout, environ: Mapping[str, str]) -> list[str]:
+def all_warnings(team_config: TeamConfig, checkout: Checkout, environ: Mapping[str, str]) -> list[str]:
     """Return the warnings about the agents' models and about their MCP servers."""
-    return [*warnings(swarm, environ), *of_mcp_servers(swarm, checkout, environ)]
+    return [*warnings(team_config, environ), *of_mcp_servers(team_config, checkout, environ)]
 
 
-def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
+def warnings(team_config: TeamConfig, environ: Mapping[str, str]) -> Iterator[str]:
     """Yield a warning if the sandbox hides a login, cloud credentials or a proxy that agents seem to need.
 
     They are not passed in automatically, because they give access to more than the model.
     """
-    sandbox = swarm.sandbox
+    sandbox = team_config.sandbox
     if not sandbox.enabled:
         return
-    if sys.platform == "darwin" and _needs_keychain(swarm, {**environ, **swarm.workspace.env}):
+    if sys.platform == "darwin" and _needs_keychain(team_config, {**environ, **team_config.workspace.env}):
         yield claude.KEYCHAIN_ADVICE
-    logins = opencode.stored_logins(environ) if opencode.OPENCODE.name in _executables(swarm) else {}
+    logins = opencode.stored_logins(environ) if opencode.OPENCODE.name in _executables(team_config) else {}
     if hidden := ", ".join(name for name, login in logins.items() if login["type"] != "key"):
         yield (
             f"in the sandbox, opencode 2 cannot use your login to {hidden}. Give it an API key with"
             f" `opencode auth login`, or set `enabled = false` under [sandbox] in {FILE}"
         )
-    names, paths = _cloud_credentials(swarm, {**environ, **swarm.workspace.env})
+    names, paths = _cloud_credentials(team_config, {**environ, **team_config.workspace.env})
     names += _PROXIES if sandbox.network == "open" else ()  # otherwise Tessera's own proxy connects
-    passed = {*variables.inherited(environ, sandbox.env), *swarm.workspace.env}
+    passed = {*variables.inherited(environ, sandbox.env), *team_config.workspace.env}
     names = [name for name in dict.fromkeys(names) if name in environ and name not in passed]
     readable = [Path(path).expanduser() for path in (*sandbox.read, *sandbox.write)]
     paths = [
@@ -64,15 +64,15 @@ def warnings(swarm: Swarm, environ: Mapping[str, str]) -> Iterator[str]:
         )
 
 
-def of_mcp_servers(swarm: Swarm, checkout: Checkout, environ: Mapping[str, str]) -> Iterator[str]:
+def of_mcp_servers(team_config: TeamConfig, checkout: Checkout, environ: Mapping[str, str]) -> Iterator[str]:
     """Yield a warning if the sandbox hides the files or blocks the hosts of the user's MCP servers."""
-    sandbox = swarm.sandbox
+    sandbox = team_config.sandbox
     if not sandbox.enabled:
         return
-    detected = allowed_hosts.preview(checkout, swarm.workspace) if sandbox.network == "packages" else ()
+    detected = allowed_hosts.preview(checkout, team_config.workspace) if sandbox.network == "packages" else ()
     allowed = None if sandbox.network == "open" else AllowList.of([*detected, *sandbox.listed_hosts])
     granted = [checkout.root / os.path.expanduser(path) for path in (*sandbox.read, *sandbox.write)]
-    if needs := list(mcp_servers.unmet(_executables(swarm), checkout, environ, granted, allowed)):
+    if needs := list(mcp_servers.unmet(_executables(team_config), checkout, environ, granted, allowed)):
         names = ", ".join(dict.fromkeys(visible(each.server) for each in needs))
         lines = _line("read", sandbox.read, [path for each in needs for path in each.paths])
         lines += _line("hosts", sandbox.hosts, [host for each in needs for host in each.hosts])
@@ -86,25 +86,25 @@ def _line(setting: str, old: Sequence[str], new: Sequence[str]) -> str:
     return f"\n  {setting} = {json.dumps([*dict.fromkeys([*old, *new])], ensure_ascii=False)}" if new else ""
 
 
-def _executables(swarm: Swarm) -> set[str]:
-    blocks = list(filter(None, (*swarm.agents, swarm.review.agent)))
+def _executables(team_config: TeamConfig) -> set[str]:
+    blocks = list(filter(None, (*team_config.agents, team_config.review.agent)))
     commands = [block.runs for block in blocks] + [one.program for block in blocks for one in block.fallback]
     return {Path(command.split()[0]).name for command in commands if command}
 
 
-def _needs_keychain(swarm: Swarm, environ: Mapping[str, str]) -> bool:
-    """Return True if the swarm may run Claude Code, which has no login that a sandbox can get."""
-    if claude.CLAUDE.name not in _executables(swarm):
+def _needs_keychain(team_config: TeamConfig, environ: Mapping[str, str]) -> bool:
+    """Return True if the team may run Claude Code, which has no login that a sandbox can get."""
+    if claude.CLAUDE.name not in _executables(team_config):
         return False
     settings = program_settings.read(claude.CLAUDE, environ)
     return claude.needs_keychain(settings, program_settings.variables(claude.CLAUDE, settings, environ))
 
 
-def _cloud_credentials(swarm: Swarm, environ: Mapping[str, str]) -> tuple[list[str], list[str]]:
+def _cloud_credentials(team_config: TeamConfig, environ: Mapping[str, str]) -> tuple[list[str], list[str]]:
     """Return the variables and paths with the agents' cloud credentials and client certificates."""
     names: list[str] = []
     paths: list[str] = []
-    for block in filter(None, (*swarm.agents, swarm.review.agent)):
+    for block in filter(None, (*team_config.agents, team_config.review.agent)):
         if program := PROGRAMS.get(block.executable):
             settings = program_settings.read(program, environ)
             seen = program_settings.variables(program, settings, environ)

@@ -1,6 +1,6 @@
 """Choose the reviewer of a lead's change for which none is named.
 
-Why: docs/decisions/team.md#a-lead-starts-the-swarms-agents
+Why: docs/decisions/team.md#a-lead-starts-the-teams-agents
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decide what follows an agent's turn: the task's result, another prompt, or a question to a person.
 
-Why: docs/decisions/swarm.md#an-agent-reports-its-outcome
+Why: docs/decisions/coding-agents.md#an-agent-reports-its-outcome
 """
 
 from __future__ import annotations

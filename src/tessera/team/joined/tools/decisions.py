@@ -39,11 +39,11 @@ async def execute(agent: AgentSession, session: JoinedSession, tool: Tool, argum
                 "which asks them.",
             )
     for queue in await _queues(agent, arguments) - {*session.member.queues}:
-        if queue == TEAM_QUEUE and queue in await asyncio.to_thread(_swarm_queues, session.store()):
+        if queue == TEAM_QUEUE and queue in await asyncio.to_thread(_coding_queues, session.store()):
             raise Forbidden(f"only started agents work in the queue {queue}", next="Use delegate's worktree.")
         if queue == LIMITS_QUEUE or await asyncio.to_thread(_is_helper_queue, session.store(), queue):
             raise Forbidden(
-                f"only the swarm works on the tasks of the queue {queue}, which hold people's approvals",
+                f"only the team works on the tasks of the queue {queue}, which hold people's approvals",
                 next="Do not retry. If one of them waits for the user, ask them to run: tessera answer",
             )
     return await agent.execute(tool, arguments)
@@ -78,12 +78,12 @@ async def _is_for_person(agent: AgentSession, asked: Question) -> bool:
     return is_for_person(asked.purpose, asked.subject, is_delegated=bool(sender_of(task.labels)))
 
 
-def _swarm_queues(store: Tessera) -> list[str]:
+def _coding_queues(store: Tessera) -> list[str]:
     return with_landings({each.name for each in store.queues()})
 
 
 def _is_helper_queue(store: Tessera, queue: str) -> bool:
-    return queue in helper_queues(_swarm_queues(store))
+    return queue in helper_queues(_coding_queues(store))
 
 
 async def _queues(agent: AgentSession, arguments: dict[str, Any]) -> set[str]:

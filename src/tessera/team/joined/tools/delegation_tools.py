@@ -1,4 +1,4 @@
-"""The tools with which a joined agent gives tasks to its peers. They are named like those for a swarm."""
+"""The tools with which a joined agent gives tasks to its peers. They are named like those for a team."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A swarm of shell scripts that lands through pull requests, and runs in the test's process."""
+"""A team of shell scripts that lands through pull requests, and runs in the test's process."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tessera.repository.spec import WorkerSpec
 from tessera.team.supervisor.lander import create_worker
 from tests.repository.forges.team import Json, Team
 from tests.support.team.project import Project
-from tests.support.team.shell_swarm import QUEUE, QUEUES, Swarm
+from tests.support.team.shell_workers import QUEUE, QUEUES, Workers
 from tests.system.agents.waiting import until
 
 SOON_US = 10 * SECOND_US  # a landing with a longer delay runs only if the watcher wakes it
@@ -40,16 +40,16 @@ def skipping_sleeps() -> Runtime:
     )
 
 
-class ForgeSwarm(Swarm):
+class ForgeWorkers(Workers):
     """A project whose remote is a team's repository, which must not be protected yet.
 
     Attributes:
         landing: The settings of the `[landing]` section.
         rules: The settings of the `[forge.pull_requests]` section, or None to land without them.
         label: The label of the issues that become tasks, or None.
-        url: The address at which the swarm reaches the forge's API.
+        url: The address at which the team reaches the forge's API.
         lander_store: The store with the key of the lander and the watcher.
-        messages: Everything that the swarm has printed.
+        messages: Everything that the team has printed.
     """
 
     def __init__(self, project: Project, team: Team) -> None:
@@ -116,7 +116,7 @@ class ForgeSwarm(Swarm):
         return number, task_id
 
     def posts(self, number: int) -> list[str]:
-        """Return the swarm's comments on an issue or a pull request."""
+        """Return the team's comments on an issue or a pull request."""
         return [
             each["body"] for each in self.team.comments(number) if each["body"].startswith("<!-- tessera")
         ]
@@ -142,7 +142,7 @@ class ForgeSwarm(Swarm):
 
     def run_until(self, condition: Callable[[], object], *, agents: bool = True) -> None:
         """Run at least one step, and more until a condition holds."""
-        until(lambda: self.step(agents=agents) or condition(), "the swarm")
+        until(lambda: self.step(agents=agents) or condition(), "the team")
 
     def status(self, task_id: str) -> str:
         """Return what a task's pull request waits for, or else how far the task has come."""

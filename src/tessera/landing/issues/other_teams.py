@@ -1,6 +1,6 @@
 """Leave an issue alone while it has a pull request that Tessera opened from another store.
 
-That pull request is not adopted. The other swarm may still be running, and only its store knows which
+That pull request is not adopted. The other team may still be running, and only its store knows which
 comments, reviews and approvals the work has had.
 """
 
@@ -24,7 +24,7 @@ _KEY: Final = "elsewhere"
 
 
 @dataclass
-class OtherSwarms:
+class OtherTeams:
     """Finds other stores' pull requests. Each poll uses a new instance, which lists them at most once."""
 
     forge: Forge
@@ -37,7 +37,7 @@ class OtherSwarms:
         own = self._own_branches(number, ended) if found else set()
         for pull in (each for each in found if each.branch not in own):
             why = (
-                f"Tessera has already opened {pull.url} for it, from another clone or store. Only the swarm"
+                f"Tessera has already opened {pull.url} for it, from another clone or store. Only the team"
                 " there passes comments on to an agent. Otherwise merge that pull request yourself, or close"
                 " it to have the issue done again."
             )

@@ -91,15 +91,15 @@ def test_ten_tasks_become_ten_branches(home: Home, model: Model) -> None:
     home.env["TESSERA_PORT"] = "0"
     (home.project / "tasks.md").write_text(TASKS)
     home.run("tessera", "init", "--no-sandbox", "--agent", "claude", "--agent", "codex", "--check", CHECK)
-    swarm = home.start("tessera", "up", "tasks.md", "--drain")
+    workers = home.start("tessera", "up", "tasks.md", "--drain")
     until((home.project / "tessera.db").exists, "the store")
     with tessera.open(str(home.project / "tessera.db")) as store:
         (question,) = until(lambda: store.questions(open=True).questions, "the question")
         assert "seven.txt" in question.question
         store.answer(question.question_id, "allow")
         with suppress(TimeoutExpired):
-            swarm.wait(400)
-        assert swarm.returncode == 0, (home.path / "log").read_text()
+            workers.wait(400)
+        assert workers.returncode == 0, (home.path / "log").read_text()
         assert [task.brief["do"][:5] for task in store.tasks("tasks").tasks if task.failures] == ["Crash"]
         landed = [task.task_id for task in store.tasks("tasks.landing", "done").tasks]
         results = [store.results(task)[0].output for task in landed]

@@ -1,4 +1,4 @@
-"""A swarm whose agent program already has project settings, and a service from `tessera mcp install`."""
+"""A team whose agent program already has project settings, and a service from `tessera mcp install`."""
 
 from __future__ import annotations
 

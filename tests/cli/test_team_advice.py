@@ -22,8 +22,8 @@ count = 2
 """
 
 
-def test_missing_swarm_store_suggests_up(tmp_path: Path) -> None:
-    """A missing swarm store points to `tessera up`, which creates it with its queues."""
+def test_missing_team_store_suggests_up(tmp_path: Path) -> None:
+    """A missing team store points to `tessera up`, which creates it with its queues."""
     cli = Cli(str(tmp_path / "tessera.db"))
     stderr = cli("open", "claude-1", code=1).stderr
     assert "not_found: there is no store at" in stderr
@@ -36,7 +36,7 @@ def test_missing_swarm_store_suggests_up(tmp_path: Path) -> None:
     assert "queues define" in cli("top", "--store", "other.db", code=1).stderr
 
 
-def test_waking_a_swarm_agent_gets_a_hint(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_waking_a_team_agent_gets_a_hint(cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An agent's name is not a repository, so the hint suggests neither a service nor gita."""
     cli.env |= {"TESSERA_WAKE_SOCKET": str(tmp_path / "none"), "TESSERA_WAKE_GITA_DIR": str(tmp_path)}
     (tmp_path / "swarm.toml").write_text(AGENTS)

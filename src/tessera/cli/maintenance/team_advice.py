@@ -41,13 +41,13 @@ def added_to(diagnosis: Diagnosis, url: str, directory: Path) -> Diagnosis:
         advice = [unused if (one.subject, one.level) == ("file", "act") else one for one in advice]
     file = checkout.root / config.FILE
     try:
-        swarm = config.read(file)
+        team_config = config.read(file)
     except (InvalidRequest, OSError) as error:
         advice.append(Advice("swarm", "act" if file.exists() else "note", str(error), f"fix {config.FILE}"))
     else:
-        advice += _of_sandbox(checkout, swarm.sandbox)
+        advice += _of_sandbox(checkout, team_config.sandbox)
         if diagnosis.times is not None:  # the store is sound, and opening it will not upgrade it
-            advice += _of_blocked_tasks(url, swarm.queues)
+            advice += _of_blocked_tasks(url, team_config.queues)
     return replace(diagnosis, ok=all(one.level != "act" for one in advice), advice=advice)
 
 

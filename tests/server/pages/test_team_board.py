@@ -1,4 +1,4 @@
-"""The swarm board and the pages of its cards."""
+"""The team board and the pages of its cards."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from tessera.landing.lifecycle.pull_request_state import Awaited
 from tessera.server.pages.templates_rendering import path_of
 from tests.server.pages.ui_client import Page, UiClient
 from tests.server.running import RunningService
-from tests.support.swarm_store import SampleSwarm, fill
+from tests.support.team_store import SampleTeam, fill
 
-ADD = "/admin/swarm/tasks"
+ADD = "/admin/team/tasks"
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ def store(service: RunningService) -> Iterator[tessera.Tessera]:
 
 def columns(ui: UiClient, queue: str, query: str = "") -> dict[str, list[str]]:
     """Return the text of each card by stage, without empty stages."""
-    html = ui.http.get(f"/admin/swarm?queue={queue}{query}").text
+    html = ui.http.get(f"/admin/team?queue={queue}{query}").text
     return {
         stage: [" ".join(Page(card).text.split()) for card in cards]
         for stage, body in re.findall(r'<section class="stage is-([a-z-]+)"(.*?)</section>', html, re.DOTALL)
@@ -49,7 +49,7 @@ def test_each_task_has_one_card_in_its_stage(
     fill(store, queue, 30)
     ui = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
 
-    page = ui.get("/admin/swarm")
+    page = ui.get("/admin/team")
     found = columns(ui, queue)
     assert "11 of 30 landed" in page.text
     assert "1 review needs you" in page.text
@@ -58,7 +58,7 @@ def test_each_task_has_one_card_in_its_stage(
         **{"queued": 6, "blocked": 3, "working": 4, "needs-you": 1, "failed": 1},
         **{"in-review": 2, "checking": 2, "landed": 10},
     }
-    assert "/admin/swarm?stage=landed" in links(page)
+    assert "/admin/team?stage=landed" in links(page)
     assert len(columns(ui, queue, "&stage=landed")["landed"]) == 11
     assert "Waits for Move the settings to TOML, which failed" in found["blocked"][0]
     assert "Waits for Write the login page" in found["blocked"][1]
@@ -69,7 +69,7 @@ def test_each_task_has_one_card_in_its_stage(
     total = store.costs(queue).total_usd
     assert f"${total:.2f} spent" in page.text
     assert "https://forge.example/pulls/214" in links(page)
-    assert not [form for form in page.forms if form["action"].startswith("/admin/swarm")]
+    assert not [form for form in page.forms if form["action"].startswith("/admin/team")]
     ui.post(ADD, {**page.form("/admin/sign-out"), "queue": queue, "text": "Fix it"}, 403)
 
     landed = ui.get(f"{ADD}/land:{queue}-4").text
@@ -86,24 +86,24 @@ def test_each_task_has_one_card_in_its_stage(
 
     for queues in ([queue], [service.queue(f"{queue}-other")]):
         outsider = ui_client(service.key(queues=queues), "/admin")
-        assert "Fix the parser" not in outsider.get("/admin/swarm").text
-        assert "/admin/swarm" not in links(outsider.get("/admin"))
-        outsider.get(f"/admin/swarm?queue={queue}", 404)
+        assert "Fix the parser" not in outsider.get("/admin/team").text
+        assert "/admin/team" not in links(outsider.get("/admin"))
+        outsider.get(f"/admin/team?queue={queue}", 404)
         assert outsider.http.get(f"{ADD}/{queue}-1").status_code in (403, 404)
     of_other_kind = ui_client(service.key(queues=[queue, f"{queue}.landing"], kinds=["docs"]), "/admin")
     assert columns(of_other_kind, queue) == {}
     for query in ("stage=nothing", "page=0"):
-        ui.get(f"/admin/swarm?{query}", 400)
+        ui.get(f"/admin/team?{query}", 400)
 
 
 def test_a_landing_that_is_worth_reading(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm = SampleSwarm(store, queue)
+    workers = SampleTeam(store, queue)
     ui = ui_client(service.admin, "/admin")
     excerpt = Excerpt("Changes a test", "test_tax.py", "-assert tax == 2\n+assert tax <b> 3")
-    task_id = swarm.start(swarm.add("Fix it"))
-    swarm.submit(swarm.finish(task_id), Landed("abc", "main", "b", worth_reading=(excerpt,)))
+    task_id = workers.start(workers.add("Fix it"))
+    workers.submit(workers.finish(task_id), Landed("abc", "main", "b", worth_reading=(excerpt,)))
     assert "Worth reading" in columns(ui, queue)["landed"][0]
     page = ui.get(f"{ADD}/{task_id}").text
     assert all(text in page for text in (excerpt.reason, excerpt.place, *excerpt.lines.splitlines()))
@@ -112,7 +112,7 @@ def test_a_landing_that_is_worth_reading(
 def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm = SampleSwarm(store, queue)
+    workers = SampleTeam(store, queue)
     ui = ui_client(service.admin, "/admin")
     issue = {"repository": "acme/app", "number": 7, "url": "https://forge.example/7"}
     task_id = f"{queue}-1"
@@ -123,20 +123,20 @@ def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(
         task_id=task_id,
         title="Fix it",
     )
-    swarm.submit(swarm.finish(swarm.start(task_id)), {"landed": None, "branch": "b", "why": "closed"})
+    workers.submit(workers.finish(workers.start(task_id)), {"landed": None, "branch": "b", "why": "closed"})
     returned = {"branch": "b", "commit": "abcd", "times": 1, "task": task_id, "causes": ["resumed"]}
     resumed = store.enqueue(
         queue=queue, kind="code", brief={"not_landed": returned}, task_id=f"again1:{task_id}"
     )
     record = Record("tessera-pr/fix-it", 12, "https://forge.example/pulls/12")
     saved = Publication(record, Awaited.CI, detail="ci/test has not reported")
-    landing = swarm.finish(swarm.start(resumed), pull_request=saved)
+    landing = workers.finish(workers.start(resumed), pull_request=saved)
     store.release(landing, store.task(landing).fencing_token, 3_600)
     store.enqueue(
         queue=queue, kind="code", title="Other", brief={"forge_issue": issue | {"url": "javascript:x"}}
     )
 
-    board = ui.get(f"/admin/swarm?queue={queue}")
+    board = ui.get(f"/admin/team?queue={queue}")
     page = ui.get(f"{ADD}/{task_id}")
     for each in (board, page):
         assert "waiting for CI: ci/test has not reported" in each.text
@@ -150,7 +150,7 @@ def test_a_card_shows_its_issue_its_branch_and_what_it_waits_for(
 def test_the_questions_of_the_forge_poller_need_attention(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    SampleSwarm(store, queue)
+    SampleTeam(store, queue)
     store.define_queue(f"{queue}.forge")
     task_id = store.enqueue(queue=f"{queue}.forge", kind="poll", brief={})
     token = store.claim(f"{queue}.forge", "lander").fencing_token
@@ -165,7 +165,7 @@ def test_the_questions_of_the_forge_poller_need_attention(
     paths = [f"/work/questions/{each.question_id}" for each in store.questions(task_id).questions]
     ui = ui_client(service.key(queues=[queue, f"{queue}.landing", f"{queue}.forge"]), "/admin")
 
-    for page in (ui.get("/admin"), ui.get("/admin/swarm")):
+    for page in (ui.get("/admin"), ui.get("/admin/team")):
         assert all(text in page.text for text in ("Token rejected", "Cancel 20 tasks?"))
         assert {*paths} <= {*links(page)}
     for command in ("status", "top"):
@@ -173,18 +173,18 @@ def test_the_questions_of_the_forge_poller_need_attention(
         attention = output.partition("Needs attention")[2].partition("\nRunning")[0]
         assert all(text in attention for text in ("Token rejected", "Cancel 20 tasks?"))
     outsider = ui_client(service.key(queues=[queue, f"{queue}.landing"]), "/admin")
-    assert "Token rejected" not in outsider.get("/admin/swarm").text
+    assert "Token rejected" not in outsider.get("/admin/team").text
     assert "cancel" in [button.get("value", "").strip('"') for button in ui.get(paths[1]).named("button")]
     store.cancel(task_id, "stopped")
-    assert "Token rejected" not in ui.get("/admin/swarm").text
+    assert "Token rejected" not in ui.get("/admin/team").text
 
 
 def test_a_task_is_added_once_as_the_cli_would_add_it(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    SampleSwarm(store, queue)
+    SampleTeam(store, queue)
     ui = ui_client(service.admin, "/admin")
-    board = f"/admin/swarm?queue={queue}"
+    board = f"/admin/team?queue={queue}"
     form = {**ui.get(board).form(ADD), "text": "Fix the <b>build</b>\r\nIt fails on main."}
     ui.post(ADD, form)
     ui.post(ADD, form)
@@ -205,15 +205,15 @@ def test_a_task_is_added_once_as_the_cli_would_add_it(
 def test_a_task_without_changes_is_decided_on_its_page(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm = SampleSwarm(store, queue)
+    workers = SampleTeam(store, queue)
     ui = ui_client(service.admin, "/admin")
-    tasks = {decision: swarm.start(swarm.add(decision)) for decision in ("accept", "refuse")}
-    landings = {decision: swarm.ask_for_acceptance(task_id) for decision, task_id in tasks.items()}
+    tasks = {decision: workers.start(workers.add(decision)) for decision in ("accept", "refuse")}
+    landings = {decision: workers.ask_for_acceptance(task_id) for decision, task_id in tasks.items()}
     for decision, task_id in tasks.items():
-        action = path_of("admin", "swarm", "tasks", landings[decision], decision)
+        action = path_of("admin", "team", "tasks", landings[decision], decision)
         ui.post(action, ui.get(f"{ADD}/{task_id}").form(action))
         assert [asked.answer for asked in store.questions(landings[decision]).questions] == [decision]
-    lease = store.claim(swarm.landings, "lander")
+    lease = store.claim(workers.landings, "lander")
     store.submit(lease.task_id, lease.fencing_token, {"landed": None, "accepted_by": "maintainer"}, queue)
     assert "accepted by" in ui.get(f"{ADD}/{tasks['accept']}").text
 
@@ -222,10 +222,10 @@ def test_a_task_without_changes_is_decided_on_its_page(
 def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm = SampleSwarm(store, queue)
+    workers = SampleTeam(store, queue)
     ui = ui_client(service.admin, "/admin")
-    failed = swarm.fail(swarm.start(swarm.add("Fail")), "out of memory")
-    blocked = swarm.block(swarm.add("Follow", [failed]), failed)
+    failed = workers.fail(workers.start(workers.add("Fail")), "out of memory")
+    blocked = workers.block(workers.add("Follow", [failed]), failed)
     assert "needs a task that failed" not in ui.get(f"/work?queue={queue}").text
     assert f"/work/tasks/{blocked}" in links(ui.get(f"{ADD}/{blocked}"))
     ui.get(f"/work/tasks/{blocked}")
@@ -242,9 +242,9 @@ def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
     assert act(failed, "cancel") == {"cancelled": 2}
     assert act(failed, "retry") == {"queued": 1, "cancelled": 1}
     (current,) = store.tasks(queue, "ready").tasks
-    swarm.publish(swarm.start(current.task_id), Awaited.REVIEW, "javascript:alert(1)")
+    workers.publish(workers.start(current.task_id), Awaited.REVIEW, "javascript:alert(1)")
     assert list(columns(ui, queue)) == ["in-review", "cancelled"]
-    assert "javascript:" not in ui.http.get(f"{ADD}/{failed}").text + ui.http.get("/admin/swarm").text
+    assert "javascript:" not in ui.http.get(f"{ADD}/{failed}").text + ui.http.get("/admin/team").text
     assert act(failed, "cancel") == {"cancelled": 2}
     assert act(failed, "retry") == {"checking": 1, "cancelled": 1}
 
@@ -252,9 +252,9 @@ def test_a_card_stays_one_card_when_it_is_retried_and_cancelled(
 def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
     service: RunningService, store: tessera.Tessera, queue: str, ui_client: Callable[..., UiClient]
 ) -> None:
-    swarm = SampleSwarm(store, queue)
+    workers = SampleTeam(store, queue)
     ui = ui_client(service.admin, "/admin")
-    task_id = swarm.start(swarm.add("Indent it"))
+    task_id = workers.start(workers.add("Indent it"))
     path = f"{ADD}/{task_id}"
     task_page = f"/admin/tasks/{task_id}"
     token = store.task(task_id).fencing_token
@@ -265,7 +265,7 @@ def test_an_agent_gets_a_message_and_a_landed_task_is_redone(
     ui.post(f"{task_page}/note", form | {"text": "And sort it."})
     assert re.search(r"\(person\).*Use <tabs>\..*And sort it", ui.get(path).text, re.DOTALL)
 
-    swarm.land(task_id)
+    workers.land(task_id)
     assert "tessera retry" in ui.post(f"{path}/tell", form, 409).text
     ui.send(path, f"{path}/redo", text="Use spaces.")
     assert "Use spaces." in str(store.task(f"again1:{task_id}").brief)

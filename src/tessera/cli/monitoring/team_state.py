@@ -13,15 +13,15 @@ if TYPE_CHECKING:
     from tessera.team.supervisor.report import Report
 
 
-class SwarmState(Struct, frozen=True):
-    """The state of a store's swarms. The defaults describe a store that has none.
+class TeamState(Struct, frozen=True):
+    """The state of a store's teams. The defaults describe a store that has none.
 
     Attributes:
-        states: For each swarm's queue, the number of the user's tasks by the nearest state of a plain task.
+        states: For each team's queue, the number of the user's tasks by the nearest state of a plain task.
         own_ids: The user's task for each round or landing.
         blocked_tasks: The number of tasks that a failed dependency blocks.
         idle: Live sessions without a task, and paused accounts.
-        tallies: Further lines of the headline, for the swarms that `report` does not cover.
+        tallies: Further lines of the headline, for the teams that `report` does not cover.
         reviews: Pull requests that wait for a person.
     """
 

@@ -1,4 +1,4 @@
-"""Put a swarm's tasks into a store as its agents and its lander would, without a repository."""
+"""Put a team's tasks into a store as its agents and its lander would, without a repository."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ SAMPLE_SECONDS = 2_780
 _APPROVAL = Verdict("approve", "The fix is correct.", (Comment("src/parser.py", 11, "Covered by the test."),))
 
 
-class SampleSwarm:
+class SampleTeam:
     """Takes tasks through their stages. Each task must leave the ready state before the next is added."""
 
     def __init__(self, store: Tessera, queue: str) -> None:
@@ -198,7 +198,7 @@ class SampleSwarm:
 
 
 def fill(store: Tessera, queue: str = "tasks", count: int = SAMPLE_TASKS) -> None:
-    """Create a swarm with tasks in every column. Of the tasks beyond the first 24, half have landed."""
+    """Create a team with tasks in every column. Of the tasks beyond the first 24, half have landed."""
     for _ in activity(store, queue, count):
         pass
 
@@ -208,37 +208,37 @@ def activity(store: Tessera, queue: str = "tasks", count: int = SAMPLE_TASKS) ->
 
     The steps of 24 tasks take `SAMPLE_SECONDS`.
     """
-    swarm, extra = SampleSwarm(store, queue), max(0, count - SAMPLE_TASKS)
+    workers, extra = SampleTeam(store, queue), max(0, count - SAMPLE_TASKS)
 
     def started(text: str, progress: str = "working", fraction: float | None = None) -> str:
-        return swarm.start(swarm.add(text), progress, fraction)
+        return workers.start(workers.add(text), progress, fraction)
 
     for title in (*(f"Add type hints to module {number}" for number in range(extra // 2)), *LANDED):
         task_id = started(title)
         yield 250
-        swarm.land(task_id)
+        workers.land(task_id)
         yield 30
-    failed = swarm.fail(started("Move the settings to TOML"), "2 tests of test_settings.py fail")
-    swarm.block(swarm.add("Document the new settings", [failed]), failed)
-    swarm.publish(started("Paginate the invoice API"), pull_requests.Awaited.REVIEW)
+    failed = workers.fail(started("Move the settings to TOML"), "2 tests of test_settings.py fail")
+    workers.block(workers.add("Document the new settings", [failed]), failed)
+    workers.publish(started("Paginate the invoice API"), pull_requests.Awaited.REVIEW)
     yield 90
     login = started("Write the login page", "edits login.html", 0.6)
-    swarm.add("Add password reset", [login])
+    workers.add("Add password reset", [login])
     yield 120
     search = started("Speed up the search", "runs pytest -q", 0.85)
-    swarm.add("Highlight search matches", [search])
-    swarm.ask_for_review(started("Retry failed webhooks"))
+    workers.add("Highlight search matches", [search])
+    workers.ask_for_review(started("Retry failed webhooks"))
     yield 150
-    swarm.publish(started("Upgrade to Django 5"), pull_requests.Awaited.CI)
-    again = swarm.send_back(started("Rename Account to Customer"), "The merge conflicts in models.py.")
-    swarm.start(again, "edits models.py", 0.4)
+    workers.publish(started("Upgrade to Django 5"), pull_requests.Awaited.CI)
+    again = workers.send_back(started("Rename Account to Customer"), "The merge conflicts in models.py.")
+    workers.start(again, "edits models.py", 0.4)
     yield 100
-    swarm.ask(started("Match customers by name"), "May I run `pip install rapidfuzz`?", {"type": "boolean"})
+    workers.ask(started("Match customers by name"), "May I run `pip install rapidfuzz`?", {"type": "boolean"})
     yield 80
-    swarm.finish(started("Round taxes per line"), "running make test")
+    workers.finish(started("Round taxes per line"), "running make test")
     started("Add refunds to the ledger", "reads ledger.py", 0.15)
     for title in (*QUEUED, *(f"Add tests for module {number}" for number in range(extra - extra // 2))):
-        swarm.add(title)
+        workers.add(title)
 
 
 def _commit(name: str) -> str:

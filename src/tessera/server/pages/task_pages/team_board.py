@@ -1,4 +1,4 @@
-"""The board that tracks coding agents' tasks (`/admin/swarm`), with one card per task.
+"""The board that tracks coding agents' tasks (`/admin/team`), with one card per task.
 
 This module also has each task's detail page, and the actions that steer, redo, retry and cancel tasks.
 """
@@ -50,8 +50,8 @@ async def summary(actions: PageActions, request: PageRequest) -> Board | None:
     return board if board.total else None
 
 
-class SwarmPages(Handlers):
-    """Handlers for `/admin/swarm`."""
+class TeamPages(Handlers):
+    """Handlers for `/admin/team`."""
 
     async def board(self, request: PageRequest) -> Response:
         """Show the board: the first task cards of every stage, or a page of one stage's cards."""
@@ -69,7 +69,7 @@ class SwarmPages(Handlers):
         board: Board = await self._actions.read(request, _BOARD, params)
         return await self._attention.page(
             request,
-            "swarm.html",
+            "team.html",
             board=board,
             verdicts=await self._verdicts(board.cards.get(Stage.LANDED, ())),
             asked=params,
@@ -91,7 +91,7 @@ class SwarmPages(Handlers):
     async def _forge_questions(self, request: PageRequest, board: Board) -> list[tuple[str, str, bool]]:
         """Return `(id, text, is_problem)` for each open question of the tasks that poll a forge.
 
-        These tasks have no card. One serves all the queues of a swarm, so the board's filter does not apply.
+        These tasks have no card. One serves all the queues of a team, so the board's filter does not apply.
         """
         visible = (await self._attention.summary(request)).health.queues
         found: list[models.Question] = []
@@ -119,7 +119,7 @@ class SwarmPages(Handlers):
         ]
         return await self._attention.page(
             request,
-            "swarm_task.html",
+            "team_task.html",
             messages={each.note_id: each for each in notes if each.kind == "message"},
             details=found,
             card=found.card,
@@ -148,7 +148,7 @@ class SwarmPages(Handlers):
         """
         card = (await self._details(request)).card
         if card.can_cancel:
-            reason = "Cancelled on the swarm board"
+            reason = "Cancelled on the team board"
             await with_store(
                 self._actions, request, lambda store, _: Canceller(store, reason).cancel(card.last_id)
             )
@@ -188,9 +188,9 @@ class SwarmPages(Handlers):
         """Redirect to the board if the form came from there, and otherwise to the task's page."""
         self._attention.invalidate(request)
         boards = [
-            path_of("admin", "swarm", queue=queue, stage=stage)
+            path_of("admin", "team", queue=queue, stage=stage)
             for queue in (None, card.queue)
             for stage in (None, *Stage)
         ]
         wanted = request.form_value("next")
-        return redirect(wanted if wanted in boards else path_of("admin", "swarm", "tasks", card.task_id))
+        return redirect(wanted if wanted in boards else path_of("admin", "team", "tasks", card.task_id))

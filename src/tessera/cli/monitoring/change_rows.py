@@ -15,7 +15,7 @@ from tessera.changes.names import LIMITS_QUEUE, with_landings
 from tessera.changes.stored import Awaited, waiting_text
 from tessera.cli.common.text_layout import Text, moment
 from tessera.cli.monitoring.rows import PULL_REQUESTS, ROWS_MAX, Row, Section
-from tessera.cli.monitoring.swarm_state import SwarmState
+from tessera.cli.monitoring.team_state import TeamState
 from tessera.core.times.timestamps import rfc3339
 from tessera.landing.dependencies import task_status
 from tessera.landing.dependencies.blocked import Blockage, Monitor, summarize
@@ -42,22 +42,22 @@ def read(
     stalls: Sequence[Finding],
     with_report: bool,
     for_people: bool,
-) -> SwarmState:
-    """Read the state of the swarms among `queues`. `busy` names the workers that have a task.
+) -> TeamState:
+    """Read the state of the teams among `queues`. `busy` names the workers that have a task.
 
     For the other arguments, see `read_dashboard`.
     """
     blockages = (monitor or Monitor(store)).read() if has_blocked_tasks else []
-    swarms = {name: reported.of_queue(store, name) for name in with_landings(queues)}
-    tasks = [task for own in swarms.values() for task in own]
+    teams = {name: reported.of_queue(store, name) for name in with_landings(queues)}
+    tasks = [task for own in teams.values() for task in own]
     own_ids = reported.own_ids(tasks)
     advice = Advice(own_ids=own_ids if for_people else {})
-    found = _report(store, root, swarms, advice) if with_report and swarms else None
-    tallied = [name for name, own in swarms.items() if own and not (found and name in found.totals)]
+    found = _report(store, root, teams, advice) if with_report and teams else None
+    tallied = [name for name, own in teams.items() if own and not (found and name in found.totals)]
     idle = [entry for entry in listing.entries(root) if entry.worker not in busy] if root else []
     has_limits = LIMITS_QUEUE in queues
-    return SwarmState(
-        states={name: Counter(map(_plain_state, own)) for name, own in swarms.items()},
+    return TeamState(
+        states={name: Counter(map(_plain_state, own)) for name, own in teams.items()},
         own_ids=own_ids,
         blocked_tasks=sum(len(each.task_ids) for each in blockages),
         findings=[
@@ -70,7 +70,7 @@ def read(
             *(_idle_session(entry) for entry in idle if not entry.waits_for),
             *(_paused_accounts(store, now_us) if has_limits else ()),
         ],
-        tallies="".join(f"\n{name}: {task_status.tally(swarms[name])}" for name in tallied),
+        tallies="".join(f"\n{name}: {task_status.tally(teams[name])}" for name in tallied),
         sections=list(_pull_requests(store, tasks, now_us)),
         reviews=list(islice(_reviews(store, tasks), ROWS_MAX)) if with_report else [],
         report=found,
@@ -78,15 +78,15 @@ def read(
 
 
 def _report(
-    store: Tessera, root: Path | None, swarms: dict[str, list[UserTask]], advice: Advice
+    store: Tessera, root: Path | None, teams: dict[str, list[UserTask]], advice: Advice
 ) -> Report | None:
-    """Report the repository's latest run. If none is recorded, report all tasks of `swarms`."""
+    """Report the repository's latest run. If none is recorded, report all tasks of `teams`."""
     run, target = last_run.find(root)
-    run = run or Run(tuple(swarms))
-    if root is None or not swarms.keys() >= set(run.queues):
+    run = run or Run(tuple(teams))
+    if root is None or not teams.keys() >= set(run.queues):
         return None
     return report.read(
-        store, run, target, advice, tasks=[task for queue in run.queues for task in swarms[queue]]
+        store, run, target, advice, tasks=[task for queue in run.queues for task in teams[queue]]
     )
 
 
@@ -202,8 +202,8 @@ def report_lines(found: Report, pull_requests: Container[str]) -> Iterator[Text]
         yield Text(*line)
 
 
-def with_title(store: Tessera, problem: Finding, swarms: Container[str]) -> Finding:
+def with_title(store: Tessera, problem: Finding, teams: Container[str]) -> Finding:
     """Add the title of the coding task that asks a question."""
-    if problem.type in ("question", "review") and problem.task_id and problem.queue in swarms:
+    if problem.type in ("question", "review") and problem.task_id and problem.queue in teams:
         return structs.replace(problem, title=read_title(store, problem.task_id))
     return problem

@@ -115,7 +115,7 @@ def up(
     from tessera.team.supervisor.preflight import Agreement
     from tessera.team.supervisor.report import Run
     from tessera.team.supervisor.target_check import Target
-    from tessera.team.supervisor.up import RunningSwarm
+    from tessera.team.supervisor.up import RunningTeam
     from tessera.worker.command_handler import store_environment
 
     if tasks is None and (dry_run or apply or sequential or format or encoding or rerun):
@@ -160,10 +160,10 @@ def up(
     console = Console(runtime)
     say = console.say
     checkout = Checkout(Path.cwd(), runtime)
-    swarm = confinement.read_settings(checkout, checkout.root / config.FILE, keep=keep_settings)
-    plan = None if tasks is None else read_plan(tasks, swarm.queues[0], checkout=checkout)
+    team_config = confinement.read_settings(checkout, checkout.root / config.FILE, keep=keep_settings)
+    plan = None if tasks is None else read_plan(tasks, team_config.queues[0], checkout=checkout)
     listed = plan.tasks if plan else []
-    validation.require_agents_for(listed, swarm)
+    validation.require_agents_for(listed, team_config)
     env = {**os.environ, **store_environment(url, key_file)}
     workers = _app_workers(app, given, checkout)
     if unit or launchd:
@@ -171,7 +171,7 @@ def up(
         if public != url:
             env["TESSERA_STORE"] = public
             say("the database password is left out: put it in ~/.pgpass, or in the unit's EnvironmentFile")
-        programs = [block.runs.split()[0] for block in swarm.agents for _ in range(block.count)]
+        programs = [block.runs.split()[0] for block in team_config.agents for _ in range(block.count)]
         root = checkout.root
         args = [*(plan.arguments() if plan else ()), *(("--app", app) if app else ())]
         if workers and workers.task:
@@ -179,13 +179,13 @@ def up(
         text = units.systemd(root, programs, env, args) if unit else units.launchd(root, env, args)
         click.echo(text, nl=False)
         return
-    Sandbox.open(swarm.sandbox, say)  # fails before anything is installed or created
-    validation.require_forge(swarm, checkout, env, say, runtime)
-    validation.require_programs(swarm, checkout, say)
+    Sandbox.open(team_config.sandbox, say)  # fails before anything is installed or created
+    validation.require_forge(team_config, checkout, env, say, runtime)
+    validation.require_programs(team_config, checkout, say)
     with processes.Signals() as signals, processes.only_one(checkout.control_path(processes.LOCK)):
         checkout.ignore_store(env["TESSERA_STORE"])
         env["TESSERA_STORE"] = default_store.link_if_default(checkout, env["TESSERA_STORE"], say)
-        repository = Repository(checkout, runtime, swarm.landing, say, swarm.forge)
+        repository = Repository(checkout, runtime, team_config.landing, say, team_config.forge)
         console.open_log(repository.clone.state)
         with (
             team_service.taken_over(checkout.root, env["TESSERA_STORE"], runtime) as team,
@@ -197,13 +197,13 @@ def up(
                 if not (plan_prompt.is_possible() and plan.is_outdated):
                     break
                 say(f"{tasks} was edited meanwhile:")
-                plan = read_plan(tasks, swarm.queues[0], checkout=checkout, format=plan.version.format)
-                validation.require_agents_for(plan.tasks, swarm)
-            running = RunningSwarm(
-                swarm, repository, store, env, advice, say, runtime, workers, drain=drain, team=team
+                plan = read_plan(tasks, team_config.queues[0], checkout=checkout, format=plan.version.format)
+                validation.require_agents_for(plan.tasks, team_config)
+            running = RunningTeam(
+                team_config, repository, store, env, advice, say, runtime, workers, drain=drain, team=team
             )
             run = plan.store(store, target, advice, say) if plan else Run()
-            plans = WatchedPlans(swarm, repository, store, advice, say)
+            plans = WatchedPlans(team_config, repository, store, advice, say)
             plans.start(plan, options.without_password(env["TESSERA_STORE"]))
             succeeded = running.run(signals, run, plans, Agreement(accept_failures, plan_prompt.agrees))
             if workers and workers.task:
@@ -317,12 +317,12 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
     target = checkout.commit_of("HEAD")
     tasks: list[task_status.UserTask] = []
     with suppress(TesseraError):  # stopping must work without a valid `swarm.toml`, and without a store
-        swarm = config.read(checkout.root / config.FILE)
-        workspace = swarm.workspace
-        target = checkout.commit_of(swarm.landing.into or "HEAD")
+        team_config = config.read(checkout.root / config.FILE)
+        workspace = team_config.workspace
+        target = checkout.commit_of(team_config.landing.into or "HEAD")
         if checkout.task_branches():
             with options.opened(url, key, makes=False, retries=1) as store:
-                tasks = [task for queue in swarm.queues for task in reported.of_queue(store, queue)]
+                tasks = [task for queue in team_config.queues for task in reported.of_queue(store, queue)]
     if not undo:
         for line in leftovers.report(checkout, target, tasks):
             click.echo(line)
@@ -335,7 +335,7 @@ def down(url: str, key_file: str | None, finish: bool, undo: bool) -> None:
 
 @click.command()
 @click.argument("name", metavar="SESSION_OR_TASK")
-@options.takes_swarm_store
+@options.takes_team_store
 def open(store: Tessera, name: str) -> None:
     """Open an agent's terminal, or the conversation of a task.
 

@@ -1,6 +1,6 @@
 """Measure Tessera's CPU usage with twenty idle agents, excluding the agent programs themselves.
 
-    python -m benchmarks.idle_swarm [SECONDS]
+    python -m benchmarks.idle_team [SECONDS]
 
 Runs `tessera up` with the test suite's copy of Claude Code (`make agent-programs`). Twenty live sessions need
 about 6 GB of memory.
@@ -20,10 +20,10 @@ from tests.system.agents.model import Model
 AGENTS = 20
 
 
-def used_seconds(swarm: psutil.Process) -> float:
+def used_seconds(workers: psutil.Process) -> float:
     """Return the CPU time of `tessera up`, its components, their exited children and the tmux servers."""
-    ours = [swarm, *swarm.children()]
-    for process in swarm.children(recursive=True):
+    ours = [workers, *workers.children()]
+    for process in workers.children(recursive=True):
         with suppress(psutil.Error):
             ours += [process] if process.name().startswith("tmux: server") else []
     return sum(sum(process.cpu_times()[:4]) for process in ours)
@@ -36,11 +36,11 @@ def share(seconds: float, *options: str) -> float:
         # exclude the wake service from the measurement
         (home.path / ".config" / "gita" / "repos.csv").unlink()
         home.run("tessera", "init", "--agent", "claude", "--count", str(AGENTS), *options)
-        swarm = psutil.Process(home.start("tessera", "up").pid)
+        workers = psutil.Process(home.start("tessera", "up").pid)
         time.sleep(seconds)
-        before = used_seconds(swarm)
+        before = used_seconds(workers)
         time.sleep(seconds)
-        used = used_seconds(swarm) - before
+        used = used_seconds(workers) - before
         home.run("tessera", "down")
         return used / seconds
 

@@ -1,4 +1,4 @@
-"""A swarm whose agents are shell scripts. It runs in the test's process, unlike `tessera up`."""
+"""A team whose agents are shell scripts. It runs in the test's process, unlike `tessera up`."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ cat > "$task/prompt.$run"
 """
 
 
-class Swarm:
+class Workers:
     """One shell script as the agent, and one lander. Each method returns when there is nothing left to do.
 
     Attributes:
-        checkout: The checkout in which the swarm runs.
+        checkout: The checkout in which the team runs.
         workspace: The settings of the `[workspace]` section.
         sandbox: The settings of the `[sandbox]` section.
         sections: Other fields of the workers' spec, such as `review`.

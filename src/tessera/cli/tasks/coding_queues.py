@@ -1,4 +1,4 @@
-"""Find out whether a command concerns a swarm, without importing the swarm's packages."""
+"""Find out whether a command concerns a team, without importing the team's packages."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ if TYPE_CHECKING:
     from tessera.library import Tessera
 
 
-def swarm_queues(store: Tessera, only: str | None) -> list[str]:
-    """Return the names of the swarms' task queues. With `only`, return at most that one."""
+def coding_queues(store: Tessera, only: str | None) -> list[str]:
+    """Return the names of the teams' task queues. With `only`, return at most that one."""
     from tessera.changes.names import with_landings
 
     return [name for name in with_landings(store.counts().queues) if only in (None, name)]
