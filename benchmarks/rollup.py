@@ -47,7 +47,7 @@ ROLL_UP_ON_SIGNAL = """
 import asyncio, signal
 from tessera.access.grants import OWNER
 from tessera.core.models import Nothing
-from tessera.service import rollup_timer
+from tessera.server import rollup_timer
 from tessera.api.operations import SURFACE
 async def roll_up(engine, is_billed):
     update, asked = SURFACE["update_statistics"].run(), asyncio.Event()

@@ -37,7 +37,7 @@ soak: test-tools  ## the long tests outside the parts that `make soak-PART` runs
 		--numprocesses $(PROCESSES) --dist loadfile
 
 # These parts are mostly the seeds of a few tests, so the processes share files.
-$(addprefix soak-,api checkout coding crash forges histories kills landing machines powercut production replay simulation teams): soak-%: test-tools
+$(addprefix soak-,api checkout crash forges histories kills landing machines powercut production replay simulation teams): soak-%: test-tools
 	$(LONG_PYTEST) $(call files_of,$*) --numprocesses $(PROCESSES) --dist load
 
 $(addprefix soak-,model races sizes workflows): soak-%: test-tools

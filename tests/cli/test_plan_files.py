@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-RELEASED = json.loads((Path(__file__).parents[1] / "team/plans" / "tasks-ce57eb98.json").read_text())
+RELEASED = json.loads((Path(__file__).parents[1] / "plans" / "tasks-ce57eb98.json").read_text())
 QUEUE = ("--queue", "q")
 DEFAULTS = (*QUEUE, "--kind", "k")
 BEADS = """\

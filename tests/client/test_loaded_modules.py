@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 
@@ -19,8 +18,8 @@ SLOW = {
     "asyncio", "concurrent", "cronsim", "email", "http", "httpx", "jinja2", "logging", "multiprocessing",
     "rapidfuzz", "rich", "ssl", "subprocess", "tenacity", "urllib.request", "uvicorn", "zoneinfo",
 }  # fmt: skip
-ALWAYS = {"cli", "core", "handover", "library", "queue"}  # includes the models that the library refers to
-ON_A_FILE = ALWAYS | {"access", "lite", "records", "schedules", "storage"}
+ALWAYS = {"api", "cli", "core", "queue"}  # includes the models that the library refers to
+ON_A_FILE = ALWAYS | {"access", "claims", "records", "storage"}
 PRINT_MODULES = """
 import sys
 from tessera.cli.main import main
@@ -41,7 +40,7 @@ def loaded(store: str, *command: str, **variables: str) -> tuple[set[str], set[s
         env={**os.environ, "TESSERA_STORE": store, **variables},
     )
     modules = done.stdout.splitlines()[-1].split()
-    paths = (re.sub(r"\.features(\.data)?", "", name).split(".") for name in modules)
+    paths = (name.replace(".data.", ".").split(".") for name in modules)
     features = {path[1] for path in paths if len(path) > 2 and path[0] == "tessera"}
     unwanted = SLOW | {"pycurl"}
     unwanted |= {"json"} if command[0] == "claim" else set()  # a claim has no JSON argument to parse

@@ -16,7 +16,7 @@ from tests.server.running import RunningService, read_reply, serving
 BUSY_AFTERWARDS = """
 import asyncio, pathlib, sys, time
 from tessera.cli.main import main
-from tessera.service import server
+from tessera.server import server
 from tessera.storage.sqlite import loop_engine as loop
 
 loop.SPOT_SYNC_US_MAX = 10**9  # however slow the disk is

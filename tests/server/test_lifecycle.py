@@ -116,7 +116,7 @@ def test_a_port_in_use_is_reported(tmp_path: Path, service: RunningService) -> N
 _RIVAL = """
 import os, socket, sys
 from tessera.cli.main import main
-from tessera.service import lifecycle
+from tessera.server import lifecycle
 
 rival, open_store = socket.socket(), lifecycle.open_store
 rival.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

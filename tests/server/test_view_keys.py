@@ -31,7 +31,7 @@ REFUSAL = "the `view` scope cannot"
 RECORDED = "recorded-by-a-step"
 WITHOUT_TIMERS = """
 from tessera.cli.main import main
-from tessera.service import running
+from tessera.server import running
 running._timers = lambda *_: ()
 main()
 """

@@ -25,7 +25,7 @@ def test_hints_of_several_features_are_merged() -> None:
         "queue",
         "files",
         "records",
-        "upkeep",
+        "maintenance",
     }
 
 

@@ -19,27 +19,27 @@ from typing import Any
 
 REQUEST_BYTES_MAX = 1 << 18
 MODULES = (
-    "app",
-    "cli.message.commands",
-    "cli.service.serve",
-    "cli.service.wake_metrics",
-    "cli.workers.app_worker",
-    "cli.workers.work",
-    "client",
-    "durable",
-    "messages.mail",
-    "service.lifecycle",
-    "storage.postgres.engine",
-    "storage.sqlite.thread_engine",
-    "testing",
-    "wake.server.daemon",
-    "wake.reporting.hooks",
+    "tessera.opening",
+    "tessera.cli.message.commands",
+    "tessera.cli.service.serve",
+    "tessera.cli.service.wake_metrics",
+    "tessera.cli.workers.app_worker",
+    "tessera.cli.workers.work",
+    "tessera.client",
+    "tessera.durable",
+    "tessera.messages.mail",
+    "tessera.server.lifecycle",
+    "tessera.storage.postgres.engine",
+    "tessera.storage.sqlite.thread_engine",
+    "tessera.testing",
+    "tessera.wake.server.daemon",
+    "tessera.wake.reporting.hooks",
 )
 
 
 def preload() -> None:
     for name in MODULES:
-        import_module(f"tessera.{name}")
+        import_module(name)
     for row in import_module("tessera.api.operations").SURFACE.values():
         assert row.function
     dict(import_module("tessera.storage.catalogue").stores())

@@ -89,7 +89,7 @@ def test_another_server_on_the_host_gets_no_access(service, open_page):
 # The service believes that other machines can reach it, but listens on loopback.
 ON_EVERY_ADDRESS = """
 from tessera.cli.main import main
-from tessera.service import lifecycle
+from tessera.server import lifecycle
 bind = lifecycle._listener
 lifecycle._listener = lambda host, port: bind("127.0.0.1", port)
 main()

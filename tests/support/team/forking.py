@@ -21,16 +21,16 @@ from tests.support import preloaded, preloaded_server
 
 PlainPopen = preloaded.Popen.__base__
 MODULES = (
-    "cli.workers.plan_files",
-    "cli.workers.work",
-    "team.forges.connect",
-    "team.lander",
-    "team.poller",
-    "team.runners.acp",
-    "team.sandbox.bubblewrap",
-    "team.supervisor.app_workers",
-    "team.supervisor.up",
-    "team.supervisor.workers",
+    "tessera.cli.workers.plan_files",
+    "tessera.cli.workers.work",
+    "tessera.repository.forges.connect",
+    "tessera.team.supervisor.lander",
+    "tessera.landing.poller",
+    "tessera.team.agents.acp",
+    "tessera.repository.sandbox.bubblewrap",
+    "tessera.team.supervisor.app_workers",
+    "tessera.team.supervisor.up",
+    "tessera.team.supervisor.workers",
 )
 _inherited: list[socket.socket] = []  # the server of a forked `tessera up`
 
@@ -72,7 +72,7 @@ def _server() -> socket.socket:
 def _main() -> None:
     del sys.path[0]  # as with `-P`
     for name in MODULES:
-        import_module(f"tessera.{name}")
+        import_module(name)
     import_module("acp.schema").SessionNotification.model_rebuild()
     preloaded_server.preload()
     argv = preloaded_server.serve()

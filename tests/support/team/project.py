@@ -21,7 +21,8 @@ from tessera.team.agents.launching.programs import TESSERA
 from tests.support.team import user_state
 from tests.support.team.templates import Template
 
-AGENT = shlex.join([sys.executable, "-S", str(Path(__file__).with_name("scripted_agent.py"))])
+AGENT_SCRIPT = Path(__file__).with_name("scripted_agent.py")
+AGENT = shlex.join([sys.executable, "-S", str(AGENT_SCRIPT)])
 IDENTITY = {
     "GIT_AUTHOR_NAME": "Ann",
     "GIT_AUTHOR_EMAIL": "ann@example.org",

@@ -13,7 +13,7 @@ from tessera.repository.config import Agents, Sandbox
 from tessera.repository.permissions.rules import Request
 from tessera.team.supervisor.progress import OpenQuestions
 from tests.support.team.in_process import draining, invoke, worker_for
-from tests.support.team.project import AGENT, Project
+from tests.support.team.project import AGENT, AGENT_SCRIPT, Project
 from tests.system.agents.waiting import until
 
 pytestmark = pytest.mark.costly
@@ -140,7 +140,7 @@ def test_the_question_of_a_killed_worker_is_not_repeated(project: Project) -> No
 def test_nothing_needs_approval_in_a_sandbox(project: Project, tmp_path: Path) -> None:
     project.task("a", COPY)
     sandbox = Sandbox(
-        read=(str(Path(__file__).parent),), write=(str(tmp_path / "sessions"),), env=("SCRIPTED_*",)
+        read=(str(AGENT_SCRIPT.parent),), write=(str(tmp_path / "sessions"),), env=("SCRIPTED_*",)
     )
     with worker_for(project, Agents(AGENT, answer_wait_seconds=0), [], sandbox=sandbox) as worker:
         worker.run(once=True)
@@ -171,7 +171,7 @@ def test_a_read_only_mode_is_left_only_with_approval_in_a_sandbox(project: Proje
     """Without the `mode`, none of these steps would need approval."""
     project.task("a", "run grep -q . README", "run touch refused", "run : leave the mode", COPY)
     sandbox = Sandbox(
-        read=(str(Path(__file__).parent),), write=(str(tmp_path / "sessions"),), env=("SCRIPTED_*",)
+        read=(str(AGENT_SCRIPT.parent),), write=(str(tmp_path / "sessions"),), env=("SCRIPTED_*",)
     )
     with draining(project, Agents(AGENT, mode="plan", answer_wait_seconds=600), sandbox=sandbox):
         for text, answer in (("touch refused", "refuse"), ("leave the mode", "allow")):

@@ -3,14 +3,13 @@
 import json
 import re
 from contextlib import suppress
-from pathlib import Path
 
 import psutil
 import pytest
 
 from tessera.changes.names import TEAM_LANDINGS
 from tests.support.long_runs import slow_after
-from tests.support.team.project import Project
+from tests.support.team.project import AGENT_SCRIPT, Project
 from tests.support.team.started_team import Team
 from tests.support.waiting import until
 
@@ -286,7 +285,7 @@ def test_retention_spares_what_unfinished_changes_need(team, project):
 @pytest.mark.slow
 @pytest.mark.external
 def test_a_change_is_repaired_in_the_sandbox(team, project):
-    sandbox = {"read": [str(Path(__file__).parent)], "write": [str(team.sessions)]}
+    sandbox = {"read": [str(AGENT_SCRIPT.parent)], "write": [str(team.sessions)]}
     team.set_up(landing=LANDING, sandbox={**sandbox, "env": ["SCRIPTED_SESSIONS"]})
     lead = team.lead()
 

@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.long_runs import cases
 from tests.support.team.in_process import invoke
-from tests.support.team.project import AGENT, Project
+from tests.support.team.project import AGENT, AGENT_SCRIPT, Project
 
 pytestmark = pytest.mark.external
 
@@ -119,7 +119,7 @@ def test_from_init_to_landing(project: Project, tmp_path: Path, shape: Shape) ->
     # The scripted agent is not a known program, so the sandbox must be told what it needs.
     settings = project.path / "swarm.toml"
     needs = {
-        "read": [str(Path(__file__).with_name("scripted_agent.py"))],
+        "read": [str(AGENT_SCRIPT)],
         "write": [project.env["SCRIPTED_SESSIONS"]],
         "env": ["SCRIPTED_*", "npm_config_update_notifier"],
     }

@@ -16,11 +16,12 @@ from tessera.cli.common import text_layout
 _VIEW_MODULES: Final = {
     "access": "access.views",
     "alerts": "monitoring.alert_views",
+    "claims": "lite.views",
     "cli.review.lookup": "review.views",
     "files": "data.file_views",
     "handover": "handover.views",
     "limits": "queues.limit_views",
-    "lite": "lite.views",
+    "maintenance": "maintenance.views",
     "queue": "tasks.views queues.views monitoring.views tasks.batch_views queues.limit_views handover.views",
     "recall": "data.recall_views",
     "records": "data.record_views",
@@ -30,7 +31,6 @@ _VIEW_MODULES: Final = {
     "statistics": "monitoring.statistics",
     "steps": "tasks.step_views",
     "triage": "tasks.search_views",
-    "upkeep": "maintenance.views",
     "waits": "tasks.step_views tasks.message_views",
 }
 # Models that are paginated with `--after`, and those that are read in chunks with `--first`.
