@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import groupby
-from typing import Final, cast
+from typing import Any, Final, cast
 
 import msgspec
 from msgspec import UNSET, Raw, to_builtins
@@ -19,16 +19,19 @@ from tessera.core.runtime import Runtime
 from tessera.core.states import STATES
 from tessera.core.text import label_text
 from tessera.core.times.timestamps import rfc3339, rfc3339_or_none
-from tessera.maintenance import export_files, export_steps, export_tasks, task_extras
+from tessera.maintenance import export_files, export_steps, export_tasks
 from tessera.maintenance.entries import (
+    BudgetEntry,
     BudgetRuleEntry,
     CostEntry,
     GroupMember,
     GroupsEntry,
+    MessageEntry,
     NamedBudgetEntry,
     PauseEntry,
     RecordEntry,
     ScheduleEntry,
+    StepInputEntry,
     TranscriptLine,
 )
 from tessera.maintenance.export_files import Pages, cursor_number
@@ -49,6 +52,7 @@ _encode = msgspec.json.Encoder().encode
 _ANY_STATE: Final = json_text(list(range(len(STATES))))
 _CURSORS_MAX: Final = 10_000  # rows scanned per page, in case most of them belong to other queues
 _TRANSCRIPT_ENTRIES_PER_READ: Final = 50
+_NUMBERED_ROWS_PER_READ: Final = 50  # messages, budgets or step inputs
 _NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
     "feeds": export_files.feeds,
     "buckets": export_files.buckets,
@@ -104,9 +108,7 @@ class _Reader:
         If the caller's API key may not read that data, the reason is added to `self.left_out` instead.
         """
         what = self._request.what
-        if (statement := f"exported_{what}") in task_extras.ENTRIES:
-            yield from task_extras.exported(self._tx, statement, self._numbers, self._request.after or "")
-        elif what not in _NEED_STORE_SCOPE:
+        if what not in _NEED_STORE_SCOPE:
             yield from getattr(self, what)()
         elif "store" in self._caller.scopes:
             yield from _NEED_STORE_SCOPE[what](self._tx, self._request.after or "")
@@ -256,6 +258,35 @@ class _Reader:
                 after = dict(serial=own[-1].serial, origin=own[-1].origin)
                 yield f"{own[-1].serial}/{own[-1].origin}", [GroupsEntry(task_id, members)]
 
+    def messages(self) -> Pages:
+        """Yield the messages that were sent to tasks."""
+        for cursor, row in self._numbered_rows("exported_messages"):
+            sent_at = rfc3339(row.sent_at)
+            is_received = bool(row.is_received)
+            entry = MessageEntry(
+                row.task_id, row.number, row.mailbox, row.key, sent_at, is_received, raw(row.value)
+            )
+            yield cursor, [entry]
+
+    def budgets(self) -> Pages:
+        """Yield the budget that each task counts against."""
+        for cursor, row in self._numbered_rows("exported_budgets"):
+            yield cursor, [BudgetEntry(**_budget_fields(BudgetEntry, asdict(row)))]
+
+    def step_inputs(self) -> Pages:
+        """Yield the recorded inputs of durable steps."""
+        for cursor, row in self._numbered_rows("exported_step_inputs"):
+            yield cursor, [StepInputEntry(row.task_id, row.key, row.input)]
+
+    def _numbered_rows(self, statement: str) -> Iterator[tuple[str, Any]]:
+        """Yield `(paging cursor, row)` for a statement whose rows are numbered within each task."""
+        task_part, _, number_part = (self._request.after or "").partition("/")
+        after = dict(serial=cursor_number(task_part), number=cursor_number(number_part))
+        while rows := self._tx.all(statement, queues=self._numbers, limit=_NUMBERED_ROWS_PER_READ, **after):
+            for row in rows:
+                yield f"{row.serial}/{row.number}", row
+            after = dict(serial=rows[-1].serial, number=rows[-1].number)
+
     def named_budgets(self) -> Pages:
         """Yield the budgets of queues and of agents' tasks and, with all queues, those of labels."""
         after = self._request.after or ""
@@ -263,7 +294,7 @@ class _Reader:
             for row in (
                 each for each in rows if each.queue in self._names or (self._is_whole and each.queue is None)
             ):
-                fields = task_extras.budget_fields(NamedBudgetEntry, asdict(row))
+                fields = _budget_fields(NamedBudgetEntry, asdict(row))
                 yield row.budget, [NamedBudgetEntry(**fields | {"queue": self._names.get(row.queue)})]
             after = rows[-1].budget
 
@@ -360,3 +391,9 @@ def _queues(tx: Transaction, caller: Caller, names: str | None) -> list[QueueRow
     for queue in found:
         require_queue_access(caller, queue.name)
     return found
+
+
+def _budget_fields(entry: type[BudgetEntry | NamedBudgetEntry], row: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a budget's entry, from those of its row."""
+    fields = {name: row[name] for name in entry.__struct_fields__}
+    return fields | {"unpriced_tokens": row["unpriced_tokens"] or UNSET}

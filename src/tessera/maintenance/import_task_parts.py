@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 from msgspec import UNSET
+from msgspec.structs import asdict
 
 from tessera.access import grants
 from tessera.core import old_markers
@@ -21,6 +22,7 @@ from tessera.core.canonical_json import canonical, json_text, receipt_hash
 from tessera.core.limits import (
     BRIEF_BYTES_MAX,
     INPUT_BYTES_MAX,
+    MESSAGE_VALUE_BYTES_MAX,
     OUTPUT_BYTES_MAX,
     RECORD_BYTES_MAX,
     TRANSCRIPT_ENTRY_BYTES_MAX,
@@ -31,19 +33,21 @@ from tessera.core.names import EFFECT_RANK
 from tessera.core.purposes import Subject
 from tessera.core.states import DEAD, DONE, ENDED, INPUT, STATE_NUMBER
 from tessera.core.text.text_sizes import check_text_size
-from tessera.maintenance import task_extras
 from tessera.maintenance.entries import (
+    BudgetEntry,
     EditEntry,
     Entry,
     GroupsEntry,
     InputEntry,
     JobEntry,
+    MessageEntry,
     NoteEntry,
     QuestionEntry,
     RemovedEntry,
     ResultEntry,
     StepChunkEntry,
     StepEntry,
+    StepInputEntry,
     TaskPart,
     TranscriptLine,
 )
@@ -142,8 +146,12 @@ class TaskParts:
                 return self._steps.take_chunk(entry, task)
             case GroupsEntry():
                 return self._groups(entry)
-            case _:
-                return task_extras.take(self._plan, entry)
+            case MessageEntry():
+                return self._message(entry)
+            case BudgetEntry():
+                return self._budget(entry)
+            case StepInputEntry():
+                return self._step_input(entry)
 
     def take_removed(self, entry: RemovedEntry) -> bool:
         """Prepare to import what remains of a deleted task: its id and receipts (hashes of its results).
@@ -279,9 +287,41 @@ class TaskParts:
             if get(each.original_id) and get(each.task_id)
         ]
         if rows:
-            members = SimpleNamespace(task_id=entry.task_id, rows=json_text(rows))
-            self._plan.then(partial(self._plan.tx.save_any, "import_members", [members]))
+            self._save_later("import_members", entry, rows=json_text(rows))
         return bool(rows)
+
+    def _message(self, entry: MessageEntry) -> bool:
+        value = canonical(entry.value, "value", MESSAGE_VALUE_BYTES_MAX)
+        sent_at = instant(entry.sent_at, "sent_at")
+        known = self._plan.tx.all(
+            "stored_messages", task_id=entry.task_id, number=entry.number, key=entry.key
+        )
+        if known:
+            if [row.value for row in known] != [entry.key]:
+                raise LeftOut("the task has received other messages in this store")
+            return False
+        self._save_later(
+            "import_message", entry, value=value, sent_at=sent_at, is_received=int(entry.is_received)
+        )
+        return True
+
+    def _budget(self, entry: BudgetEntry) -> bool:
+        if self._plan.tx.one("stored_budget", task_id=entry.task_id):
+            return False
+        for statement in ("import_budget", "join_budget"):
+            self._save_later(statement, entry, unpriced_tokens=entry.unpriced_tokens or 0)
+        return True
+
+    def _step_input(self, entry: StepInputEntry) -> bool:
+        if self._plan.tx.one("stored_step_input", task_id=entry.task_id, key=entry.key):
+            return False
+        self._save_later("import_step_input", entry)
+        return True
+
+    def _save_later(self, statement: str, entry: TaskPart, **values: object) -> None:
+        """Run a statement after the plan's rows are written, with an entry's fields overridden by `values`."""
+        row = SimpleNamespace(**asdict(entry) | values)
+        self._plan.then(partial(self._plan.tx.save_any, statement, [row]))
 
     def _question(self, entry: QuestionEntry, queue: int) -> bool:
         if entry.wait_key:
