@@ -5,14 +5,14 @@ Network connections are opened on first use.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from tessera.claims.hedera_mirror import Mirror
 from tessera.claims.ordered_log import OrderedLog
 from tessera.core.errors import InvalidRequest
 from tessera.core.runtime import Runtime
-from tessera.core.settings import LogSettings
-from tessera.core.system.install_hints import HOW_TO_GET_HEDERA
+
+if TYPE_CHECKING:
+    from tessera.core.settings import LogSettings
 
 PUBLIC_MIRRORS: Final = {
     "mainnet": "https://mainnet-public.mirrornode.hedera.com",
@@ -30,8 +30,11 @@ def log_of(settings: LogSettings, runtime: Runtime) -> OrderedLog:
         raise InvalidRequest("a log on Hedera needs TESSERA_HEDERA_ACCOUNT and TESSERA_HEDERA_KEY_FILE")
     try:
         from tessera.claims.hedera_log import HederaLog
+        from tessera.claims.hedera_mirror import Mirror
         from tessera.claims.hedera_network import Network, parse_network, read_key
     except ModuleNotFoundError as error:
+        from tessera.core.system.install_hints import HOW_TO_GET_HEDERA
+
         raise InvalidRequest(f"TESSERA_LITE_LOG=hedera needs Hedera's SDK: {HOW_TO_GET_HEDERA}") from error
     nodes = parse_network(settings.hedera_network)
     mirror = settings.lite_mirror or PUBLIC_MIRRORS.get(settings.hedera_network)

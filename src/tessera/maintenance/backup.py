@@ -5,10 +5,10 @@ These operations can take a long time, so they report progress by calling `on_pr
 
 from __future__ import annotations
 
+import dataclasses
 import os
 from collections.abc import Sequence
 from contextlib import closing
-from dataclasses import replace
 from typing import NoReturn
 
 from tessera.access.grants import OWNER
@@ -189,7 +189,7 @@ def _begin_epoch(
     def now_us() -> int:
         return max(runtime.now_us(), previous.last_instant)
 
-    with closing(DirectEngine(temporary, replace(runtime, now_us=now_us))) as engine:
+    with closing(DirectEngine(temporary, dataclasses.replace(runtime, now_us=now_us))) as engine:
         verified: Verified = engine.read(verify, on_progress)
         require_sound(
             verified, "nothing was restored because the backup failed verification", unsound=unsound

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import groupby
 from typing import Any, Final, cast
 
@@ -53,13 +53,7 @@ _ANY_STATE: Final = json_text(list(range(len(STATES))))
 _CURSORS_MAX: Final = 10_000  # rows scanned per page, in case most of them belong to other queues
 _TRANSCRIPT_ENTRIES_PER_READ: Final = 50
 _NUMBERED_ROWS_PER_READ: Final = 50  # messages, budgets or step inputs
-_NEED_STORE_SCOPE: Final[dict[str, Callable[[Transaction, str], Pages]]] = {
-    "feeds": export_files.feeds,
-    "buckets": export_files.buckets,
-    "objects": export_files.objects,
-    "blobs": export_files.blobs,
-    "erased": export_files.erased,
-}
+_STORE_WIDE: Final = ("records", "feeds", "buckets", "objects", "blobs", "erased")  # in no queue
 
 
 def export_entries(tx: Transaction, runtime: Runtime, caller: Caller, request: ExportEntries) -> Exported:
@@ -93,9 +87,7 @@ class _Reader:
         self._tx = tx
         self._caller = caller
         self._request = request
-        self._selected = (
-            [] if request.what in ("records", *_NEED_STORE_SCOPE) else _queues(tx, caller, request.queues)
-        )
+        self._selected = [] if request.what in _STORE_WIDE else _queues(tx, caller, request.queues)
         self._names = {queue.queue: queue.name for queue in self._selected if queue.workspace_id is None}
         self._numbers = json_text(list(self._names))
         self._is_whole = request.queues is None and caller.queues is None
@@ -108,11 +100,18 @@ class _Reader:
         If the caller's API key may not read that data, the reason is added to `self.left_out` instead.
         """
         what = self._request.what
-        if what not in _NEED_STORE_SCOPE:
+        read_shared_data = {
+            "feeds": export_files.feeds,
+            "buckets": export_files.buckets,
+            "objects": export_files.objects,
+            "blobs": export_files.blobs,
+            "erased": export_files.erased,
+        }.get(what)
+        if read_shared_data is None:
             yield from getattr(self, what)()
         elif "store" in self._caller.scopes:
-            yield from _NEED_STORE_SCOPE[what](self._tx, self._request.after or "")
-        elif any(group for _, group in _NEED_STORE_SCOPE[what](self._tx, "")):
+            yield from read_shared_data(self._tx, self._request.after or "")
+        elif any(group for _, group in read_shared_data(self._tx, "")):
             self.left_out[what] = "use a key with the store scope, or export the queues by name"
 
     def queues(self) -> Pages:
@@ -143,7 +142,7 @@ class _Reader:
 
     def _count_omissions(self) -> None:
         counts = self._tx.all("not_exported", now=self._tx.now)
-        hidden = () if "store" in self._caller.scopes else ("records", *_NEED_STORE_SCOPE)
+        hidden = () if "store" in self._caller.scopes else _STORE_WIDE
         self.not_exported = {row.name: row.number for row in counts if row.name not in hidden}
         if self._is_whole:
             self.not_exported.pop("label_budgets", None)

@@ -319,7 +319,7 @@ class TaskParts:
         return True
 
     def _save_later(self, statement: str, entry: TaskPart, **values: object) -> None:
-        """Run a statement after the plan's rows are written, with an entry's fields overridden by `values`."""
+        """Run a statement after the plan's rows are written, with the fields of `entry` and `values`."""
         row = SimpleNamespace(**asdict(entry) | values)
         self._plan.then(partial(self._plan.tx.save_any, statement, [row]))
 

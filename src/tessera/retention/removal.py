@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from tessera.access.grants import Caller, require_admin
@@ -23,11 +22,6 @@ from tessera.storage.operations import Operation, VerbStep
 from tessera.storage.port import Transaction
 
 REMOVED_PER_CALL_MAX: Final = 20_000  # items removed per call; the response says if more remain
-_REMOVALS: Final[dict[str, Callable[[Transaction, Runtime, sweeps.Sweep], int]]] = {
-    "tasks": remove_tasks, "outputs": remove_outputs, "events": remove_events, "items": remove_items,
-    "records": remove_records, "objects": remove_objects, "transcripts": remove_transcripts,
-    "dead_ends": remove_dead_end_inputs,
-}  # fmt: skip
 
 
 def remove_expired(request: Nothing, log: object = None) -> Operation[Removed]:
@@ -79,4 +73,16 @@ def _remove_requested_page(tx: Transaction, runtime: Runtime, caller: Caller, re
 def _remove_page(tx: Transaction, runtime: Runtime) -> int | None:
     """Remove one page of expired data. Return the number of items removed, or None if no scan is due."""
     sweep = sweeps.next_sweep(tx)
-    return None if sweep is None else _REMOVALS[sweep.what](tx, runtime, sweep)
+    if sweep is None:
+        return None
+    remove = {
+        "tasks": remove_tasks,
+        "outputs": remove_outputs,
+        "transcripts": remove_transcripts,
+        "events": remove_events,
+        "items": remove_items,
+        "records": remove_records,
+        "objects": remove_objects,
+        "dead_ends": remove_dead_end_inputs,
+    }[sweep.what]
+    return remove(tx, runtime, sweep)
